@@ -23,6 +23,8 @@ KNOWN_MAX: Final = 1000
 """Sorts of headers remembered: one for each method and each way to call it."""
 SHORT: Final = 1000
 """Bytes of headers that are worth remembering."""
+TABLE_AT_FIRST: Final = 4096
+"""Bytes that a client may have remembered, until it has heard our settings (RFC 9113, 6.5.2)."""
 
 _STATUS_200: Final = b"\x88"
 _STATUS: Final = 8
@@ -33,28 +35,37 @@ _CONTENT_TYPE: Final = 31
 class Reader:
     """The headers of one connection: what the client compresses refers to what it sent before."""
 
-    __slots__ = ("_decoder",)
+    __slots__ = ("_decoder", "_table_size")
 
-    _known: Final[dict[bytes, tuple[tuple[str, str], ...]]] = {}
-    """Headers that refer to nothing, by their bytes."""
+    _known: Final[dict[tuple[int, bytes], tuple[tuple[tuple[str, str], ...], int]]] = {}
+    """Headers that find the table empty and leave it so: (its size, their bytes) -> (the headers,
+    its size then). The same bytes may leave something in a larger table."""
 
     def __init__(self) -> None:
         self._decoder: Decoder | None = None
-        """Made for clients that do refer to earlier headers."""
+        """Only while there are earlier headers that the client may refer to."""
+        self._table_size = TABLE_AT_FIRST
 
     def read(self, block: bytes) -> tuple[tuple[str, str], ...]:
         """Raises BrokenConnection: whoever missed one header misreads all that follow."""
-        if self._decoder is None and (known := self._known.get(block)) is not None:
-            return known
-        decoder = self._decoder or Decoder(max_header_list_size=HEADERS_MAX)
+        decoder, key = self._decoder, (self._table_size, block)
+        if decoder is None:
+            if (known := self._known.get(key)) is not None:
+                headers, self._table_size = known
+                return headers
+            decoder = Decoder(max_header_list_size=HEADERS_MAX)
+            decoder.header_table_size = self._table_size
         try:
             headers = tuple((str(name), str(value)) for name, value in decoder.decode(block))
         except HPACKError as error:
             raise BrokenConnection(COMPRESSION_ERROR, f"unreadable headers: {error}") from None
-        if decoder.header_table.dynamic_entries:
-            self._decoder = decoder
-        elif len(block) < SHORT and len(self._known) < KNOWN_MAX:
-            self._known[block] = headers
+        self._table_size = decoder.header_table_size
+        empty = not decoder.header_table.dynamic_entries
+        if empty and self._decoder is None and len(block) < SHORT:
+            if len(self._known) >= KNOWN_MAX:
+                self._known.clear()  # Deadlines and trace ids would keep out what does come again.
+            self._known[key] = headers, self._table_size
+        self._decoder = None if empty else decoder
         return headers
 
 
