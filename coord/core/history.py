@@ -6,8 +6,14 @@ same members are judged in the same way as the time before: those verdicts are k
 
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import lru_cache
+from operator import attrgetter
 
-from coord.core.state import HISTORY_PER_GROUP, Transition
+from coord.core.ids import MemberId
+from coord.core.state import HISTORY_PER_GROUP, Transition, Verdict
+
+COMMON_VERDICTS = 1024
+"""Groups share verdicts, too, where their members have the same names: a hundred hosts' worth."""
 
 
 def appended(history: tuple[Transition, ...], transition: Transition) -> tuple[Transition, ...]:
@@ -23,8 +29,17 @@ def restored(transitions: Iterable[Transition]) -> tuple[Transition, ...]:
 def _sharing(
     last: tuple[Transition, ...], transitions: Iterable[Transition]
 ) -> Iterable[Transition]:
-    known = {verdict: verdict for one in last for verdict in one.verdicts}
+    known = {_said(verdict): verdict for one in last for verdict in one.verdicts}
     for transition in transitions:
-        verdicts = tuple([known.get(verdict, verdict) for verdict in transition.verdicts])
-        known = dict(zip(verdicts, verdicts, strict=True))
+        said = list(map(_said, transition.verdicts))
+        verdicts = tuple([known.get(words) or _verdict(*words) for words in said])
+        known = dict(zip(said, verdicts, strict=True))
         yield replace(transition, verdicts=verdicts) if verdicts else transition
+
+
+_said = attrgetter("member", "accepted", "reason")
+
+
+@lru_cache(maxsize=COMMON_VERDICTS)
+def _verdict(member: MemberId, accepted: bool, reason: str) -> Verdict:
+    return Verdict(member=member, accepted=accepted, reason=reason)

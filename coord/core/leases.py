@@ -14,6 +14,7 @@ one machine is ever compared with a time of another.
 
 from collections import deque
 from collections.abc import Iterable
+from functools import lru_cache
 
 from coord.core.ids import Handle, LogIndex, MonoMs
 
@@ -33,6 +34,7 @@ def holder_deadline_ms(sent_at_ms: int, ttl_ms: int, drift_ppm: int) -> MonoMs:
     return MonoMs(sent_at_ms + ttl_ms * (PPM - drift_ppm) // PPM)
 
 
+@lru_cache  # All sessions of one lease then share the number.
 def judge_wait_ms(ttl_ms: int, drift_ppm: int) -> int:
     """How long a node waits, on its own clock, from holding a session's newest renewal until it may
     propose the session's end."""

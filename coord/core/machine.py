@@ -103,7 +103,7 @@ def _renew(state: State, index: LogIndex, command: Renew) -> list[Event]:
             unheeded.append(handle)
             continue
         renewed[Handle(handle)] = (index, sequence)
-        handles.append(handle)
+        handles.append(session.handle)  # The same number, but one that is in memory anyway.
         sequences.append(sequence)
     events: list[Event] = [Renewed(index, tuple(handles), tuple(sequences), tuple(unheeded))]
     for taken in command.taken:

@@ -351,24 +351,25 @@ class State:
         members of ten thousand groups would take longer to copy than a node may stand still: each
         group's are copied when it changes for the first time after this."""
         self.unshared = {}
+        # Not dict(...): that inserts key by key as soon as one was ever deleted.
         return State(
             settings=self.settings,
             applied=self.applied,
             digest=self.digest,
             highest_term=self.highest_term,
             last_handle=self.last_handle,
-            groups=dict(self.groups),
-            members=dict(self.members),
-            sessions=dict(self.sessions),
-            handles=dict(self.handles),
-            renewed=dict(self.renewed),
-            closed_places=dict(self.closed_places),
-            history=dict(self.history),
+            groups=self.groups.copy(),
+            members=self.members.copy(),
+            sessions=self.sessions.copy(),
+            handles=self.handles.copy(),
+            renewed=self.renewed.copy(),
+            closed_places=self.closed_places.copy(),
+            history=self.history.copy(),
             audit=self.audit,
-            requests=dict(self.requests),
+            requests=self.requests.copy(),
             seeded=self.seeded,
-            drills=dict(self.drills),
-            appointments=dict(self.appointments),
+            drills=self.drills.copy(),
+            appointments=self.appointments.copy(),
             quiet_ms=self.quiet_ms,
             roster=self.roster,
         )

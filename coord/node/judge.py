@@ -191,9 +191,9 @@ class Judge:
         session = state.sessions.get(handle)
         if session is None or self._report_sequence.get(handle, -1) > message.sequence:
             return
-        self._report_sequence[handle] = message.sequence
+        self._report_sequence[session.handle] = message.sequence
         known, report = self.reports.get(handle), report_of(message)
-        self.reports[handle] = report
+        self.reports[session.handle] = report
         if known is None or known.health != report.health:
             self.planner.touch(session.group)
 

@@ -117,7 +117,7 @@ def _tuple_turns(item: Any) -> tuple[Turn | None, Turn | None]:
         part = codec(item)
         return (
             lambda records: [part.fields_of(record) for record in records],
-            lambda messages: tuple([part.record_of(message) for message in messages]),
+            lambda messages: tuple([part.record_of(message) for message in messages[:]]),
         )
     if get_origin(item) is tuple:
         return labels_out, labels_back
@@ -130,7 +130,7 @@ def labels_out(pairs: Any) -> list[dict[str, str]]:
 
 
 def labels_back(labels: Any) -> tuple[tuple[str, str], ...]:
-    return tuple([(label.name, label.value) for label in labels])
+    return tuple([(label.name, label.value) for label in labels]) if labels else ()
 
 
 def _unless_none(turn: Turn) -> Turn:

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from coord.core.agenda import Appointment
 from coord.core.history import restored
-from coord.core.ids import GroupName, Handle, LogIndex
+from coord.core.ids import GroupName, LogIndex
 from coord.core.nodes import Roster
 from coord.core.state import (
     Audit,
@@ -64,12 +64,12 @@ def _parts(state: State) -> Iterator[bytes]:
             members=[{"group": group, "members": [fields_of(one) for one in members.values()]}]
         )
     yield from _written_of("sessions", Session, state.sessions.values())
-    renewed = [state.renewed.get(handle, _NOT_RENEWED) for handle in state.sessions]
-    yield _written(
-        renewed_index=[index for index, _ in renewed],
-        renewed_sequence=[sequence for _, sequence in renewed],
-        closed_places=labels_out(state.closed_places.items()),
-    )
+    renewals = record_pb2.State(closed_places=labels_out(state.closed_places.items()))
+    for handles in _some(state.sessions):
+        renewed = [state.renewed.get(handle, _NOT_RENEWED) for handle in handles]
+        renewals.renewed_index.extend([index for index, _ in renewed])
+        renewals.renewed_sequence.extend([sequence for _, sequence in renewed])
+    yield renewals.SerializeToString(deterministic=True)
     for transitions in state.history.values():
         yield from _written_of("history", Transition, transitions)
     yield from _written_of("audit", Audit, state.audit)
@@ -169,8 +169,11 @@ def _some(records: Iterable[T]) -> Iterator[list[T]]:
 
 
 def _check_derivable(state: State) -> None:
-    handles: dict[Any, Handle] = {session.id: key for key, session in state.sessions.items()}
-    if state.handles != handles:
+    """One by one: while whole dictionaries are compared, no other thread gets a turn."""
+    handles, sessions = state.handles, state.sessions
+    if len(handles) != len(sessions) or any(
+        handles.get(session.id) != handle for handle, session in sessions.items()
+    ):
         raise BrokenInvariant("the index of sessions by id is not that of the live sessions")
-    if not state.renewed.keys() <= state.sessions.keys():
+    if any(handle not in sessions for handle in state.renewed):
         raise BrokenInvariant("renewals are noted for sessions that are not live")

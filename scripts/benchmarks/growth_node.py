@@ -231,13 +231,14 @@ async def grow(node: Filled, sessions: int) -> dict[str, float]:
             began_s = time.monotonic()
             await node.save()
             save_s = time.monotonic() - began_s
+        used_bytes = resident_bytes()  # Before `failover_us` makes its copy.
         return {
             "cpu_ms_per_heartbeat": used_ms / sessions,
             "apply_us": node.failover_us(),
             "snapshot_ms": save_s * 1000,
             "stall_ms": felt.worst_ms,
-            "rss_mb": resident_bytes() / 1e6,
-            "kb_per_session": (resident_bytes() - base_bytes) / 1000 / sessions,
+            "rss_mb": used_bytes / 1e6,
+            "kb_per_session": (used_bytes - base_bytes) / 1000 / sessions,
         }
 
 

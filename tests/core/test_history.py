@@ -31,3 +31,8 @@ def test_equal_verdicts_are_kept_once_and_nothing_else_changes() -> None:
         assert list(found) == made
         assert found[1].verdicts[0] is found[0].verdicts[0]
         assert found[1].verdicts[1] is not found[0].verdicts[1]
+
+
+def test_groups_whose_members_have_the_same_names_share_verdicts() -> None:
+    (one,), (other,) = (appended((), transition(index, "healthy")) for index in (1, 2))
+    assert one.verdicts[0] is other.verdicts[0]
