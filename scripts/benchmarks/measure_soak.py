@@ -118,7 +118,8 @@ async def soak(
             await asyncio.sleep(SAMPLE_S)
     lost, samples = seen["lost"], []
     began_s = time.monotonic()
-    trouble = asyncio.create_task(troubles(cluster))
+    faults: list[str] = []
+    trouble = asyncio.create_task(troubles(cluster, faults))
     while (passed_s := time.monotonic() - began_s) < seconds:
         samples.append(Sample.of(cluster, passed_s))
         print(samples[-1].line(seen), file=sys.stderr, flush=True)
@@ -132,23 +133,27 @@ async def soak(
     return verdict(samples, list(cluster.nodes)[:-1]) | {
         "members": members,
         "minutes": round(seconds / 60, 1),
-        "faults": int(seconds / EVERY_S),
+        "faults": len(faults),
         "roles_lost": seen["lost"] - lost,
     }
 
 
-async def troubles(cluster: LocalCluster) -> None:
-    """Until cancelled; then nobody is left frozen."""
+async def troubles(cluster: LocalCluster, faults: list[str]) -> None:
+    """Until cancelled; then nobody is left frozen. Notes whom it hits in `faults`."""
     *living, mortal = cluster.nodes.values()
+    due_s = time.monotonic()
     while True:
-        await asyncio.sleep(EVERY_S)
         held_s = random.uniform(*HELD_S)
-        if random.random() < 0.5:
+        victim = mortal if random.random() < 0.5 else random.choice(living)
+        faults.append(victim.name)
+        if victim is mortal:
             await cluster.kill(mortal.name)
             await asyncio.sleep(held_s)
             await cluster.start(mortal.name)
         else:
-            await freeze(random.choice(living), held_s)
+            await freeze(victim, held_s)
+        due_s += EVERY_S
+        await asyncio.sleep(due_s - time.monotonic())
 
 
 async def freeze(node: LocalNode, held_s: float) -> None:
