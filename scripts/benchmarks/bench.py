@@ -6,6 +6,7 @@ import asyncio
 import importlib
 import inspect
 import json
+import resource
 import signal
 import sys
 from collections.abc import Mapping
@@ -48,8 +49,10 @@ def main() -> None:
     found = measurements()
     options = argparse.ArgumentParser(prog="./scripts/bench", description=__doc__)
     options.add_argument("name", choices=found, nargs="?", help="with --peers: `peers`, if none")
-    options.add_argument("--json", action="store_true", help="one JSON object on the last line")
-    options.add_argument("--quick", action="store_true", help="fewer rounds: under a minute")
+    options.add_argument("--json", action="store_true", help="one JSON object; the table on stderr")
+    options.add_argument(
+        "--quick", action="store_true", help="fewer rounds: most take under a minute"
+    )
     options.add_argument("--peers", help="beside these, such as etcd,zookeeper")
     options.add_argument(
         "--times",
@@ -70,6 +73,9 @@ def main() -> None:
     only = {name: value for name in OPTIONS if (value := getattr(chosen, name)) is not None}
     if unknown := only.keys() - inspect.signature(module.measure).parameters.keys():
         options.error(f"`{chosen.name}` does not know --{unknown.pop()}")
+    # For nodes and crowds: the usual 1,024 open files are too few.
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     try:
         figures = asyncio.run(run(module, quick=chosen.quick, **only))
     except asyncio.CancelledError:
@@ -77,7 +83,10 @@ def main() -> None:
     except (CoordError, TimeoutError) as error:
         sys.exit(f"nothing was measured: {error!r}")
     # A measurement may have a table of its own.
-    print(json.dumps(figures) if chosen.json else getattr(module, "table", table)(figures))
+    told = getattr(module, "table", table)(figures)
+    print(told, file=sys.stderr if chosen.json else sys.stdout, flush=True)
+    if chosen.json:
+        print(json.dumps(figures))
 
 
 if __name__ == "__main__":

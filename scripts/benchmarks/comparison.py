@@ -1,15 +1,44 @@
 """What was measured of several systems, as tables in Markdown: the best of a row is bold."""
 
+import sys
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from statistics import median
+from typing import Any, NamedTuple
 
-POSTGRES = "postgres"
+POSTGRES, SCALE = "postgres", "scale"
 TITLES = {
     "coord, agent": "coord, an agent on each host",
     "patroni": "Patroni",
     "zookeeper": "ZooKeeper",
     "sentinel": "Redis Sentinel",
 }
+
+
+def tell(progress: str) -> None:
+    """For whoever waits, and for what is known if it ends early."""
+    print(progress, file=sys.stderr, flush=True)
+
+
+class Samples:
+    """What was measured of one system, several times."""
+
+    def __init__(self, system: str) -> None:
+        self._system = system
+        self._values: dict[str, list[float]] = {}
+
+    def add(self, figures: Mapping[str, float]) -> None:
+        for name, value in figures.items():
+            self._values.setdefault(name, []).append(value)
+            tell(f"{self._system}: {name} {short(value)}")
+
+    def figures(self) -> dict[str, Any]:
+        """Medians, each with its least and greatest value (..._spread) and their number (..._n)."""
+        found: dict[str, Any] = {}
+        for name, values in self._values.items():
+            found[name] = round(median(values), 4)
+            found[f"{name}_spread"] = [round(min(values), 4), round(max(values), 4)]
+            found[f"{name}_n"] = len(values)
+        return found
 
 
 class Row(NamedTuple):
@@ -40,12 +69,13 @@ class Row(NamedTuple):
 ROWS = (
     Row("a primary may be silent for", "lease"),
     Row("... and other settings", "settings"),
+    Row("... the next smaller setting", "too_short"),
     Row("a primary that is cut off", "cut_off"),
     Row("primary killed: nobody is primary for", "failover_ms", "ms"),
     Row("... and the coordinators' leader with it", "failover_leader_ms", "ms"),
     Row("that leader alone killed: primaries replaced", "lost_of"),
     Row("no way back to a primary, set up anew", "stuck"),
-    Row("CPU of all nodes for a heartbeat", "cpu_ms_per_heartbeat", "ms"),
+    Row("CPU of all nodes for a heartbeat, 1,000 members", "cpu_ms_per_heartbeat", "ms"),
     Row("... members that lost their session", "lost"),
     Row("memory of all nodes for a member", "kib_per_member", "KiB"),
     Row("three idle nodes", "idle_mb", "MB"),
@@ -56,34 +86,55 @@ ROWS = (
     Row("a change, until 1,000 watchers were told", "told_ms", "ms"),
 )
 DATABASES = (
-    Row("the primary's host is lost", "host_s", "s"),
-    Row("its server is killed", "server_s", "s"),
+    Row("settings", "settings"),
+    Row("the primary's host is lost: nobody can pay for", "host_s", "s"),
+    Row("... and the coordinators' leader with it", "host_leader_s", "s"),
+    Row("its server alone is killed", "server_s", "s"),
+    Row("that leader alone killed: primaries replaced", "lost_of"),
+    Row("acknowledged payments lost (asynchronous replication)", "lost_transactions"),
+)
+CROWDS = (
+    Row("members that a node held", "held_per_node"),
+    Row("lost", "lost"),
+    Row("CPU of all nodes for a heartbeat", "cpu_ms_per_heartbeat", "ms"),
+    Row("memory for a member", "kib_per_member", "KiB"),
+    Row("ack p50", "ack_p50_ms", "ms"),
+    Row("ack p99", "ack_p99_ms", "ms"),
 )
 
 
-def table(figures: Mapping[str, object]) -> str:
-    """The systems beside each other; and PostgreSQL under two of them, if it was measured."""
+def table(figures: Mapping[str, Any]) -> str:
+    """The systems beside each other; their crowds; and PostgreSQL, if it was measured."""
     systems = {name: one for name, one in figures.items() if isinstance(one, dict)}
-    postgres = systems.pop(POSTGRES, None)
-    told = [f"On {figures['machine']}:", "", *markdown("", systems, ROWS)]
-    if postgres:
-        databases = {
-            who: {"host_s": postgres[f"{who}_s"], "server_s": postgres[f"{who}_restart_s"]}
-            for who in ("coord", "patroni")
-        }
-        title = "PostgreSQL: nobody can pay, where"
-        told += ["", *markdown(title, databases, DATABASES)]
-    return "\n".join(told)
+    postgres, scale = systems.pop(POSTGRES, None), systems.pop(SCALE)
+    told = [f"On {figures['machine']}:", markdown("", systems, ROWS), scale_table(scale)]
+    return "\n\n".join([*told, postgres_table(postgres)] if postgres else told)
 
 
-def markdown(
-    title: str, systems: Mapping[str, Mapping[str, object]], rows: Sequence[Row]
-) -> list[str]:
+def postgres_table(figures: Mapping[str, Any]) -> str:
+    return markdown("PostgreSQL", {who: figures[who] for who in ("coord", "patroni")}, DATABASES)
+
+
+def scale_table(crowds: Mapping[str, Mapping[str, Mapping[str, object]]]) -> str:
+    """A line for each crowd and system."""
+    lines = [["members", "", *(row.title for row in CROWDS)]]
+    for crowd, systems in crowds.items():
+        columns = [row.cells(list(systems.values())) for row in CROWDS]
+        for place, (name, *cells) in enumerate(zip(systems, *columns, strict=True)):
+            lines.append(["" if place else crowd, TITLES.get(name, name), *cells])
+    return ruled(lines)
+
+
+def markdown(title: str, systems: Mapping[str, Mapping[str, object]], rows: Sequence[Row]) -> str:
     lines = [[title, *(TITLES.get(name, name) for name in systems)]]
-    lines.append(["---"] * len(lines[0]))
     cells = {row.title: row.cells(list(systems.values())) for row in rows}
     lines += [[title, *told] for title, told in cells.items() if any(told)]
-    return [f"| {' | '.join(cells)} |" for cells in lines]
+    return ruled(lines)
+
+
+def ruled(lines: Sequence[Sequence[str]]) -> str:
+    head, *rest = lines
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in (head, ["---"] * len(head), *rest))
 
 
 def short(value: float) -> str:

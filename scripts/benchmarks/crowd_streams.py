@@ -1,8 +1,9 @@
 """Members of coord that only heartbeat, some or all of them on each connection.
 
-python crowd_streams.py FIRST MEMBERS STREAMS JOINING_S, with the nodes in COORD_ENDPOINTS.
+Arguments: see `lean.gather`.
 """
 
+import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -25,6 +26,7 @@ class Stream(LeanStream):
         self._sent: dict[int, float] = {}
 
     def began(self) -> None:
+        super().began()
         for number in self.numbers:
             self._join(f"group-{number // GROUP_SIZE}", f"member-{number}")
 
@@ -32,7 +34,8 @@ class Stream(LeanStream):
         self._ask(open=member_pb2.Open(group=group, member=name, request_id=name))
 
     def _ask(self, **kind: Any) -> None:
-        self.say(member_pb2.SessionRequest(**kind).SerializeToString())
+        if not self.transport.is_closing():
+            self.say(member_pb2.SessionRequest(**kind).SerializeToString())
 
     def heard(self, message: bytes) -> None:
         response = member_pb2.SessionResponse.FromString(message)
@@ -42,32 +45,24 @@ class Stream(LeanStream):
                 self.crowd.acks += len(acks)
                 # Those of one message were sent together.
                 if sent := self._sent.pop(acks[0].sequence, None):
-                    self.crowd.ack_ms.append(round(1000 * (self.loop.time() - sent), 1))
+                    self.renewed(sent)
             case "opened":
-                self.crowd.opened += 1
                 self._sessions.append(response.opened.session_id)
-                if len(self._sessions) == 1:
-                    self._heartbeat_s = response.opened.heartbeat.ToMilliseconds() / 1000
-                    self._due = self.loop.time()
-                    self._beat()
+                self.opened()
             case "closed":
-                self.crowd.lost.append(response.closed.reason)
+                self.transport.abort()
             case "open_failed":
                 # Too many at once for the nodes: the same wish again.
                 failed = response.open_failed
                 self.loop.call_later(1.0, self._join, failed.group, failed.member)
 
-    def _beat(self) -> None:
-        if self.gone:
-            return
+    def beat(self) -> None:
         self._sequence += 1
-        self._sent[self._sequence] = self.loop.time()
+        self._sent[self._sequence] = time.monotonic()
         self._sent.pop(self._sequence - 100, None)
         number = self._sequence
         beats = [member_pb2.Beat(session_id=one, sequence=number) for one in self._sessions]
         self._ask(beats=member_pb2.Beats(beats=beats))
-        self._due += self._heartbeat_s
-        self.loop.call_at(self._due, self._beat)
 
 
 if __name__ == "__main__":

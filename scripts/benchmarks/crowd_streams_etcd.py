@@ -1,21 +1,17 @@
 """Leases of etcd that are only renewed, some or all of them on each connection.
 
-python crowd_streams_etcd.py FIRST MEMBERS STREAMS JOINING_S LEASE_S, with the nodes in
-COORD_ENDPOINTS.
+Arguments: see `lean.gather`.
 """
 
-import json
-import sys
+import time
 from collections import deque
 from collections.abc import Iterator, Sequence
+from math import ceil
 
-import aiohttp
 import uvloop
 
 from coord.server.outbox import varint
 from lean import Crowd, LeanStream, gather
-
-LEASE_S = int(sys.argv[5])
 
 
 class Stream(LeanStream):
@@ -28,35 +24,31 @@ class Stream(LeanStream):
         """When each answer that is still to come was asked for: they come in order."""
 
     def began(self) -> None:
-        host, port = self._transport.get_extra_info("peername")
-        self._joining = self.loop.create_task(self._join(f"http://{host}:{port}/v3/lease/grant"))
+        super().began()
+        self._join()
 
-    async def _join(self, grant: str) -> None:
-        self._due = self.loop.time()
-        self._beat()
-        async with aiohttp.ClientSession() as session:
-            for _ in self.numbers:
-                async with session.post(grant, data=json.dumps({"TTL": LEASE_S})) as answer:
-                    lease = int((await answer.json(content_type=None))["ID"])
-                self._leases.append(b"\x08" + varint(lease))
-                self.crowd.opened += 1
+    def _join(self) -> None:
+        self._wanted = varint(self.numbers[len(self._leases)] + 1)
+        lease = b"\x08" + varint(ceil(self.crowd.lease_s)) + b"\x10" + self._wanted
+        self.call("/etcdserverpb.Lease/LeaseGrant", lease)
+
+    def answered(self) -> None:
+        self._leases.append(b"\x08" + self._wanted)
+        self.opened()
+        if len(self._leases) < len(self.numbers):
+            self._join()
 
     def heard(self, message: bytes) -> None:
-        self.crowd.ack_ms.append(round(1000 * (self.loop.time() - self._sent.popleft()), 1))
         if dict(fields(message)).get(3):
             self.crowd.acks += 1
+            self.renewed(self._sent.popleft())
         else:
-            self.crowd.lost.append("the lease has run out")
+            self.transport.abort()  # The lease has run out.
 
-    def _beat(self) -> None:
-        if self.gone:
-            return
+    def beat(self) -> None:
         # A message each, there is none for several; but all in one go.
-        self._sent.extend([self.loop.time()] * len(self._leases))
-        if self._leases:
-            self.say(*self._leases)
-        self._due += LEASE_S / 3
-        self.loop.call_at(self._due, self._beat)
+        self._sent.extend([time.monotonic()] * len(self._leases))
+        self.say(*self._leases)
 
 
 def fields(message: bytes) -> Iterator[tuple[int, int]]:

@@ -8,15 +8,18 @@ from telling import HEARTBEAT_S, LEASE_S, Count, gather
 
 PING = struct.pack(">iii", 8, -2, 11)
 """Length, the number of all pings, what a ping is called."""
-CONNECT = struct.pack(">iiqiqi16x", 44, 0, 0, LEASE_S * 1000, 0, 16)
-"""Length, version, newest change seen, how long the session lives, its id (none yet), password."""
 count = Count()
+
+
+def connect(lease_ms: int) -> bytes:
+    """Length, version, newest change seen, how long the session lives, its id (none), password."""
+    return struct.pack(">iiqiqi16x", 44, 0, 0, lease_ms, 0, 16)
 
 
 async def live(address: str, number: int) -> None:
     host, port = address.split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
-    writer.write(CONNECT)
+    writer.write(connect(LEASE_S * 1000))
     await answer(reader)
 
     async def beat() -> None:

@@ -64,7 +64,10 @@ async def measure_crowd(cluster: LocalCluster, program: Sequence[str], seconds: 
 async def measure_load(cluster: LocalCluster, program: Sequence[str]) -> dict[str, float]:
     """`program` is a load, as in loads.py. Nothing, if it does not come to an end."""
     log = cluster.folder / "load.log"
-    load = await spawn(*program, log=log, pipe=True, endpoints=cluster.endpoints)
+    # Changes go to the first node. Whether that one leads must not be left to chance.
+    leader = cluster.nodes[await cluster.leader()].api
+    endpoints = sorted(cluster.endpoints, key=lambda endpoint: endpoint != leader)
+    load = await spawn(*program, log=log, pipe=True, endpoints=endpoints)
     try:
         async with asyncio.timeout(LOAD_PATIENCE_S):
             told, _ = await load.communicate()

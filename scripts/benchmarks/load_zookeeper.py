@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 
-from crowd_zookeeper import PING, answer
+from crowd_zookeeper import PING, answer, connect
 from loads import loaded
 
 PATH = struct.pack(">i5s", 5, b"/load")
@@ -19,8 +19,7 @@ CREATE, GET, SET = 1, 4, 5
 ANY_VERSION = -1
 PINGED, NEWS = -2, -1
 LEASE_MS, PING_S = 30_000, 10.0
-CONNECT = struct.pack(">iiqiqi16x", 44, 0, 0, LEASE_MS, 0, 16)
-"""As a crowd does; but nobody shall be lost here because this program is busy."""
+"""Nobody shall be lost here because this program is busy."""
 
 
 class Tree:
@@ -73,7 +72,7 @@ async def tree() -> AsyncIterator[Tree]:
     addresses = os.environ["COORD_ENDPOINTS"].split(",")
     host, port = addresses[next(connections) % len(addresses)].split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
-    writer.write(CONNECT)
+    writer.write(connect(LEASE_MS))
     await answer(reader)
     made = Tree(reader, writer)
     tasks = [asyncio.create_task(made.listen()), asyncio.create_task(made.stay())]

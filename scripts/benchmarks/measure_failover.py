@@ -1,9 +1,8 @@
 """From SIGKILL of the primary to the standby's own promote callback."""
 
-import asyncio
-import time
 from statistics import median
 
+from blows import failover_ms
 from times import USUAL, Times
 from troupe import troupe
 
@@ -14,17 +13,7 @@ async def measure(
     delays_ms = []
     async with troupe(settings=times.settings) as company:
         for _ in range(5 if quick else 20):
-            victim = await company.complete()
-            leader = await company.cluster.leader()
-            at_ns = time.monotonic_ns()
-            await asyncio.gather(
-                company.kill(victim.name),
-                *([company.cluster.kill(leader)] if with_leader else []),
-            )
-            _, promoted = await company.primary(after_ns=at_ns)
-            delays_ms.append((promoted.at_ns - at_ns) / 1e6)
-            await company.cluster.start(leader)
-            await company.enter(victim.name)
+            delays_ms.append(await failover_ms(company, with_leader=with_leader))
     return {
         "lease_ms": times.lease,
         "n": len(delays_ms),

@@ -1,7 +1,6 @@
 """How many primaries lose their role when only the Raft leader is killed."""
 
-import asyncio
-
+from blows import costs_a_role
 from times import USUAL, Times
 from troupe import troupe
 
@@ -10,13 +9,5 @@ async def measure(quick: bool, times: Times = USUAL) -> dict[str, float]:
     trials, lost = 5 if quick else 20, 0
     async with troupe(settings=times.settings) as company:
         for _ in range(trials):
-            actor = await company.complete()
-            term = actor.changes[-1].term
-            leader = await company.cluster.leader()
-            await company.cluster.kill(leader)
-            # A role that is lost is lost within the lease: nothing renews it after that.
-            await asyncio.sleep(2 * times.lease / 1000)
-            holder, _ = await company.primary()
-            lost += (holder.name, holder.changes[-1].term) != (actor.name, term)
-            await company.cluster.start(leader)
+            lost += await costs_a_role(company, times.lease)
     return {"lease_ms": times.lease, "trials": trials, "roles_lost": lost}

@@ -1,64 +1,98 @@
 """PostgreSQL: from the end of a primary to the first payment on the next one, beside Patroni with
-etcd. All processes of the primary's host are killed in one stroke; then the server alone."""
+etcd, in turns. Killed are: the server alone; all processes of its host in one stroke; those and the
+coordinators' leader; that leader alone."""
 
 import asyncio
+import random
 import sys
 import time
 from pathlib import Path
-from statistics import median
 
 import psycopg
 
+from comparison import Samples, postgres_table
 from coord.agent.postgres_settings import newest_programs
 from coord.errors import Unavailable
 
 sys.path.append(str(Path(__file__).parents[2] / "examples/postgres"))
 
-from patroni import PatroniTrio, install
+from patroni import SETTINGS, PatroniTrio, install
 from payer import Payer
 from trio import FIRST_SQL, Trio
 
+LEASE_S = 3
 
-async def measure(quick: bool) -> dict[str, float]:
+table = postgres_table
+
+
+async def measure(quick: bool) -> dict[str, object]:
     programs = newest_programs()
     if programs is None:
         raise Unavailable("PostgreSQL's server is not installed")
     install()
     rounds = 1 if quick else 3
-    async with Trio(lease="3s") as trio:
-        ours = await _through(trio, rounds)
-    async with PatroniTrio(programs) as patroni:
+    async with Trio(lease=f"{LEASE_S}s") as trio, PatroniTrio(programs) as patroni:
         async with await psycopg.AsyncConnection.connect(patroni.dsn()) as server:
             await server.execute(FIRST_SQL)
-        theirs = await _through(patroni, rounds)
+        both = Database("coord", trio, LEASE_S), Database("patroni", patroni, SETTINGS["ttl"])
+        for _ in range(rounds):
+            for figure in ("server_s", "host_s", "host_leader_s"):
+                for database in both:
+                    await database.kill_primary(figure)
+            for database in both:
+                await database.kill_leader()
+    ours, theirs = (
+        one.samples.figures()
+        | {"lost_transactions": one.lost, "lost_of": f"{one.replaced} of {rounds}"}
+        for one in both
+    )
     return {
-        "coord_s": round(ours[0], 2),
-        "patroni_s": round(theirs[0], 2),
-        "ratio": round(theirs[0] / ours[0], 1),
-        "lost_transactions": ours[2],
-        "patroni_lost_transactions": theirs[2],
-        "coord_restart_s": round(ours[1], 2),
-        "patroni_restart_s": round(theirs[1], 2),
-        "restart_ratio": round(theirs[1] / ours[1], 1),
+        "coord_s": ours["host_s"],
+        "patroni_s": theirs["host_s"],
+        "ratio": round(theirs["host_s"] / ours["host_s"], 1),
+        "lost_transactions": ours["lost_transactions"],
+        "patroni_lost_transactions": theirs["lost_transactions"],
+        "coord_restart_s": ours["server_s"],
+        "patroni_restart_s": theirs["server_s"],
+        "restart_ratio": round(theirs["server_s"] / ours["server_s"], 1),
+        "coord": ours | {"settings": f"lease {LEASE_S} s"},
+        "patroni": theirs | {"settings": "ttl {ttl} s, loop_wait {loop_wait} s".format(**SETTINGS)},
     }
 
 
-async def _through(trio: Trio | PatroniTrio, rounds: int) -> tuple[float, float, int]:
-    """Medians for a lost host and a killed server, and how many acknowledged payments were lost."""
-    payer = Payer(trio.dsn())
-    payer.begin()
-    await payer.paid_after(0)
-    hosts: list[float] = []
-    servers: list[float] = []
-    for _ in range(rounds):
-        for delays, kill in ((servers, trio.kill_server), (hosts, trio.kill_host)):
-            victim = await trio.complete()
-            # Not always in the same phase of anybody's rhythm.
-            await asyncio.sleep(time.monotonic() % 3)
-            at_s = time.monotonic()
-            await kill(victim)
-            delays.append(await payer.back_after(at_s) - at_s)
-        await trio.revive(victim)
-    await payer.finish()
-    await trio.complete()
-    return median(hosts), median(servers), len(await payer.lost())
+class Database:
+    """Three servers, and what became of them."""
+
+    def __init__(self, name: str, trio: Trio | PatroniTrio, lease_s: int) -> None:
+        self.samples = Samples(name)
+        self.lost = self.replaced = 0
+        self._trio, self._lease_s = trio, lease_s
+
+    async def kill_primary(self, figure: str) -> None:
+        """While a customer pays. Returns when all is whole again."""
+        trio, payer = self._trio, Payer(self._trio.dsn(), first=time.monotonic_ns())
+        victim, leader = await trio.complete(), await trio.cluster.ready()
+        payer.begin()
+        await payer.paid_after(0)
+        # Not always in the same phase of its rhythm.
+        await asyncio.sleep(random.uniform(0, self._lease_s / 2))
+        at_s = time.monotonic()
+        await (trio.kill_server if figure == "server_s" else trio.kill_host)(victim)
+        if figure == "host_leader_s":
+            await trio.cluster.kill(leader)
+        self.samples.add({figure: await payer.back_after(at_s) - at_s})
+        await payer.finish()
+        await trio.cluster.start(leader)
+        if figure != "server_s":
+            await trio.revive(victim)
+        await trio.complete()
+        self.lost += len(await payer.lost())
+
+    async def kill_leader(self) -> None:
+        trio = self._trio
+        primary, leader = await trio.complete(), await trio.cluster.ready()
+        before = trio.server_pid(primary)  # A primary that steps down ends its server.
+        await trio.cluster.kill(leader)
+        await asyncio.sleep(self._lease_s + 1)
+        await trio.cluster.start(leader)
+        self.replaced += trio.server_pid(await trio.complete()) != before

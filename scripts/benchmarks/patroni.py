@@ -21,8 +21,10 @@ from typing import Any, Self
 
 import psycopg
 
-from coord.daemon.local import LOOPBACK, LocalCluster, spawn
+import rivals
+from coord.daemon.local import LOOPBACK, spawn
 from coord.errors import Unavailable
+from rival_etcd import Etcd
 
 ROOT = Path(__file__).parents[2]
 ITS_OWN = ROOT / ".venv/peers/patroni"
@@ -41,11 +43,7 @@ def install() -> None:
         pip = (sys.executable, "-m", "pip", "--quiet", "--python", ITS_OWN / "bin/python")
         wanted = ("install", "patroni[etcd3,psycopg3]")
         subprocess.run((*pip, *wanted), check=True, stdout=sys.stderr)
-    if not shutil.which("etcd"):
-        script = "source scripts/setup && install_system_packages etcd-server"
-        subprocess.run(("bash", "-c", script), check=True, cwd=ROOT, stdout=sys.stderr)
-    if not shutil.which("etcd"):
-        raise Unavailable("etcd is not installed (Debian: etcd-server)")
+    rivals.install([Etcd])
 
 
 class PatroniTrio:
@@ -55,36 +53,15 @@ class PatroniTrio:
         self._programs = programs
         self.folder = Path(tempfile.mkdtemp(prefix="coord-patroni-"))
         self.folder.chmod(0o755)
-        # A cluster without nodes: only its ports are wanted.
-        self._ports = LocalCluster(self.folder / "ports", nodes=0)
-        numbers = iter(self._ports.spare_ports)
+        self.cluster = Etcd(self.folder / "etcd", Etcd.usual)
+        numbers = iter(self.cluster.spare_ports)
         self.ports = {name: next(numbers) for name in MEMBERS}
         self._rest = {name: next(numbers) for name in MEMBERS}
-        self._etcd = [(next(numbers), next(numbers)) for _ in MEMBERS]
         self.processes: dict[str, asyncio.subprocess.Process] = {}
 
     async def __aenter__(self) -> Self:
         try:
-            peers = ",".join(
-                f"e{place}=http://{LOOPBACK}:{peer}" for place, (peer, _) in enumerate(self._etcd)
-            )
-            for place, (peer, client) in enumerate(self._etcd):
-                name = f"e{place}"
-                self.processes[name] = await spawn(
-                    *(
-                        shutil.which("etcd") or "",
-                        "--name",
-                        name,
-                        "--data-dir",
-                        str(self.folder / name),
-                    ),
-                    *("--listen-peer-urls", f"http://{LOOPBACK}:{peer}"),
-                    *("--initial-advertise-peer-urls", f"http://{LOOPBACK}:{peer}"),
-                    *("--listen-client-urls", f"http://{LOOPBACK}:{client}"),
-                    *("--advertise-client-urls", f"http://{LOOPBACK}:{client}"),
-                    *("--initial-cluster", peers),
-                    log=self.folder / f"{name}.log",
-                )
+            await self.cluster.__aenter__()
             for name in MEMBERS:
                 await self.start(name)
             await self.complete()
@@ -126,7 +103,7 @@ class PatroniTrio:
             "scope": "orders",
             "name": name,
             "restapi": {"listen": rest, "connect_address": rest},
-            "etcd3": {"hosts": [f"{LOOPBACK}:{client}" for _, client in self._etcd]},
+            "etcd3": {"hosts": self.cluster.endpoints},
             "bootstrap": {
                 "dcs": {**SETTINGS, "postgresql": {"use_pg_rewind": True, "use_slots": True}},
                 "initdb": [{"encoding": "UTF8"}, "data-checksums"],
@@ -186,10 +163,10 @@ class PatroniTrio:
         await self.start(name)
 
     async def _close(self) -> None:
-        for name, process in self.processes.items():
+        for process in self.processes.values():
             if process.returncode is None:
-                process.terminate() if name in MEMBERS else process.kill()
+                process.terminate()
         for process in self.processes.values():
             await process.wait()
-        await self._ports.close()
+        await self.cluster.close()
         shutil.rmtree(self.folder, ignore_errors=True)

@@ -8,19 +8,20 @@ from collections.abc import Sequence
 from typing import Any
 
 from coord.daemon.local import LocalNode
-from rivals import Rival
+from rivals import Pace, Rival
 
-HEARTBEAT_MS, ELECTION_MS = 20, 200
-"""Its guide wants elections at ten heartbeats and ten round trips at least."""
+HEARTBEATS = 10
+"""In the time until an election, as by default."""
 
 
 class Etcd(Rival):
     package = "etcd-server"
     program = "etcd"
-    lease_ms = 1000
+    ladder = (Pace(1000, 100), Pace(1000, 200), Pace(2000, 200), Pace(3000, 500))
     """Leases are whole seconds."""
+    usual = Pace(3000, 1000)
     cut_off = "stops, if it minds its clock"
-    settings = f"heartbeat {HEARTBEAT_MS} ms, election {ELECTION_MS} ms"
+    timer = "election {} ms"
     member = "member_etcd.py"
     crowd = "crowd_etcd.py"
     load = "load_etcd.py"
@@ -35,8 +36,8 @@ class Etcd(Rival):
             "listen-client-urls": f"http://{node.api}",
             "advertise-client-urls": f"http://{node.api}",
             "initial-cluster": peers,
-            "heartbeat-interval": str(HEARTBEAT_MS),
-            "election-timeout": str(ELECTION_MS),
+            "heartbeat-interval": str(self.pace.timer_ms // HEARTBEATS),
+            "election-timeout": str(self.pace.timer_ms),
             "log-level": "warn",
         }
         return [f"--{key}={value}" for key, value in options.items()]

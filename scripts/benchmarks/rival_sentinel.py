@@ -8,11 +8,9 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from coord.daemon.local import LocalNode
-from rivals import Rival
+from rivals import Pace, Rival
 from troupe import GROUP
 
-SILENT_MS = 500
-"""At 200, a new primary that was just being followed was taken for dead, and replaced again."""
 FAILOVER_TIMEOUT_MS = 2000
 """After a failover that came to nothing, the next one waits twice as long."""
 QUORUM = 2
@@ -21,9 +19,11 @@ QUORUM = 2
 class Sentinel(Rival):
     package = "redis-server"
     program = "redis-server"
-    lease_ms = SILENT_MS
+    ladder = tuple(Pace(ms, FAILOVER_TIMEOUT_MS) for ms in (100, 200, 300, 500, 1000))
+    """It looks at its servers ten times a second."""
+    usual = Pace(3000, FAILOVER_TIMEOUT_MS)
     cut_off = "goes on, beside the new one"
-    settings = f"failover-timeout {FAILOVER_TIMEOUT_MS} ms"
+    timer = "failover-timeout {} ms"
     member = "member_sentinel.py"
 
     def command(self, node: LocalNode) -> Sequence[str]:
@@ -34,8 +34,8 @@ class Sentinel(Rival):
             lines = [
                 f"port {port}\nbind {host}\ndir {self.folder}",
                 f"sentinel monitor {GROUP} {host} {first} {QUORUM}",
-                f"sentinel down-after-milliseconds {GROUP} {SILENT_MS}",
-                f"sentinel failover-timeout {GROUP} {FAILOVER_TIMEOUT_MS}",
+                f"sentinel down-after-milliseconds {GROUP} {self.pace.lease_ms}",
+                f"sentinel failover-timeout {GROUP} {self.pace.timer_ms}",
             ]
             # It writes down there what it learns, too.
             config.write_text("\n".join(lines) + "\n")

@@ -5,22 +5,21 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from coord.daemon.local import LocalNode
-from rivals import Rival
+from rivals import Pace, Rival
 
 LIBRARY = "/usr/share/java/zookeeper.jar"
 TICK_MS = 50
 """Sessions last two ticks at least, and end at a tick."""
-MOST_CLIENTS = 2000
 
 
 class ZooKeeper(Rival):
     package = "zookeeper"
     program = "java"
     file = LIBRARY
-    lease_ms = 1000
-    """At 800, three of twenty kills of its leader cost a healthy primary its role; here, none."""
+    ladder = tuple(Pace(ms, TICK_MS) for ms in (400, 600, 800, 1000, 1250, 1500, 2000, 3000, 5000))
+    usual = Pace(3000, 1000)
     cut_off = "stops, if it minds its clock"
-    settings = f"tick {TICK_MS} ms"
+    timer = "tick {} ms"
     member = "member_zookeeper.py"
     crowd = "crowd_zookeeper.py"
     load = "load_zookeeper.py"
@@ -31,9 +30,9 @@ class ZooKeeper(Rival):
         (data / "myid").write_text(node.name[1:])
         host, port = node.api.split(":")
         lines = [
-            f"tickTime={TICK_MS}\ninitLimit=50\nsyncLimit=10",
+            f"tickTime={self.pace.timer_ms}\ninitLimit=50\nsyncLimit=10",
             f"dataDir={data}\nclientPortAddress={host}\nclientPort={port}",
-            f"maxSessionTimeout=60000\nmaxClientCnxns={MOST_CLIENTS}\nadmin.enableServer=false",
+            "maxSessionTimeout=60000\nmaxClientCnxns=0\nadmin.enableServer=false",
             "4lw.commands.whitelist=srvr",
             # Between nodes it needs two ports: one for the log, one for elections.
             *(f"server.{one.name[1:]}={one.peer}:{one.http.split(':')[1]}"

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from coord.daemon.local import POLL_S, START_S, LocalCluster, LocalNode, spawn
 from coord.errors import Unavailable
@@ -19,6 +19,13 @@ LIBRARIES = ("aetcd", "kazoo", "redis")
 """What members speak with their coordinators through; the ones people use, from PyPI."""
 
 
+class Pace(NamedTuple):
+    lease_ms: int
+    """How long a primary may be silent."""
+    timer_ms: int
+    """The other time that its failovers depend on: see `Rival.timer`."""
+
+
 class Rival(LocalCluster):
     """Its nodes, their ports, how to start, kill and find them: all but what is its own."""
 
@@ -28,10 +35,12 @@ class Rival(LocalCluster):
     """What a node runs."""
     file: ClassVar[str] = ""
     """What else it brings, where others have that program, too."""
-    settings: ClassVar[str]
-    """For the table: what was changed of its defaults."""
-    lease_ms: ClassVar[int]
-    """How long a primary may be silent."""
+    timer: ClassVar[str]
+    """What it calls `Pace.timer_ms`, with {} for the number."""
+    ladder: ClassVar[Sequence[Pace]]
+    """The settings to try for a quick failover, the smallest first."""
+    usual: ClassVar[Pace]
+    """For everything else: quick timers would cost it CPU, and leaders under load."""
     cut_off: ClassVar[str]
     """What a primary does that reaches nobody any more."""
     member: ClassVar[str]
@@ -42,8 +51,9 @@ class Rival(LocalCluster):
     load: ClassVar[str | None] = None
     """The program that writes and watches. None: it has no log to write to."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, pace: Pace) -> None:
         super().__init__(folder, settings="")
+        self.pace = pace
 
     @classmethod
     def installed(cls) -> bool:
@@ -81,7 +91,7 @@ class Rival(LocalCluster):
     def program_of(self, name: str) -> Sequence[str]:
         """What a member runs."""
         program = str(Path(__file__).with_name(self.member))
-        return (str(CLIENTS / "bin/python"), program, GROUP, name, str(self.lease_ms))
+        return (str(CLIENTS / "bin/python"), program, GROUP, name, str(self.pace.lease_ms))
 
     async def sees(self, members: int) -> bool:
         """Whether it knows of so many, if it has to be asked."""

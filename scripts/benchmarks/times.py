@@ -37,6 +37,14 @@ class Times(NamedTuple):
 
 
 USUAL = Times(lease=1000, heartbeat=333, election_min=200, election_max=400)
-SHORTEST = Times(lease=350, heartbeat=85, election_min=100, election_max=130)
-"""About the shortest that `config check` allows. Whether a machine is up to it, `leader-kill`
-tells."""
+DEFAULT = USUAL._replace(lease=3000, heartbeat=1000)
+LADDER = (
+    Times(220, 50, 75, 90),
+    Times(250, 50, 80, 110),
+    Times(300, 60, 100, 130),
+    Times(350, 85, 100, 130),
+    Times(500, 100, 150, 200),
+    USUAL,
+)
+"""From about the shortest that `config check` allows. Which of them a machine is up to, `peers`
+finds out."""

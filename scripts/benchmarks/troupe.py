@@ -18,7 +18,7 @@ from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 
 GROUP = "bench"
-PATIENCE_S = 90.0
+PATIENCE_S = 45.0
 """For what takes a second or two on an idle machine. Sentinel alone looks at a replica that came
 back only every ten seconds."""
 POLL_S = 0.005
