@@ -46,6 +46,7 @@ class Connection(asyncio.Protocol):
         "paused",
         "peer",
         "quiet",
+        "unanswered",
         "window",
         "write",
     )
@@ -68,6 +69,8 @@ class Connection(asyncio.Protocol):
         self.peer = ""
         self.quiet = 0
         """How often the server has looked since the client was last heard."""
+        self.unanswered = 0
+        """Pings since then."""
         self._begin = begin
         self._standing = standing
         self._reader = headers.Reader()
@@ -104,7 +107,7 @@ class Connection(asyncio.Protocol):
         self._flush()
 
     def data_received(self, data: bytes) -> None:
-        self.quiet = 0
+        self.quiet = self.unanswered = 0
         if self._rest:
             data = self._rest + data
         try:
@@ -286,6 +289,7 @@ class Connection(asyncio.Protocol):
 
     def ping(self) -> None:
         """Whoever is there answers."""
+        self.unanswered += 1
         self.write(frames.frame(frames.PING, 0, 0, bytes(8)))
 
     def leave(self) -> None:

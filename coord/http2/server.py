@@ -26,6 +26,11 @@ ACCEPT_AGAIN_S: Final = 0.1
 UNHEARD: Final = 2
 """Looks at a quiet connection until it is asked whether somebody is there; as many again, and it is
 closed."""
+UNHEARD_IN_A_CALL: Final = 25
+"""Until it is asked, while it has a call open. A ping costs as much as a heartbeat, and members say
+nothing for a third of their lease: at a look a second, those with a minute's are never asked."""
+PINGS_AT_ONCE: Final = 50
+"""Then others have their turn: thousands of watchers fall silent in the same moment."""
 
 
 class Asked(NamedTuple):
@@ -135,12 +140,16 @@ class Server:
         """A peer that was cut off says nothing, not even goodbye."""
         while True:
             await asyncio.sleep(self._look_s)
+            pings = 0
             for connection in list(self._connections):
                 connection.quiet += 1
-                if connection.quiet > 2 * UNHEARD:
+                if connection.unanswered >= UNHEARD:
                     connection.abort()
-                elif connection.quiet > UNHEARD:
+                elif connection.quiet > (UNHEARD_IN_A_CALL if connection.calls else UNHEARD):
                     connection.ping()
+                    pings += 1
+                    if pings % PINGS_AT_ONCE == 0:
+                        await asyncio.sleep(0)
 
     # ---- calls ----
 

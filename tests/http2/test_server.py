@@ -11,8 +11,11 @@ import grpc.aio
 import pytest
 from hpack import Encoder
 
+from coord.core.state import Settings
 from coord.http2 import frames
+from coord.http2.connection import Connection
 from coord.http2.server import Handler, Server
+from coord.server.serve import LOOK_S
 
 PATIENCE_S = 20
 
@@ -166,6 +169,32 @@ def test_a_connection_whose_other_end_is_silent_is_closed() -> None:
             writer.close()
 
     run(scene)
+
+
+def test_a_caller_is_not_pinged_between_its_heartbeats_but_is_closed_once_it_has_gone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    pinged_at: list[int] = []
+
+    class Watched(Connection):
+        def ping(self) -> None:
+            pinged_at.append(self.quiet)
+            super().ping()
+
+    monkeypatch.setattr("coord.http2.server.Connection", Watched)
+
+    async def scene() -> None:
+        async with serving(look_s=0.02) as (_, _, server):
+            reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
+            asking = [(":path", "/echo/wait"), ("content-type", "application/grpc")]
+            asked = frames.frame(frames.HEADERS, frames.END_HEADERS, 1, Encoder().encode(asking))
+            writer.write(frames.PREFACE + frames.settings({}) + asked)
+            with suppress(ConnectionResetError):
+                await reader.read()
+            writer.close()
+
+    run(scene)
+    assert min(pinged_at) * LOOK_S > Settings().lease_max_ms / 3000
 
 
 def test_whom_tls_does_not_let_in_keeps_nobody_from_being_looked_after() -> None:
