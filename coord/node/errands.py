@@ -6,12 +6,17 @@ of everything that is still open.
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import islice
 
 from coord.core.ids import NodeName
 from coord.errors import CoordError, NotLeader, TooMuch
 
 REQUESTS_MAX = 20_000
 """Requests that may wait at one node; also for its judge to be ready."""
+UNDER_WAY_MAX = 64
+"""Only the oldest so many are sent, the next as those are answered. The leader takes all that he is
+sent in one step, some tenths of a ms each: thousands of members who join at once would keep him
+silent until he is deposed, and then the next one."""
 RESEND_MS = 1000
 """Whatever has no answer by then is sent again."""
 DECLINED_MS = 100
@@ -76,7 +81,7 @@ class Errands:
     def due_in_ms(self, leader: NodeName, now_ms: int) -> int:
         """When this leader should hear something, perhaps once more. There must be something."""
         oldest_ms = now_ms
-        for request in self._requests.values():
+        for request in islice(self._requests.values(), UNDER_WAY_MAX):
             if request.sent_to != leader:
                 return 0
             oldest_ms = min(oldest_ms, request.sent_ms)
@@ -89,7 +94,7 @@ class Errands:
     def requests_due(self, leader: NodeName, now_ms: int) -> list[tuple[str, bytes]]:
         """What this leader should hear now."""
         due = []
-        for request_id, request in self._requests.items():
+        for request_id, request in islice(self._requests.items(), UNDER_WAY_MAX):
             if request.sent_to == leader and now_ms - request.sent_ms < self.resend_ms:
                 continue
             if request.sent_to != leader:

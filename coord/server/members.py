@@ -33,6 +33,7 @@ from coord.server.outbox import WAITING_MAX, Outbox, overflow
 from coord.server.pace import Pace
 from coord.server.roles import Roles
 from coord.server.sessions import Sessions
+from coord.server.turns import Turns
 
 log = logging.getLogger(__name__)
 
@@ -60,6 +61,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._waiting_max = waiting_max
         self._acks = acks or Acks(coordinator, clock)
         self._roles = Roles(coordinator)
+        self._turns = Turns()
         self._lines = Lines(coordinator)
         self._sessions = Sessions(coordinator, clock, chance)
         self._desk = Desk(
@@ -117,6 +119,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             waiting_max=self._waiting_max,
             on_overflow=call.cancel,
             on_closed=lambda session: self._lines.drop(outbox, session),
+            turns=self._turns,
         )
         under_way = self._streams[outbox] = set()
         pace = Pace(self._clock, self._keeper, calling(), lambda: self._lines.live(outbox))

@@ -22,6 +22,7 @@ from coord.core.state import Session
 from coord.errors import CoordError, TooMuch
 from coord.server.headers import Headers
 from coord.server.roles import Roles, release
+from coord.server.turns import Turns
 from coord.wire.api import SESSION_ID_BYTES, length
 
 WAITING_MAX: Final = 10_000
@@ -57,7 +58,10 @@ class Outbox:
         waiting_max: int = WAITING_MAX,
         on_overflow: Callable[[], object] = lambda: None,
         on_closed: Callable[[SessionId], object] = lambda session: None,
+        turns: Turns | None = None,
     ) -> None:
+        """`turns`: where its acks wait with those of other connections. Roles never do."""
+        self._turns = turns or Turns()
         self._headers = headers
         self._roles = roles
         self._heartbeat_ms = heartbeat_ms
@@ -98,7 +102,7 @@ class Outbox:
                 if newest == sequence:
                     del heard[session]
         if self._acks:
-            self._wake()
+            self._turns.add(self.flush)
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
         self.roles_due(session)

@@ -2,7 +2,7 @@
 
 from coord.core.ids import NodeName
 from coord.errors import NotLeader
-from coord.node.errands import DECLINED_MS, Errands
+from coord.node.errands import DECLINED_MS, UNDER_WAY_MAX, Errands
 
 N1, N2 = NodeName("n1"), NodeName("n2")
 WISH = ("wish", b"command")
@@ -35,3 +35,17 @@ def test_whoever_declines_again_and_again_is_asked_ever_less_often() -> None:
             errands.declined("wish", NotLeader("still not"), now_ms)
     assert asked <= 14
     assert errands.requests_due(N2, now_ms + 1) == [WISH], "but a new leader at once"
+
+
+def test_a_crowd_of_requests_reaches_any_leader_only_as_fast_as_he_answers() -> None:
+    errands = Errands()
+    wishes = [(str(number), b"open") for number in range(1000)]
+    for wish in wishes:
+        errands.submit(*wish)
+    for leader in (N1, N2):
+        assert errands.requests_due(leader, 0) == wishes[:UNDER_WAY_MAX]
+    assert errands.due_in_ms(N2, 1) > 0
+    assert errands.forget("0")
+    assert errands.due_in_ms(N2, 1) == 0
+    assert errands.requests_due(N2, 1) == [wishes[UNDER_WAY_MAX]]
+    assert not errands.forget("999"), "never sent, so certainly not done"
