@@ -8,10 +8,10 @@ is gathered twice before it is sent counts once, with its newest sequence; only 
 acknowledged.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from coord.core.commands import Renew, Taken
-from coord.core.ids import Handle, SessionId, SlotIndex, Term
+from coord.core.ids import Handle, LogIndex, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.succession import UNHEARD, Report
 from coord.errors import InvalidArgument, TooMuch
@@ -27,6 +27,9 @@ NUMBER_MAX = (1 << 63) - 1
 within a step stops the node."""
 WAITING_MAX = 200_000
 """Heartbeats that may wait for a leader: one for each session that a cluster can hold."""
+REMINDERS_AT_ONCE = 250
+"""Reports that say nothing, told again to a new leader in one message: some ms of his time. Twenty
+thousand at once would keep him silent until he is deposed, and then the next one."""
 
 
 class Gathering:
@@ -44,13 +47,15 @@ class Gathering:
         self._flight: dict[Handle, tuple[int, int]] = {}
         """Forwarded, not yet applied: sequence, and when it was forwarded."""
         self._reports: dict[Handle, tuple[int, Report]] = {}
-        """With the sequence of the heartbeat that brought it."""
+        """With the sequence of the last heartbeat that brought it."""
         self._news: dict[Handle, None] = {}
         """Whose report the leader has not been told."""
+        self._reminders: list[Handle] = []
+        """The same, where there is no hurry."""
 
     @property
     def waiting(self) -> bool:
-        return bool(self.pending or self.strange or self.taken or self._news)
+        return bool(self.pending or self.strange or self.taken or self._news or self._reminders)
 
     def due_ms(self, leases: LeaseClock, *, local: bool = False) -> int:
         """When they must be on their way. `local`: this node leads."""
@@ -77,8 +82,9 @@ class Gathering:
         self._check(sequence)
         self.pending[handle] = sequence
         known = self._reports.get(handle)
-        if known is None or (known[1] is not report and known[1] != report):
-            self._reports[handle] = (sequence, report)
+        self._reports[handle] = (sequence, report)
+        # Heartbeats that went to another node meanwhile may have said something else.
+        if known != (sequence - 1, report):
             self._news[handle] = None
         for slot, term in taken:
             self.taken.append((handle, slot, term))
@@ -103,6 +109,10 @@ class Gathering:
         )
         for session, sequence in self.strange.items():
             beats.strange.add(session_id=session, sequence=sequence)
+        if self._reminders:
+            self._news |= dict.fromkeys(self._reminders[-REMINDERS_AT_ONCE:])
+            del self._reminders[-REMINDERS_AT_ONCE:]
+            self.since_ms = now_ms
         for handle in self._news:
             told = self._reports.get(handle)
             if told is not None:
@@ -141,12 +151,18 @@ class Gathering:
         self._news.pop(handle, None)
         self.pending.pop(handle, None)
 
-    def recall(self, now_ms: int, young_ms: int) -> None:
+    def recall(
+        self, now_ms: int, young_ms: int, renewed: Mapping[Handle, tuple[LogIndex, int]]
+    ) -> None:
         """The leader changed: what the last one may have lost waits again, and the new one must
-        hear every report. (Of thousands who never said a thing, a new leader thinks the same
-        unheard.) Older heartbeats than `young_ms` are dropped: their members have sent newer."""
-        for handle, (_, report) in self._reports.items():
-            if report is not UNHEARD or handle in self._flight:
+        hear every report, but for those of members that have `renewed` elsewhere since. Reports
+        that say nothing can wait: he thinks the same unheard, unless a node that lags tells him an
+        old one. Older heartbeats than `young_ms` are dropped: their members have sent newer."""
+        self._reminders = []
+        for handle, (sequence, report) in self._reports.items():
+            if report is UNHEARD:
+                self._reminders.append(handle)
+            elif handle in renewed and renewed[handle][1] <= sequence:
                 self._news[handle] = None
         for handle, (sequence, sent_ms) in self._flight.items():
             if now_ms - sent_ms <= young_ms and handle not in self.pending:

@@ -192,9 +192,9 @@ class Replica:
         return ready
 
     def _recall(self, now_ms: int) -> None:
-        """What an earlier leader may have lost waits again, unless newer heartbeats are due
-        anyway."""
-        self._gathering.recall(now_ms, young_ms=(self.leases.shortest_wait_ms() or 3000) // 3)
+        """What an earlier leader may have lost waits again, unless newer heartbeats are due."""
+        young_ms = (self.leases.shortest_wait_ms() or 3000) // 3
+        self._gathering.recall(now_ms, young_ms, self.state.renewed)
 
     def _read_inbox(self, now_ms: int) -> list[tuple[NodeName, peer_pb2.Talk]]:
         inbox, self._inbox = self._inbox, []

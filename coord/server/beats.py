@@ -5,10 +5,9 @@ from typing import Final
 
 from coord.api.v1 import member_pb2, types_pb2
 from coord.core.ids import SlotIndex, Term
-from coord.node.port import Report
+from coord.core.succession import UNHEARD, Report
 from coord.wire.api import TEXT_MAX
 
-HEALTHY: Final = Report()
 HEALTH: Final = {types_pb2.HEALTH_DEGRADED: 1, types_pb2.HEALTH_FAILED: 2}
 
 
@@ -17,7 +16,7 @@ def report_of(beat: member_pb2.Beat) -> Report:
     has_progress = beat.HasField("progress")
     health = HEALTH.get(beat.health, 0)
     if not (health or has_progress or beat.detail):
-        return HEALTHY
+        return UNHEARD
     return Report(
         health=health,
         detail=beat.detail[:TEXT_MAX],

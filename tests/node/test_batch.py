@@ -1,27 +1,44 @@
 """coord.node.batch: what a node gathers for the leader."""
 
-from coord.core.ids import Handle
-from coord.core.succession import UNHEARD, Report
-from coord.node.batch import Gathering
+from coord.api.v1.member_pb2 import Beat
+from coord.core.ids import Handle, LogIndex
+from coord.core.succession import FAILED, HEALTHY, Report
+from coord.node.batch import REMINDERS_AT_ONCE, Gathering
+from coord.server.beats import report_of
+
+MEMBER, INDEX = Handle(1), LogIndex(1)
+ILL, PLAIN = Report(health=FAILED), report_of(Beat())
 
 
-def test_a_new_leader_is_told_what_it_would_not_think_by_itself() -> None:
-    ill, plain, well_again = Handle(1), Handle(2), Handle(3)
+def told(gathering: Gathering) -> dict[int, int]:
+    return {one.handle: one.report.health for one in gathering.take(0).reports}
+
+
+def test_a_new_leader_hears_at_once_who_is_ill_and_of_all_others_by_and_by() -> None:
     gathering = Gathering()
-    for handle, report in (
-        (ill, Report(health=2)),
-        (plain, UNHEARD),
-        (well_again, Report(health=2)),
-    ):
+    reports = {Handle(number): PLAIN for number in range(1, 1000)} | {MEMBER: ILL}
+    for handle, report in reports.items():
         gathering.add(handle, 1, report, ())
-    assert len(gathering.take(0).reports) == 3, "a member may come from another node"
-    gathering.written(0, (ill, plain, well_again))
-    gathering.add(well_again, 2, UNHEARD, ())
-    gathering.take(10)
+    everything = told(gathering)
+    gathering.recall(0, 1000, dict.fromkeys(reports, (INDEX, 1)))
+    heard = told(gathering)
+    assert (heard[MEMBER], len(heard)) == (FAILED, 1 + REMINDERS_AT_ONCE)
+    while gathering.waiting:
+        heard |= told(gathering)
+    assert heard == everything
 
-    gathering.recall(20, young_ms=1000)
-    told = {reported.handle: reported.report.health for reported in gathering.take(20).reports}
-    assert told == {ill: 2, well_again: 0}, "the last news may have been lost on its way"
-    gathering.written(20, (well_again,))
-    gathering.recall(30, young_ms=1000)
-    assert [reported.handle for reported in gathering.take(30).reports] == [ill]
+
+def test_a_new_leader_is_not_told_what_a_member_said_before_it_went_to_another_node() -> None:
+    gathering = Gathering()
+    gathering.add(MEMBER, 1, ILL, ())
+    told(gathering)
+    gathering.recall(0, 1000, {MEMBER: (INDEX, 2)})
+    assert told(gathering) == {}
+
+
+def test_a_member_that_comes_back_from_another_node_is_reported_again() -> None:
+    """It may have said there that it had failed, and the leader would believe that for ever."""
+    gathering = Gathering()
+    for sequence, news in ((1, {MEMBER: HEALTHY}), (2, {}), (4, {MEMBER: HEALTHY})):
+        gathering.add(MEMBER, sequence, PLAIN, ())
+        assert told(gathering) == news
