@@ -99,7 +99,7 @@ async def measure(
         systems[name], failed = await smallest(ladder, partial(fault_of, kills=kills))
         found[name] = {"lost_of": f"0 of {kills}", "too_short": failed[-1] if failed else ""}
     samples = {name: Samples(name) for name in systems}
-    stuck = await compare_failovers(systems, samples, rounds=1 if quick else 7)
+    stuck = await compare_failovers(systems, samples, rounds=1 if quick else 5)
     await compare_loads(rivals, samples, rounds=1 if quick else 3, seconds=3 if quick else 10)
     for name, system in systems.items():
         found[name] |= samples[name].figures() | {
