@@ -20,6 +20,8 @@ class Stream(LeanStream):
     def __init__(self, crowd: Crowd, numbers: Sequence[int]) -> None:
         super().__init__(crowd, numbers)
         self._leases: list[bytes] = []
+        self._known: set[int] = set()
+        """Leases that were renewed. Before, the leader may deny one that a follower granted."""
         self._sent: deque[float] = deque()
         """When each answer that is still to come was asked for: they come in order."""
 
@@ -39,10 +41,13 @@ class Stream(LeanStream):
             self._join()
 
     def heard(self, message: bytes) -> None:
-        if dict(fields(message)).get(3):
+        answer, sent_s = dict(fields(message)), self._sent.popleft()
+        lease, ttl_s = answer[2], answer.get(3)
+        if ttl_s:
+            self._known.add(lease)
             self.crowd.acks += 1
-            self.renewed(self._sent.popleft())
-        else:
+            self.renewed(sent_s)
+        elif lease in self._known:
             self.transport.abort()  # The lease has run out.
 
     def beat(self) -> None:
