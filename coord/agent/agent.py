@@ -200,12 +200,13 @@ class Agent:
     def _news(self) -> None:
         """The coordinator said something."""
         now, member = self._now(), self._member
+        # Also that there is none: a program that is told so must hear of the same one's return.
+        primary = member.primary()
+        other = primary.member if primary and primary.member != member.member else ""
+        self._do(self._supervisor.follow(now, other))
         self._do(
             self._supervisor.renewed(now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms)
         )
-        primary = member.primary()
-        if primary is not None and primary.member != member.member:
-            self._do(self._supervisor.follow(now, primary.member))
         if self._progressing is None or self._progressing.done():
             self._progressing = self._run_aside(self._ask_progress())
 

@@ -169,7 +169,7 @@ class Supervisor:
         return fuse + self._settle(now)
 
     def follow(self, now: int, primary: str) -> list[Action]:
-        """Another member is primary, as far as is known."""
+        """Another member is primary, as far as is known; empty: none."""
         self._primary = primary
         return self._settle(now)
 

@@ -169,3 +169,24 @@ async def test_a_crash_drill_is_a_crash_though_agents_come_back(stage: Any, live
             await first.until(role="standby")
             drill.cancel()  # It would watch the new primary for a whole lease.
     world.check()
+
+
+async def test_a_program_that_started_while_nobody_was_primary_hears_of_the_same_one_again(
+    stage: Any, until: Any, tmp_path: Path
+) -> None:
+    told = tmp_path / "told"
+    told.touch()
+    async with stage() as world:
+        settings = (
+            f'[member]\ngroup = "{world.group}"\nid = "b"\nnofailover = true\n'
+            '[agent]\nstate = "state"\n[process]\nrun = "always"\n'
+            f"[hooks]\non_standby = \"sh -c 'echo to:$COORD_PRIMARY >> {told}'\"\n"
+        )
+        async with coord.Member(world.group, "a", endpoints=world.endpoints):
+            standby = await world.start("b", settings, "--", "sleep", "1000")
+            await until(lambda: told.read_text().endswith("to:a\n"))
+            pid = (await standby.until(role="standby"))["pid"]
+        os.kill(pid, signal.SIGKILL)
+        await until(lambda: told.read_text().endswith("to:\n"))
+        async with coord.Member(world.group, "a", endpoints=world.endpoints):
+            await until(lambda: told.read_text().endswith("to:a\n"))
