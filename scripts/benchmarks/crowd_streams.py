@@ -50,7 +50,7 @@ class Stream(LeanStream):
                 self._sessions.append(response.opened.session_id)
                 self.opened()
             case "closed":
-                self.transport.abort()
+                self.lose("expired")
             case "open_failed":
                 # Too many at once for the nodes: the same wish again.
                 failed = response.open_failed

@@ -48,7 +48,7 @@ class Stream(LeanStream):
             self.crowd.acks += 1
             self.renewed(sent_s)
         elif lease in self._known:
-            self.transport.abort()  # The lease has run out.
+            self.lose("expired")
 
     def beat(self) -> None:
         # A message each, there is none for several; but all in one go.

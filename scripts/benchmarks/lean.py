@@ -6,6 +6,7 @@ import json
 import os
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 from typing import cast
@@ -27,7 +28,9 @@ class Crowd:
 
     def __init__(self, lease_s: float) -> None:
         self.lease_s = lease_s
-        self.held = self.lost = self.acks = 0
+        self.held = self.acks = 0
+        self.lost: Counter[str] = Counter()
+        """By reason."""
         self.ack_ms: list[float] = []
 
     async def report(self) -> None:
@@ -35,6 +38,7 @@ class Crowd:
             ack_ms, self.ack_ms = self.ack_ms[:: 1 + len(self.ack_ms) // TOLD_MAX], []
             told = {"held": self.held, "acks": self.acks, "ack_ms": ack_ms, "lost": self.lost}
             print(json.dumps(told), flush=True)
+            self.lost.clear()
             await asyncio.sleep(0.1)
 
 
@@ -46,6 +50,7 @@ class Line(asyncio.Protocol):
         self.crowd, self.numbers = crowd, numbers
         self.loop = asyncio.get_running_loop()
         self._opened = 0
+        self._why = ""
 
     def began(self) -> None:
         """Now the members may join."""
@@ -68,9 +73,13 @@ class Line(asyncio.Protocol):
         if self._lives():
             self._renewed_s = max(self._renewed_s, sent_s)
 
+    def lose(self, why: str) -> None:
+        self._why = self._why or why
+        self.transport.abort()
+
     def _lives(self) -> bool:
         if time.monotonic() > self._renewed_s + self.crowd.lease_s:
-            self.transport.abort()
+            self.lose("no ack within the lease")
         return not self.transport.is_closing()
 
     def _tick(self, due_s: float) -> None:
@@ -85,7 +94,7 @@ class Line(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self.crowd.held -= self._opened
-        self.crowd.lost += len(self.numbers)
+        self.crowd.lost[self._why or f"connection lost: {error!r}"] += len(self.numbers)
 
 
 class LeanStream(Line):
@@ -128,10 +137,13 @@ class LeanStream(Line):
             if end > len(data):
                 break
             kind, flags = data[start + 3], data[start + 4]
-            if kind == frames.DATA and int.from_bytes(data[start + 5 : body], "big") == LASTING:
+            lasting = int.from_bytes(data[start + 5 : body], "big") == LASTING
+            if kind == frames.DATA and lasting:
                 self._read(data[body:end])
             elif kind == frames.DATA:
                 self.answered()
+            elif kind == frames.HEADERS and lasting and flags & frames.END_STREAM:
+                self.lose("the node ended the stream")
             elif kind in (frames.PING, frames.SETTINGS) and not flags & frames.ACK:
                 told = data[body:end] if kind == frames.PING else b""
                 self.transport.write(frames.frame(kind, frames.ACK, 0, told))
@@ -183,7 +195,7 @@ async def gather(line: Callable[[Crowd, Sequence[int]], Line]) -> None:
         try:
             await loop.create_connection(partial(line, crowd, numbers), host, int(port))
         except OSError:
-            crowd.lost += len(numbers)
+            crowd.lost["no connection"] += len(numbers)
     await reporting
 
 

@@ -52,14 +52,15 @@ class Seen:
         self.held: Counter[int] = Counter()
         self.acks: Counter[int] = Counter()
         self.ack_ms: list[float] = []
-        self.lost: Counter[int] = Counter()
+        self.lost: Counter[str] = Counter()
+        """By reason."""
 
     async def listen(self, number: int, told: asyncio.StreamReader) -> None:
         async for line in told:
             news = json.loads(line)
             self.held[number], self.acks[number] = news["held"], news["acks"]
             self.ack_ms += news["ack_ms"]
-            self.lost[number] = news["lost"]
+            self.lost.update(news["lost"])
 
 
 async def measure(
@@ -119,6 +120,7 @@ async def _watch(cluster: LocalCluster, plan: Plan, name: str) -> dict[str, obje
                 samples.add({"cpu_ms_per_heartbeat": used_ms / acks, "heartbeats_per_s": per_s})
         held = seen.held.total()
         found: dict[str, object] = {"lost": plan.members - held, "held_per_node": held // len(pids)}
+        found["lost_by"] = dict(seen.lost)
         if len(seen.ack_ms) > 1:
             percentiles = quantiles(seen.ack_ms, n=100)
             grown_mb = sum(map(rss_mb, pids)) - before_mb
