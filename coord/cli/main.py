@@ -17,6 +17,7 @@ from coord.cli.member import member
 from coord.cli.node import node
 from coord.cli.options import Root
 from coord.cli.pause import pause, resume
+from coord.cli.pipes import outlast_readers
 from coord.cli.place import drain, undrain
 from coord.cli.restore import backup
 from coord.cli.role import role
@@ -52,4 +53,5 @@ def cli() -> None:
 
 
 def main() -> None:
+    outlast_readers()
     cli(prog_name="coordctl")

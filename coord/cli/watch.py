@@ -14,6 +14,7 @@ from coord.cli.completion import GROUP
 from coord.cli.endpoints import connect
 from coord.cli.links import Unreachable
 from coord.cli.options import Settings, Verb
+from coord.cli.pipes import reader_left
 from coord.cli.render import WARN, harmless, paint
 from coord.cli.story import Story
 from coord.errors import CoordError, TooMuch, Unavailable
@@ -50,6 +51,8 @@ def watch(settings: Settings, group: str) -> None:
                     harmless(change)
                     for line in story.told(change):
                         click.echo(line)
+                if reader_left():
+                    return
 
     try:
         cluster.run(follow())
