@@ -10,7 +10,16 @@ from typing import Final
 from coord.config.callers import accesses, client_of
 from coord.config.lines import locate
 from coord.config.reading import Notes, Table, shown_ms
-from coord.config.schema import Cluster, Config, NodeConfig, Pages, Security, Storage, Timing
+from coord.config.schema import (
+    Cluster,
+    Config,
+    Machines,
+    NodeConfig,
+    Pages,
+    Security,
+    Storage,
+    Timing,
+)
 from coord.config.timing import certify, told
 from coord.core.ids import GroupName, NodeName
 from coord.core.operators import LEASE_MIN_MS, problems
@@ -21,6 +30,8 @@ BYTES_MAX: Final = 1 << 20
 """A thousand groups with every key take a fifth of it."""
 NODES_MAX: Final = 15
 """Every change waits for a majority: more nodes make it slower, not safer."""
+LEASE_DEFAULT_MIN_MS = 100
+"""Less than a group may have of its own: that can be set at any time, without a certificate."""
 DRIFT_MAX_PPM: Final = 100_000
 REALLY: Final = "really"
 """`insecure = "really"`: also where others can listen."""
@@ -161,17 +172,22 @@ def _node(table: Table) -> NodeConfig:
 
 
 def _timing(table: Table) -> Timing:
-    default = Timing()
+    default, usual = Timing(), Machines()
     lease_max_ms = table.duration("lease_max", default.lease_max_ms, least_ms=LEASE_MIN_MS)
     found = Timing(
         heartbeat_ms=table.duration("heartbeat", default.heartbeat_ms, least_ms=10),
         election_min_ms=table.duration("election_min", default.election_min_ms),
         election_max_ms=table.duration("election_max", default.election_max_ms),
         lease_default_ms=table.duration(
-            "lease_default", default.lease_default_ms, least_ms=LEASE_MIN_MS
+            "lease_default", default.lease_default_ms, least_ms=LEASE_DEFAULT_MIN_MS
         ),
         lease_max_ms=lease_max_ms,
         max_clock_drift_ppm=table.share_ppm("max_clock_drift", default.max_clock_drift_ppm),
+        assumed=Machines(
+            round_trip_ms=table.duration("assume_round_trip", usual.round_trip_ms, least_ms=1),
+            fsync_ms=table.duration("assume_fsync", usual.fsync_ms, least_ms=1),
+            busy_ms=table.duration("assume_busy", usual.busy_ms, least_ms=1),
+        ),
     )
     if found.lease_default_ms > lease_max_ms:
         table.wrong("lease_default", f"is above lease_max, {shown_ms(lease_max_ms)}")

@@ -43,6 +43,19 @@ class NodeConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Machines:
+    """What is taken for granted of the machines. In ms."""
+
+    round_trip_ms: int = 5
+    """Between two nodes: 1-2 within a data centre or between zones of a region."""
+    fsync_ms: int = 10
+    """A slow moment of an SSD."""
+    busy_ms: int = 40
+    """How long a node may do something else before it speaks: applying the two thousand entries
+    that a follower catches up with at a time takes so long."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Timing:
     heartbeat_ms: int = 0
     """How often members tell that they live. 0: three times in each session's lease."""
@@ -57,6 +70,8 @@ class Timing:
     max_clock_drift_ppm: int = 10_000
     """How far the RATES of two machines' clocks may differ, in parts per million (10_000 = 1 %).
     Never how far their times differ: that does not matter."""
+    assumed: Machines = Machines()
+    """What the other times are checked against. Wrong ones may cost roles, never safety."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,7 +4,7 @@ Some promises are arithmetic (two members never both believe), others hold only 
 each other (a coordinator's death costs no primary its role). What does not fit is refused, with the
 numbers; nothing is adjusted behind the operator's back.
 
-What the network and the disks need is assumed here (`Machines`); whoever has measured it can ask
+What the network and the disks need is assumed (`Timing.assumed`); whoever has measured it can ask
 again with the measured times.
 """
 
@@ -12,12 +12,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from coord.config.schema import Config
+from coord.config.schema import Config, Machines
 from coord.core.ids import GroupName
 from coord.core.leases import (
     PPM,
-    STALL_STEP_MIN_MS,
     holder_deadline_ms,
+    idle_tick_ms,
     judge_wait_ms,
     stall_step_ms,
 )
@@ -27,23 +27,9 @@ from coord.errors import ConfigError, Finding
 # How the nodes work; a test compares these with the rooms that do it.
 APPEND_PERIOD_MAX_MS: Final = 50
 WINDOW_SHARE, WINDOW_MIN_MS, WINDOW_MAX_MS = 40, 5, 100
-IDLE_TICK_MS: Final = 100
 
 DRIFT_MIN_PPM: Final = 1000
 """NTP makes a clock run up to 500 ppm fast or slow; two clocks differ by twice that."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Machines:
-    """What is taken for granted of the machines. In ms."""
-
-    round_trip_ms: int = 5
-    """Between two nodes: 1-2 within a data centre or between zones of a region."""
-    fsync_ms: int = 10
-    """A slow moment of an SSD."""
-    busy_ms: int = 40
-    """How long a node may do something else before it speaks: applying the two thousand entries
-    that a follower catches up with at a time takes so long."""
 
 
 def append_period_ms(election_min_ms: int) -> int:
@@ -113,9 +99,10 @@ def told(line: Line) -> str:
 def certify(
     config: Config,
     groups: Sequence[tuple[GroupName, GroupSpec]],
-    machines: Machines = Machines(),
+    machines: Machines | None = None,
 ) -> Certificate:
-    """Every line, whether it holds or not."""
+    """Every line, whether it holds or not. `machines`: instead of the assumed ones."""
+    machines = machines or config.timing.assumed
     default = _Lease(config, machines, "timing.lease_default", config.timing.lease_default_ms)
     lines = [*_nodes(config, machines), *default.lines()]
     delays = [default.delay(None, 0)]
@@ -147,6 +134,7 @@ def _nodes(config: Config, machines: Machines) -> list[Line]:
     timing = config.timing
     shortest, longest = timing.election_min_ms, timing.election_max_ms
     period_ms = append_period_ms(shortest)
+    step_ms = stall_step_ms(judge_wait_ms(timing.lease_default_ms, timing.max_clock_drift_ppm))
     slow_ms = period_ms + machines.busy_ms + machines.fsync_ms + machines.round_trip_ms
     return [
         Line(
@@ -180,10 +168,10 @@ def _nodes(config: Config, machines: Machines) -> list[Line]:
         _less(
             "timing",
             "lease clock",
-            f"idle tick {IDLE_TICK_MS}",
-            IDLE_TICK_MS,
+            f"idle tick {idle_tick_ms(step_ms)}",
+            idle_tick_ms(step_ms),
             "step",
-            STALL_STEP_MIN_MS,
+            step_ms,
             "only a stalled node's lease clock stands still, never an idle one's",
         ),
     ]

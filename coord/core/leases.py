@@ -20,9 +20,8 @@ from coord.core.ids import Handle, LogIndex, MonoMs
 
 PPM = 1_000_000
 
-STALL_STEP_MIN_MS, STALL_STEP_MAX_MS = 120, 250
-"""Idle nodes read their lease clock every 100 ms, so that even the shortest step cuts nothing but
-stalls short."""
+STALL_STEP_MIN_MS, STALL_STEP_MAX_MS = 50, 250
+IDLE_TICK_MAX_MS = 100
 
 STALLS_KEPT = 100
 STALLS_TOLD_MS = 600_000
@@ -47,6 +46,11 @@ def stall_step_ms(shortest_wait_ms: int) -> int:
     return max(STALL_STEP_MIN_MS, min(STALL_STEP_MAX_MS, shortest_wait_ms // 3))
 
 
+def idle_tick_ms(step_ms: int) -> int:
+    """How often even an idle node reads its lease clock: the step cuts nothing but stalls short."""
+    return min(IDLE_TICK_MAX_MS, step_ms // 2)
+
+
 class LeaseClock:
     """When each live session may be judged dead, as far as THIS node can tell.
 
@@ -69,13 +73,20 @@ class LeaseClock:
         elapsed_ms = reading_ms - self._reading_ms
         self._reading_ms = reading_ms
         if elapsed_ms > STALL_STEP_MIN_MS:
-            step_ms = stall_step_ms(min(self._waits, default=STALL_STEP_MAX_MS * 3))
+            step_ms = self._step_ms()
             if elapsed_ms > step_ms:
                 if self.now_ms:  # Before the first reading the node was not running yet.
                     self._stalls.append((self.now_ms, elapsed_ms))
                 elapsed_ms = step_ms
         self.now_ms = MonoMs(self.now_ms + max(0, elapsed_ms))
         return self.now_ms
+
+    def _step_ms(self) -> int:
+        return stall_step_ms(min(self._waits, default=STALL_STEP_MAX_MS * 3))
+
+    def tick_ms(self) -> int:
+        """How long this clock may go unread."""
+        return idle_tick_ms(self._step_ms())
 
     def stalls_ms(self) -> list[int]:
         """How long this node stood still, each time in the last ten minutes."""

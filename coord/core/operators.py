@@ -35,7 +35,8 @@ GROUPS_MAX = 10_000
 SLOTS_MAX = 20_000
 """Per group: its slots are one record, copied whenever one of them moves."""
 LEASE_MIN_MS = 200
-"""Below this, one slow fsync or one scheduling hiccup costs a healthy primary its role."""
+"""Below this, one slow fsync or one scheduling hiccup costs a healthy primary its role. Only the
+cluster's default may be shorter: that one is checked against the machines before a node starts."""
 
 
 def found(work: Working, command: Found) -> Outcome:
@@ -57,7 +58,7 @@ def problems(spec: GroupSpec, settings: Settings) -> list[str]:
     checks = [
         (1 <= spec.slots <= SLOTS_MAX, f"slots must be 1 to {SLOTS_MAX}, not {spec.slots}"),
         (
-            LEASE_MIN_MS <= lease_ms <= settings.lease_max_ms,
+            (not spec.lease_ms or lease_ms >= LEASE_MIN_MS) and lease_ms <= settings.lease_max_ms,
             f"lease must be {LEASE_MIN_MS} ms to {settings.lease_max_ms} ms, not {lease_ms} ms",
         ),
         (

@@ -34,9 +34,6 @@ from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command
 from coord.wire.states import decode_state
 
-IDLE_MS = 100
-"""A node looks at its clocks this often, however quiet it is; even the shortest
-`core.leases.stall_step_ms` exceeds it."""
 SNAPSHOT_BYTES = 16 << 20
 """So much log calls for a snapshot, however few its entries: with 100,000 members each holds
 thousands of heartbeats, and a node that starts has to apply them all (1-2 s for so much)."""
@@ -378,9 +375,10 @@ class Replica:
 
     # ---- time ----
 
-    def due_in_ms(self, idle_ms: int = IDLE_MS) -> int:
-        """In how many ms the next step is needed if nothing comes in; `idle_ms` at most."""
-        now_ms = self._now_ms()
+    def due_in_ms(self, idle_ms: int = 0) -> int:
+        """In how many ms the next step is needed if nothing comes in. `idle_ms` at most, for a
+        caller who reads the lease clock itself meanwhile."""
+        now_ms, idle_ms = self._now_ms(), idle_ms or self.leases.tick_ms()
         # Rounded up: a node that is woken before the moment has come would spin until then.
         waits = [idle_ms, ceil((self._engine.due_s() - self._clock.engine_s()) * 1000)]
         if self._outbox or self._inbox or self._failed:

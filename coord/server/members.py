@@ -122,7 +122,13 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             turns=self._turns,
         )
         under_way = self._streams[outbox] = set()
-        pace = Pace(self._clock, self._keeper, calling(), lambda: self._lines.live(outbox))
+        pace = Pace(
+            self._clock,
+            self._keeper,
+            calling(),
+            lambda: self._lines.live(outbox),
+            self._heartbeat_ms,
+        )
 
         def take(request: Any) -> float:
             return pace.rest_s(self._take(request, outbox))

@@ -19,8 +19,8 @@ from coord.server.access import Caller, Doorkeeper
 log = logging.getLogger(__name__)
 
 BEATS_PER_S: Final = 60
-"""For each session. The shortest leases that `config check` takes, some 220 ms, may have a
-heartbeat every 50 ms, and each is sent twice where answers are late: that makes 40."""
+"""For each session, unless it was told to send more: three in the shortest lease, of 100 ms, and
+each twice where answers are late."""
 BURST_S: Final = 5.0
 """So much may come at once: a connection that was cut off for a moment, or a busy machine."""
 TELL_EVERY_S: Final = 60.0
@@ -32,9 +32,16 @@ class Pace:
     """Of one connection."""
 
     def __init__(
-        self, clock: Clock, keeper: Doorkeeper, caller: Caller, sessions: Callable[[], int]
+        self,
+        clock: Clock,
+        keeper: Doorkeeper,
+        caller: Caller,
+        sessions: Callable[[], int],
+        heartbeat_ms: int = 0,
     ) -> None:
-        """`sessions`: how many live ones it carries. Asked only when there is a doubt."""
+        """`sessions`: how many live ones it carries. Asked only when there is a doubt.
+        `heartbeat_ms`: as configured."""
+        self._each_per_s = max(BEATS_PER_S, 3000 // heartbeat_ms if heartbeat_ms else 0)
         self._clock = clock
         self._keeper = keeper
         self._caller = caller
@@ -52,7 +59,7 @@ class Pace:
         if self._left >= 0:
             return 0.0
         now_s = self._clock.engine_s()
-        per_s = BEATS_PER_S * max(1, self._sessions())
+        per_s = self._each_per_s * max(1, self._sessions())
         self._left = min(self._left + (now_s - self._since_s) * per_s, BURST_S * per_s)
         self._since_s = now_s
         if self._left >= 0:

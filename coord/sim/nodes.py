@@ -13,7 +13,6 @@ from coord.engine.port import Image, Ready
 from coord.engine.syncobj import SyncObjEngine
 from coord.errors import CoordError, StorageError
 from coord.node.effects import Capture
-from coord.node.replica import IDLE_MS
 from coord.node.waiters import Waiters
 from coord.sim.chance import SimChance
 from coord.sim.disk import MemoryDisk, PowerLoss
@@ -31,7 +30,7 @@ from coord.wire.states import encode_state
 UNREAD_MAX = 10_000
 """What a frozen process's sockets hold; more is not accepted."""
 SLEEP_MS = 10_000
-"""An idle node looks at its clocks every `IDLE_MS` and does nothing else. A simulated one sleeps
+"""An idle node looks at its clocks every `tick_ms` and does nothing else. A simulated one sleeps
 longer, and takes all those looks when it wakes."""
 NOTICE_US = 200
 """Until a process notices what came in, at pace 1: what comes together is read together."""
@@ -263,8 +262,8 @@ class SimNode:
     def _look_at_clock(self) -> None:
         """The looks that an idle node has taken between its last step and now."""
         if self._idle_since_ms >= 0:
-            now_ms = self.clock.node_ms()
-            for look_ms in range(self._idle_since_ms + IDLE_MS, now_ms + 1, IDLE_MS):
+            now_ms, tick_ms = self.clock.node_ms(), self.replica.leases.tick_ms()
+            for look_ms in range(self._idle_since_ms + tick_ms, now_ms + 1, tick_ms):
                 self.replica.leases.read(look_ms)
             self._idle_since_ms = -1
 

@@ -123,4 +123,5 @@ def machine() -> str:
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     models = [line.partition(": ")[2] for line in lines if line.startswith("model name")]
     model = models[0] if models else platform.machine()
-    return f"{os.cpu_count()} cores of {model}, Linux {platform.release().partition('-')[0]}"
+    linux = platform.release().partition("-")[0]
+    return f"{os.cpu_count()} cores of {model}, Linux {linux}, Python {platform.python_version()}"

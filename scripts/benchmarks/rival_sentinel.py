@@ -19,8 +19,8 @@ QUORUM = 2
 class Sentinel(Rival):
     package = "redis-server"
     program = "redis-server"
-    ladder = tuple(Pace(ms, FAILOVER_TIMEOUT_MS) for ms in (100, 200, 300, 500, 1000))
-    """It looks at its servers ten times a second."""
+    ladder = tuple(Pace(ms, FAILOVER_TIMEOUT_MS) for ms in (50, 100, 200, 300, 500, 1000))
+    """From half a tick: it looks at its servers ten times a second."""
     usual = Pace(3000, FAILOVER_TIMEOUT_MS)
     cut_off = "goes on, beside the new one"
     timer = "failover-timeout {} ms"

@@ -4,6 +4,9 @@ from typing import NamedTuple, Self
 
 from troupe import GROUP
 
+ONE_MACHINE = 'assume_round_trip = "1ms"\nassume_fsync = "2ms"\nassume_busy = "20ms"\n'
+"""Nodes on loopback, with few members."""
+
 
 class Times(NamedTuple):
     """In ms. `coordctl config check` refuses what does not fit together."""
@@ -32,6 +35,7 @@ class Times(NamedTuple):
         return (
             f'[timing]\nlease_default = "{self.lease}ms"\nheartbeat = "{self.heartbeat}ms"\n'
             f'election_min = "{self.election_min}ms"\nelection_max = "{self.election_max}ms"\n'
+            f"{ONE_MACHINE}"
             f'[[group]]\nname = "{GROUP}"\n'
         )
 
@@ -39,6 +43,9 @@ class Times(NamedTuple):
 USUAL = Times(lease=1000, heartbeat=333, election_min=200, election_max=400)
 DEFAULT = USUAL._replace(lease=3000, heartbeat=1000)
 LADDER = (
+    Times(100, 25, 40, 50),
+    Times(130, 25, 55, 70),
+    Times(160, 30, 65, 85),
     Times(220, 50, 75, 90),
     Times(250, 50, 80, 110),
     Times(300, 60, 100, 130),

@@ -184,7 +184,7 @@ def test_a_wrong_cluster_is_refused(loaded: Loader, old: str, new: str, message:
         ('[timing]\nlease_default = "3 s"', "'3 s' is no duration; write for example"),
         ('[timing]\nlease_default = ""', "'' is no duration"),
         ('[timing]\nlease_default = "0.0001s"', "is no duration"),
-        ('[timing]\nlease_default = "99999d"', "must be between 200ms and ten years"),
+        ('[timing]\nlease_default = "99999d"', "must be between 100ms and ten years"),
         (
             '[timing]\nlease_default = "2m"',
             "line 21: timing.lease_default: is above lease_max, 60s",

@@ -9,12 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.config import Config, Timing, certify, check, load, timing
-from coord.config.timing import Line, Machines
+from coord.config.schema import Machines
+from coord.config.timing import Line
 from coord.core.ids import GroupName
 from coord.core.state import GroupSpec
 from coord.engine.settings import EngineSettings
 from coord.errors import ConfigError
-from coord.node import batch, replica
+from coord.node import batch
 
 Loader = Callable[..., Config]
 
@@ -39,7 +40,6 @@ def test_the_assumed_times_are_those_that_nodes_work_by() -> None:
         timing.WINDOW_MIN_MS,
         timing.WINDOW_MAX_MS,
     )
-    assert replica.IDLE_MS == timing.IDLE_TICK_MS
 
 
 def test_the_sample_s_numbers() -> None:
@@ -92,7 +92,7 @@ def test_shorter_elections_allow_a_lease_of_300_ms() -> None:
     found = check(quick, lease(300))
     assert (found.process_died_ms, found.host_died_ms) == (50, 150)
     assert found.delays[1].crash_with_leader_ms == 350
-    assert named("coordinator stalls", certify(quick, lease(200)).lines).ok is False
+    assert named("coordinator stalls", certify(quick, lease(100)).lines).ok is False
 
 
 def test_an_objective_that_a_lease_cannot_keep_is_refused() -> None:
@@ -125,3 +125,24 @@ def test_a_file_whose_times_do_not_fit_is_refused_at_the_line(
     found = [finding for finding in raised.value.findings if message in finding.message]
     assert found, raised.value.message
     assert found[0].line in (20, 21)
+
+
+QUICK = """[timing]
+lease_default = "130ms"
+heartbeat = "25ms"
+election_min = "55ms"
+election_max = "70ms"
+"""
+
+
+def test_a_very_short_lease_needs_machines_that_are_said_to_be_quick(loaded: Loader) -> None:
+    with pytest.raises(ConfigError, match="busy 40"):
+        loaded(QUICK)
+    said = 'assume_round_trip = "1ms"\nassume_fsync = "2ms"\nassume_busy = "20ms"\n'
+    config = loaded(f'{QUICK}{said}[[group]]\nname = "a"')
+    assert check(config, config.groups).delays[0].crash_with_leader_ms == 145
+
+
+def test_distant_regions_are_refused_the_usual_elections(loaded: Loader) -> None:
+    with pytest.raises(ConfigError, match="round trip 150 = 250 ms must be < election_min"):
+        loaded('[timing]\nassume_round_trip = "150ms"')

@@ -371,3 +371,14 @@ def test_the_heartbeats_of_all_nodes_share_one_entry_in_a_window(replicas):
         replicas.run(5)
     entries = [event for event in leader.events[told:] if isinstance(event, Renewed)]
     assert 36 <= len(entries) <= 52, "in a second: one for each window, and a few for latecomers"
+
+
+def test_under_a_short_lease_an_idle_node_does_not_take_itself_for_stalled(replicas):
+    follower = follower_of(replicas)
+    leases = follower.replica.leases
+    leases.opened(99, 1, leases.now_ms, 100, 0)
+    follower.step()
+    began_ms = leases.now_ms
+    replicas.run(1000)
+    assert leases.stalls_ms() == []
+    assert leases.now_ms - began_ms > 900

@@ -23,6 +23,14 @@ def test_an_agent_with_a_thousand_members_is_never_slowed() -> None:
         assert pace.rest_s(1000) == 0
 
 
+def test_a_member_is_never_slowed_for_the_heartbeats_that_it_was_told_to_send() -> None:
+    clock = Clock()
+    pace = Pace(clock, Doorkeeper(clock), Caller(), lambda: 1, heartbeat_ms=10)
+    for _ in range(6000):
+        clock.ms += 10
+        assert pace.rest_s(2) == 0
+
+
 def test_a_flood_is_read_at_the_pace_that_its_sessions_need() -> None:
     clock = Clock()
     pace, read = pace_of(clock, 2), 0
