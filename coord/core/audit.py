@@ -27,7 +27,7 @@ def digest_of(entry: Audit) -> bytes:
 def appended(log: tuple[Audit, ...], entry: Audit) -> tuple[Audit, ...]:
     """The log with one more entry, chained to the last."""
     chained = replace(entry, previous=digest_of(log[-1]) if log else b"")
-    return (*log, chained)[-AUDIT_KEPT:]
+    return log[1 - AUDIT_KEPT :] + (chained,)  # noqa: RUF005 -- unpacking would copy it once more
 
 
 def broken_at(log: Sequence[Audit]) -> Audit | None:

@@ -62,7 +62,7 @@ class Taken:
 class Renew:
     """The heartbeats of one window, from all nodes. `handles[i]` goes with `sequences[i]`."""
 
-    handles: tuple[int, ...] = ()
+    handles: tuple[Handle, ...] = ()
     sequences: tuple[int, ...] = ()
     taken: tuple[Taken, ...] = ()
 

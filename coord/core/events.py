@@ -38,9 +38,9 @@ class Renewed:
     """`handles[i]`'s heartbeat `sequences[i]` was noted. Only these may be acknowledged."""
 
     index: LogIndex
-    handles: tuple[int, ...]
+    handles: tuple[Handle, ...]
     sequences: tuple[int, ...]
-    unheeded: tuple[int, ...]
+    unheeded: tuple[Handle, ...]
     """Handles that were not renewed: ended, or refused."""
 
 

@@ -65,7 +65,10 @@ class LeaseClock:
         # One dictionary for each length of wait, oldest renewal first: entries are held in log
         # order, so moving a renewed session to the end keeps them sorted.
         self._waits: dict[int, dict[Handle, tuple[MonoMs, LogIndex]]] = {}
-        self._wait_of: dict[Handle, int] = {}
+        self._usual_ms = 0
+        """The wait of the first session. Mostly all have the same."""
+        self._unusual: dict[Handle, int] = {}
+        """The waits of those that do not."""
 
     def read(self, reading_ms: int) -> MonoMs:
         """Advances to a new reading of `ports.Clock.node_ms`. Time beyond the step is dropped for
@@ -96,23 +99,32 @@ class LeaseClock:
         self, handle: Handle, index: LogIndex, held_ms: MonoMs, ttl_ms: int, drift_ppm: int
     ) -> None:
         wait_ms = judge_wait_ms(ttl_ms, drift_ppm)
-        self._wait_of[handle] = wait_ms
+        if not self._waits:
+            self._usual_ms = wait_ms
+        elif wait_ms != self._usual_ms:
+            self._unusual[handle] = wait_ms
         self._waits.setdefault(wait_ms, {})[handle] = (held_ms, index)
 
-    def renewed(self, handles: Iterable[int], index: LogIndex, held_ms: MonoMs) -> None:
+    def renewed(self, handles: Iterable[Handle], index: LogIndex, held_ms: MonoMs) -> None:
         """These sessions' heartbeats stand in entry `index`, which this node first held at
         `held_ms`."""
         noted = (held_ms, index)
-        for raw in handles:
-            handle = Handle(raw)
-            wait_ms = self._wait_of.get(handle)
-            if wait_ms is not None:
-                line = self._waits[wait_ms]
+        usual = self._waits.get(self._usual_ms, {})
+        for handle in handles:
+            if usual.pop(handle, None):
+                usual[handle] = noted
+            elif handle in self._unusual:
+                line = self._waits[self._unusual[handle]]
                 del line[handle]
                 line[handle] = noted
 
+    def _wait_of(self, handle: Handle) -> int | None:
+        usual = handle in self._waits.get(self._usual_ms, ())
+        return self._usual_ms if usual else self._unusual.get(handle)
+
     def ended(self, handle: Handle) -> None:
-        wait_ms = self._wait_of.pop(handle, None)
+        wait_ms = self._wait_of(handle)
+        self._unusual.pop(handle, None)
         if wait_ms is not None:
             del self._waits[wait_ms][handle]
             if not self._waits[wait_ms]:
@@ -120,7 +132,7 @@ class LeaseClock:
 
     def clear(self) -> None:
         self._waits.clear()
-        self._wait_of.clear()
+        self._unusual.clear()
 
     def due(self) -> list[tuple[Handle, LogIndex]]:
         """Sessions that may be judged dead now, with the renewal that was judged."""
@@ -149,12 +161,12 @@ class LeaseClock:
 
     def silent_ms(self, handle: Handle) -> int:
         """Since this node held the session's newest renewal; -1 for an unknown session."""
-        wait_ms = self._wait_of.get(handle)
+        wait_ms = self._wait_of(handle)
         return -1 if wait_ms is None else self.now_ms - self._waits[wait_ms][handle][0]
 
     def left_ms(self, handle: Handle) -> int:
         """Until the session may be judged dead; 0 when that time has come."""
-        wait_ms = self._wait_of.get(handle)
+        wait_ms = self._wait_of(handle)
         if wait_ms is None:
             return 0
         return max(0, self._waits[wait_ms][handle][0] + wait_ms - self.now_ms)

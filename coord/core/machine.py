@@ -16,6 +16,7 @@ All steps of one entry happen together, in the order releases, endings, grants.
 import hashlib
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import repeat
 from typing import Any, TypeVar
 
 from coord.core import operators, restoring, transfers
@@ -94,17 +95,17 @@ def _once(state: State, index: LogIndex, command: Command) -> list[Event]:
 def _renew(state: State, index: LogIndex, command: Renew) -> list[Event]:
     """Notes heartbeats. Only those that are noted here may ever be acknowledged."""
     sessions, renewed = state.sessions, state.renewed
-    handles: list[int] = []
+    handles: list[Handle] = []
     sequences: list[int] = []
-    unheeded: list[int] = []
+    unheeded: list[Handle] = []
     for handle, sequence in zip(command.handles, command.sequences, strict=False):
-        session = sessions.get(Handle(handle))
+        session = sessions.get(handle)
         if session is None or session.refused:
             unheeded.append(handle)
             continue
-        renewed[Handle(handle)] = (index, sequence)
         handles.append(session.handle)  # The same number, but one that is in memory anyway.
         sequences.append(sequence)
+    renewed.update(zip(handles, zip(repeat(index), sequences), strict=True))
     events: list[Event] = [Renewed(index, tuple(handles), tuple(sequences), tuple(unheeded))]
     for taken in command.taken:
         told = _taken_over(state, taken.handle, taken.slot, taken.term, taken.delay_ms)

@@ -21,7 +21,7 @@ class View:
     left_progress: Mapping[GroupName, int] = field(default_factory=dict)
     """How far each group's last primary had come when its session ended, if it said so."""
     opened_ms: Mapping[Handle, MonoMs] = field(default_factory=dict)
-    """When this leader saw each session begin; older ones are missing."""
+    """When this leader saw each session begin, given a start grace; older ones are missing."""
     wall_ms: WallMs = WallMs(0)
 
     def candidates(self, group: Group, without: frozenset[Handle] = frozenset()) -> list[Candidate]:

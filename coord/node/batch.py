@@ -9,6 +9,7 @@ acknowledged.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import cast
 
 from coord.core.commands import Renew, Taken
 from coord.core.ids import Handle, LogIndex, SessionId, SlotIndex, Term
@@ -46,8 +47,10 @@ class Gathering:
         """When this node last learned that heartbeats were committed."""
         self._flight: dict[Handle, tuple[int, int]] = {}
         """Forwarded, not yet applied: sequence, and when it was forwarded."""
-        self._reports: dict[Handle, tuple[int, Report]] = {}
-        """With the sequence of the last heartbeat that brought it."""
+        self._heard: dict[Handle, int] = {}
+        """The sequence of each session's last heartbeat here."""
+        self._reports: dict[Handle, Report] = {}
+        """What that one said, if anything."""
         self._news: dict[Handle, None] = {}
         """Whose report the leader has not been told."""
         self._reminders: list[Handle] = []
@@ -77,17 +80,19 @@ class Gathering:
         taken: Sequence[tuple[SlotIndex, Term]],
     ) -> None:
         """Raises InvalidArgument, TooMuch."""
-        if report.progress > NUMBER_MAX or any(term > NUMBER_MAX for _, term in taken):
+        if report.progress > NUMBER_MAX or (taken and max(t for _, t in taken) > NUMBER_MAX):
             raise _too_large()
         self._check(sequence)
-        self.pending[handle] = sequence
-        known = self._reports.get(handle)
-        self._reports[handle] = (sequence, report)
         # Heartbeats that went to another node meanwhile may have said something else.
-        if known != (sequence - 1, report):
+        if self._heard.get(handle) != sequence - 1:
             self._news[handle] = None
-        for slot, term in taken:
-            self.taken.append((handle, slot, term))
+        self.pending[handle] = self._heard[handle] = sequence
+        known = self._reports.get(handle, UNHEARD)
+        if known is not report and known != report:
+            self._reports[handle] = report
+            self._news[handle] = None
+        if taken:
+            self.taken += [(handle, slot, term) for slot, term in taken]
 
     def add_strange(self, session: SessionId, sequence: int) -> None:
         """Raises as `add`."""
@@ -114,9 +119,8 @@ class Gathering:
             del self._reminders[-REMINDERS_AT_ONCE:]
             self.since_ms = now_ms
         for handle in self._news:
-            told = self._reports.get(handle)
-            if told is not None:
-                sequence, report = told
+            if handle in self._heard:
+                sequence, report = self._heard[handle], self._reports.get(handle, UNHEARD)
                 beats.reports.add(
                     handle=handle,
                     report=peer_pb2.Report(
@@ -136,17 +140,18 @@ class Gathering:
         self._news = {}
         return beats
 
-    def written(self, at_ms: int, *sessions: Iterable[int]) -> None:
+    def written(self, at_ms: int, *sessions: Iterable[Handle]) -> None:
         """There was an entry with heartbeats. It renewed these sessions, or never will."""
         self._entry_ms = at_ms
         flight = self._flight
         if flight:
             for handles in sessions:
-                for handle in handles:
-                    flight.pop(Handle(handle), None)
+                for handle in flight.keys() & handles:
+                    del flight[handle]
 
     def ended(self, handle: Handle) -> None:
         self._flight.pop(handle, None)
+        self._heard.pop(handle, None)
         self._reports.pop(handle, None)
         self._news.pop(handle, None)
         self.pending.pop(handle, None)
@@ -159,8 +164,8 @@ class Gathering:
         that say nothing can wait: he thinks the same unheard, unless a node that lags tells him an
         old one. Older heartbeats than `young_ms` are dropped: their members have sent newer."""
         self._reminders = []
-        for handle, (sequence, report) in self._reports.items():
-            if report is UNHEARD:
+        for handle, sequence in self._heard.items():
+            if self._reports.get(handle, UNHEARD) is UNHEARD:
                 self._reminders.append(handle)
             elif handle in renewed and renewed[handle][1] <= sequence:
                 self._news[handle] = None
@@ -194,7 +199,7 @@ class Pool:
     def command(self) -> Renew:
         """One entry of everything, and an empty pool."""
         renew = Renew(
-            handles=tuple(self.sequences),
+            handles=cast("tuple[Handle, ...]", tuple(self.sequences)),
             sequences=tuple(self.sequences.values()),
             taken=tuple(self.taken),
         )

@@ -193,6 +193,8 @@ class Judge:
             return
         self._report_sequence[session.handle] = message.sequence
         known, report = self.reports.get(handle), report_of(message)
+        if known is None and report is UNHEARD:
+            return  # As it is taken to be, and as most are.
         self.reports[session.handle] = report
         if known is None or known.health != report.health:
             self.planner.touch(session.group)
@@ -252,11 +254,12 @@ class Judge:
         """What was applied, as far as a leader cares."""
         for event in events:
             match event:
-                case Opened(session):
-                    self._opened_ms[session.handle] = self._leases.now_ms
+                case Opened(session) if group := state.groups.get(session.group):
+                    if group.spec.start_grace_ms:
+                        self._opened_ms[session.handle] = self._leases.now_ms
                 case Ended(session, _, _):
-                    report = self.reports.pop(session.handle, None)
-                    if report is not None and _was_primary(state, session):
+                    report = self.reports.pop(session.handle, UNHEARD)
+                    if session.handle in self._report_sequence and _was_primary(state, session):
                         self._left_progress[session.group] = report.progress
                     self._probes.pop(session.handle, None)
                     self._report_sequence.pop(session.handle, None)

@@ -135,7 +135,7 @@ class Replica:
     ) -> bool:
         """A member's heartbeat. Acknowledge it when `Renewed` names its sequence, never before.
         True: it is the first that waits, and `due_in_ms` may be sooner than it was."""
-        first = not self._gathering.waiting
+        first = not (self._gathering.pending or self._gathering.waiting)
         if first:
             self._gathering.since_ms = self._now_ms()
         handle = self.state.handles.get(session)

@@ -1,6 +1,7 @@
 """Who waits for what at this node: streams for their sessions' news, calls for their outcomes."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
@@ -183,16 +184,14 @@ class Waiters:
                 pass
 
     def _acknowledge(self, state: State, renewed: Renewed) -> None:
-        acks: dict[MemberStream, list[tuple[SessionId, int]]] = {}
+        acks: dict[MemberStream, list[tuple[SessionId, int]]] = defaultdict(list)
         known = self._known
-        for handle, sequence in zip(renewed.handles, renewed.sequences, strict=True):
-            found = known.get(Handle(handle))
+        for found, sequence in zip(map(known.get, renewed.handles), renewed.sequences, strict=True):
             if found is not None:
-                acks.setdefault(found.stream, []).append((found.id, sequence))
+                acks[found.stream].append((found.id, sequence))
         for stream, told in acks.items():
             stream.acked(told)
-        for raw in renewed.unheeded:
-            handle = Handle(raw)
+        for handle in renewed.unheeded:
             found = known.get(handle)
             if found is not None:
                 session = state.sessions.get(handle)

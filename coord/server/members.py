@@ -155,7 +155,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             raise malformed()
         match request.WhichOneof("kind"):
             case "beats":
-                beats = request.beats.beats
+                beats = request.beats.beats[:]  # A list is gone through quicker.
                 self._beat(beats, outbox)
                 return len(beats)
             case "open":
@@ -185,16 +185,16 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             )
         carries, note, heard = self._lines.carries, self._coordinator.beat, outbox.heard
         for beat in beats:
-            session = SessionId(beat.session_id)
+            session, sequence = SessionId(beat.session_id), beat.sequence
             if not carries(outbox, session):
                 self._attach(session, outbox, beat.roles_mark)
             try:
-                note(session, beat.sequence, report_of(beat), taken_of(beat))
+                note(session, sequence, report_of(beat), taken_of(beat))
             except TooMuch:
                 # Nobody takes heartbeats at present. The next ones will count from when they are
                 # sent, so there is nothing to keep, and nothing to say.
                 return
-            heard[session] = beat.sequence
+            heard[session] = sequence
         if beats:
             self._acks.follow(SessionId(beats[-1].session_id), beats[-1].sequence)
 

@@ -64,9 +64,7 @@ class Filled:
             settings=EngineSettings(),
         )
         settings = Settings(cluster_id="growth", lease_default_ms=LEASE_MS, lease_max_ms=LEASE_MS)
-        self.replica = Replica(
-            name=name, engine=engine, clock=clock, settings=settings, snapshot_every=NEVER
-        )
+        self.replica = Replica(name=name, engine=engine, clock=clock, settings=settings)
         self.coordinator = Coordinator(
             replica=self.replica,
             engine=engine,
@@ -223,6 +221,10 @@ async def grow(node: Filled, sessions: int) -> dict[str, float]:
     async with node.running():
         base_bytes = resident_bytes()
         await node.fill(sessions)
+        # Snapshots were made meanwhile, as always. None shall be under way from now on.
+        replica = node.replica
+        await until(lambda: node.state.applied - replica.snapshot_index < replica.snapshot_every)
+        replica.snapshot_every = NEVER
         await node.beat(1)
         used_ms = -time.process_time() * 1000
         await node.beat(2)

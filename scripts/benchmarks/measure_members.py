@@ -96,7 +96,7 @@ def table(figures: Mapping[str, object]) -> str:
     """A column for each system."""
     systems = {name: found for name, found in figures.items() if isinstance(found, dict)}
     plan = Plan._make(figures[name] for name in Plan._fields)
-    return markdown(plan.told, systems or {COORD: figures}, CROWDS)
+    return markdown(plan.told, systems if COORD in systems else {COORD: figures}, CROWDS)
 
 
 async def _watch(cluster: LocalCluster, plan: Plan, name: str) -> dict[str, object]:

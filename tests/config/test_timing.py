@@ -64,7 +64,7 @@ def test_a_lease_of_one_second_rides_out_an_election() -> None:
     assert found.delays[1].crash_with_leader_ms < 1300
 
 
-@given(st.integers(200, 10**7), st.integers(1000, 100_000))
+@given(st.integers(100, 10**7), st.integers(1000, 100_000))
 def test_two_members_never_both_believe(lease_ms: int, drift_ppm: int) -> None:
     config = replace(SAMPLE, timing=Timing(max_clock_drift_ppm=drift_ppm))
     found = certify(config, lease(lease_ms))

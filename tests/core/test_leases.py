@@ -17,7 +17,7 @@ A, B = Handle(1), Handle(2)
 
 
 @given(
-    ttl_ms=st.integers(200, 60_000),
+    ttl_ms=st.integers(100, 60_000),
     drift_ppm=st.integers(0, 50_000),
     share=st.floats(-0.5, 0.5),
     delay_ms=st.integers(0, 1000),
@@ -106,3 +106,15 @@ def test_different_leases_are_judged_each_by_its_own():
     assert leases.shortest_wait_ms() == 1000
     leases.clear()
     assert leases.next_due_ms(0) is None
+
+
+def test_each_session_keeps_its_own_wait_whoever_came_first_and_went():
+    leases, third = LeaseClock(0), Handle(3)
+    leases.opened(A, 1, MonoMs(0), 600, 0)
+    leases.opened(B, 2, MonoMs(0), 3000, 0)
+    leases.ended(A)
+    leases.opened(third, 3, MonoMs(0), 1000, 0)
+    run(leases, 500)
+    leases.renewed([A, B, third], 4, leases.now_ms)
+    assert [leases.left_ms(one) for one in (A, B, third)] == [0, 3000, 1000]
+    assert leases.silent_ms(A) == -1

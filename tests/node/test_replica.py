@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.core.commands import Ending, Note, Transfer
+from coord.core.commands import Ending, Note, PutGroup, Transfer
 from coord.core.events import Passed, Renewed
 from coord.core.ids import SessionId
-from coord.core.state import Cause
+from coord.core.state import Cause, GroupSpec
 from coord.core.succession import Report
 from coord.errors import ConfigError, TooMuch
 from coord.node import batch, errands
@@ -382,3 +382,14 @@ def test_under_a_short_lease_an_idle_node_does_not_take_itself_for_stalled(repli
     replicas.run(1000)
     assert leases.stalls_ms() == []
     assert leases.now_ms - began_ms > 900
+
+
+def test_a_leader_knows_how_young_members_are_where_there_is_a_start_grace(replicas):
+    leader = replicas.settle()
+    spec = GroupSpec(start_grace_ms=5000)
+    change = PutGroup(request_id="grace", name="payments", spec=spec, generation=1)
+    assert not replicas.ask(leader, change).error
+    replicas.join(leader, "a")
+    state = leader.replica.state
+    (young,) = leader.replica.judge.view(state).candidates(state.groups["payments"])
+    assert young.age_ms < spec.start_grace_ms
