@@ -21,7 +21,7 @@ async def test_the_smallest_setting_is_the_first_that_holds() -> None:
     async def fault(system: System) -> str:
         return "role lost" if system.lease_ms < 300 else ""
 
-    ladder = [ours(times) for times in LADDER]
+    ladder = [ours(LADDER[0]._replace(lease=ms)) for ms in (220, 250, 300, 350)]
     found, failed = await smallest(ladder, fault)
     assert (found.lease_ms, failed) == (300, ["220 ms: role lost", "250 ms: role lost"])
     with pytest.raises(Unavailable, match="no setting holds"):
