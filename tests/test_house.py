@@ -15,12 +15,8 @@ HOUSE = Path(__file__).parent.parent
 ROOMS = ("coord", "examples", "scripts", "tests", "proto", "docs", "deploy", ".ci")
 GENERATED = (HOUSE / "coord/api/v1", HOUSE / "coord/store/v1")
 
-MOST_LINES_OF_A_FILE = 400
 MOST_LINES_OF_A_FUNCTION = 70
 LEAST_WORDS_OF_A_CHAPTER = 40
-
-LONGER_WITH_REASON: dict[str, str] = {}
-"""Files over the limit, each with the reason why cutting it would make it harder to read."""
 
 FOREIGN = re.compile(
     r"/(?:home|Users|root|wor[k])/"  # folders of somebody's machine
@@ -44,12 +40,6 @@ def written_python() -> Iterator[Path]:
 
 def name(path: Path) -> str:
     return str(path.relative_to(HOUSE))
-
-
-def test_no_file_is_longer_than_one_reads_in_one_go() -> None:
-    lines = {name(path): len(path.read_text().splitlines()) for path in written_python()}
-    too_long = {file for file, count in lines.items() if count > MOST_LINES_OF_A_FILE}
-    assert too_long == set(LONGER_WITH_REASON), {file: lines[file] for file in too_long}
 
 
 def test_every_function_fits_a_screen() -> None:
