@@ -5,9 +5,11 @@
 It writes into tests/releases/previous:
 
     formats.binpb    every message and service (a FileDescriptorSet)
-    node.tar.xz      what a node of this release runs, to be run beside newer ones
+    coord.tar.xz     the package (node, agent, SDK, coordctl), to be run beside newer ones
     disk/            what a real node wrote: a snapshot, and the journal behind it
     state.binpb      the state that this release reads from it
+
+The release recorded there is commit fb46382.
 """
 
 import asyncio
@@ -25,7 +27,7 @@ from tests.releases.reading import state_on
 
 HOUSE = Path(coord.__file__).parent.parent
 PREVIOUS = Path(__file__).parent / "previous"
-NO_PART_OF_A_NODE = {"agent", "cli", "fencing", "sim", "__pycache__"}
+EXCLUDED = {"sim", "__pycache__"}
 SETTINGS = """
 [timing]
 lease_default = "1s"
@@ -72,10 +74,10 @@ def formats() -> bytes:
 
 
 def program() -> bytes:
-    """The rooms that `coordd` needs. Equal sources give equal bytes."""
+    """The package without the simulator. Equal sources give equal bytes."""
 
     def plain(info: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        if info.name.split("/")[-1] in NO_PART_OF_A_NODE:
+        if info.name.split("/")[-1] in EXCLUDED:
             return None
         info.mtime = info.uid = info.gid = 0
         info.uname = info.gname = ""
@@ -128,7 +130,7 @@ def main() -> None:
             shutil.copy(written / name, PREVIOUS / "disk")
     (PREVIOUS / "state.binpb").write_bytes(state_on(PREVIOUS / "disk"))
     (PREVIOUS / "formats.binpb").write_bytes(formats())
-    (PREVIOUS / "node.tar.xz").write_bytes(program())
+    (PREVIOUS / "coord.tar.xz").write_bytes(program())
 
 
 if __name__ == "__main__":

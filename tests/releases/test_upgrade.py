@@ -11,7 +11,7 @@ import coord
 from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place, spawn
 
-FORMER = Path(__file__).parent / "previous/node.tar.xz"
+FORMER = Path(__file__).parent / "previous/coord.tar.xz"
 PATIENCE_S = 60
 
 
