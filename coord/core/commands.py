@@ -301,6 +301,13 @@ class SetNodes:
     at_ms: WallMs = WallMs(0)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RaiseLevel:
+    """Every node supports this feature level: later entries are applied by its rules."""
+
+    level: int
+
+
 Command: TypeAlias = (
     Found
     | Barrier
@@ -321,4 +328,5 @@ Command: TypeAlias = (
     | EndQuiet
     | SetHeirs
     | SetNodes
+    | RaiseLevel
 )

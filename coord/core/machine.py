@@ -33,6 +33,7 @@ from coord.core.commands import (
     Open,
     PutAppointment,
     PutGroup,
+    RaiseLevel,
     Refuse,
     RemoveMember,
     Renew,
@@ -42,7 +43,7 @@ from coord.core.commands import (
     SetPause,
     Transfer,
 )
-from coord.core.events import Answered, Event, Passed, Refused, Renewed, TakenOver
+from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
 from coord.core.ids import Handle, LogIndex
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
 from coord.core.working import Working, rejected
@@ -145,6 +146,13 @@ def _refuse(work: Working, command: Refuse) -> Outcome:
     return Outcome(handle=session.handle)
 
 
+def _raise_level(work: Working, command: RaiseLevel) -> Outcome:
+    if command.level > work.state.feature_level:
+        work.state.feature_level = command.level
+        work.events.append(NodesChanged(work.state.roster))
+    return Outcome()
+
+
 _STEPS: dict[type, Callable[[Working, Any], Outcome]] = {
     Found: operators.found,
     Open: transfers.open_session,
@@ -163,4 +171,5 @@ _STEPS: dict[type, Callable[[Working, Any], Outcome]] = {
     DropAppointment: operators.drop_appointment,
     EndQuiet: restoring.end_quiet,
     SetNodes: operators.set_nodes,
+    RaiseLevel: _raise_level,
 }

@@ -18,8 +18,9 @@ from enum import IntEnum
 
 from coord.core.ids import NodeName
 
-FEATURE_LEVEL = 2
-"""What this version can read and write. 1: the nodes are those of the configuration. 2: rosters."""
+FEATURE_LEVEL = 3
+"""What this version can read and write. 1: the nodes are those of the configuration. 2: rosters.
+3: `State.feature_level`, and the rules and fields that depend on it."""
 REMOVED_KEPT = 1000
 """Incarnations of removed nodes that are remembered."""
 NODES_MAX = 64

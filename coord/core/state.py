@@ -333,6 +333,9 @@ class State:
     lost cluster's primaries may believe in their leases until then."""
     roster: Roster = field(default_factory=Roster)
     """The cluster's nodes, once they have been changed for the first time."""
+    feature_level: int = 0
+    """The version of the rules that apply follows. 0, meaning the rules of levels 1 and 2, until
+    every node supports a higher one (see `RaiseLevel`). It never decreases."""
     unshared: dict[GroupName, dict[MemberId, Member]] = field(
         default_factory=dict, compare=False, repr=False
     )
@@ -372,6 +375,7 @@ class State:
             appointments=self.appointments.copy(),
             quiet_ms=self.quiet_ms,
             roster=self.roster,
+            feature_level=self.feature_level,
         )
 
     def session_of(self, group: GroupName, member: MemberId) -> Session | None:

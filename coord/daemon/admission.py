@@ -55,6 +55,7 @@ class Admission:
         self.roster = Roster()
         """The newest list of nodes that was applied here, or that the log has (see `recall`)."""
         self._recalled = LogIndex(0)
+        self._feature_level = 0
         self.admitted = asyncio.Event()
         if NAME in disk.names():
             try:
@@ -96,6 +97,7 @@ class Admission:
     def follow(self, state: State, founders: Callable[[], Roster]) -> bool:
         """Takes up the list of nodes that was applied. True: it is another one. `founders` has the
         nodes that no list names yet."""
+        self._feature_level = state.feature_level
         if state.applied < self._recalled:
             return False
         self._recalled = LogIndex(0)
@@ -112,9 +114,10 @@ class Admission:
                 f"all nodes are made from one backup, by the same `coordctl backup restore` with "
                 f"the same --epoch, or none is"
             )
-        if hello.feature_level < self.roster.level:
+        level = max(self.roster.level, self._feature_level)
+        if hello.feature_level < level:
             return (
-                f"the cluster uses features of level {self.roster.level}, and node '{peer}' knows "
+                f"the cluster uses features of level {level}, and node '{peer}' knows "
                 f"{hello.feature_level}: upgrade it"
             )
         if hello.epoch and not self.admitted.is_set():

@@ -13,7 +13,7 @@ from coord.core.nodes import FEATURE_LEVEL, Node, Roster
 from coord.core.state import State
 from coord.daemon.admission import Admission
 from coord.engine.peers import PeerLinks
-from coord.errors import ConfigError
+from coord.node.founding import check_level
 from coord.server.access import Doorkeeper
 from coord.store.v1 import peer_pb2
 
@@ -108,11 +108,7 @@ class Neighbours:
             self._take_up(self._admission.roster)
 
     def _take_up(self, roster: Roster) -> None:
-        if roster.level > FEATURE_LEVEL:
-            raise ConfigError(
-                f"the cluster uses features of level {roster.level}, and this version of coord "
-                f"knows {FEATURE_LEVEL}: upgrade this node"
-            )
+        check_level(roster.level)
         self.hello.epoch = roster.epoch
         self.hello.config_digest = b""
         self._doorkeeper.know_nodes(node.name for node in roster.nodes)

@@ -1,7 +1,17 @@
 """What the cluster agreed on when it was founded binds every node, whatever its file says."""
 
+from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Settings
 from coord.errors import ConfigError
+
+
+def check_level(level: int) -> None:
+    """Raises ConfigError if the cluster uses a feature level that this version lacks."""
+    if level > FEATURE_LEVEL:
+        raise ConfigError(
+            f"the cluster uses features of level {level}, and this version of coord "
+            f"knows {FEATURE_LEVEL}: upgrade this node"
+        )
 
 
 def check_agreed(agreed: Settings, own: Settings) -> None:

@@ -10,10 +10,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from enum import IntEnum
 
-from coord.core.commands import Barrier, Command, Found, Taken, Transfer
+from coord.core.commands import Barrier, Command, Found, RaiseLevel, Taken, Transfer
 from coord.core.events import Ended, Event, GroupChanged, Moved, Opened, Passed
 from coord.core.ids import GroupName, Handle, MonoMs, NodeName, SessionId, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
+from coord.core.nodes import FEATURE_LEVEL
 from coord.core.planner import Planner
 from coord.core.state import Group, Session, Settings, State
 from coord.core.succession import UNHEARD, Probe, Report
@@ -72,6 +73,10 @@ class Judge:
         """What was decided, for the log."""
         self.declined: list[tuple[Origin, str, CoordError]] = []
         self.strangers: dict[Origin, list[SessionId]] = {}
+        self.peer_levels: dict[NodeName, int] = {}
+        """The feature level that each connected peer supports."""
+        self._raise_level_ms = 0
+        """No `RaiseLevel` is proposed before this time."""
         self._engine = engine
         self._leases = leases
         self._settings = settings
@@ -303,6 +308,8 @@ class Judge:
         if self._barriers:
             tokens, self._barriers = tuple(self._barriers), []
             self._propose(Barrier(tokens=tokens))
+        if self.phase is not Phase.CATCHING_UP and state.feature_level < FEATURE_LEVEL:
+            self._raise_level(now_ms)
         asking = self.phase is Phase.ASKING
         if asking and (not self._silent or now_ms >= self._deadline_ms):
             self._renew()
@@ -321,6 +328,15 @@ class Judge:
             self.sentences.append(decision.sentence)
             self._note_decision(decision.command, now_ms)
             self._propose(decision.command)
+
+    def _raise_level(self, now_ms: int) -> None:
+        """Enables this version's rules once all nodes, voting or not, are known to support them."""
+        if now_ms >= self._raise_level_ms and all(
+            self.peer_levels.get(peer.name, 0) >= FEATURE_LEVEL
+            for peer in self._engine.status().peers
+        ):
+            self._raise_level_ms = now_ms + REPEAT_MS
+            self._propose(RaiseLevel(level=FEATURE_LEVEL))
 
     def _renew(self) -> None:
         renew = self._pool.command()

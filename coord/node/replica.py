@@ -27,7 +27,7 @@ from coord.errors import (
 from coord.node.batch import Gathering
 from coord.node.effects import Capture, Effects
 from coord.node.errands import Errands
-from coord.node.founding import check_agreed
+from coord.node.founding import check_agreed, check_level
 from coord.node.judge import Judge, Phase
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
@@ -102,6 +102,7 @@ class Replica:
             index, _ = self.state.renewed[handle]
             self.leases.opened(handle, index, now_ms, session.ttl_ms, session.drift_ppm)
         check_agreed(self.state.settings, self._settings)
+        check_level(self.state.feature_level)
 
     # ---- inputs: only noted, until the next step ----
 
@@ -112,6 +113,8 @@ class Replica:
             answer = self._engine.receive(peer, envelope.raft)
             return None if answer is None else peer_pb2.Envelope(raft=answer)
         talk = envelope.talk
+        if talk.HasField("node_report"):
+            self.judge.peer_levels[peer] = talk.node_report.feature_level
         if not (talk.HasField("beats") and self.judge.gather(talk.beats, self._now_ms())):
             self._inbox.append((peer, talk))
         return None
@@ -124,6 +127,7 @@ class Replica:
         self._engine.connected(peer)
 
     def disconnected(self, peer: NodeName) -> None:
+        self.judge.peer_levels.pop(peer, None)  # It may come back as another version.
         self._engine.disconnected(peer)
 
     def beat(
@@ -316,6 +320,7 @@ class Replica:
         seal(self.state, entry.command, events)
         if not founded:
             check_agreed(self.state.settings, self._settings)
+        check_level(self.state.feature_level)
         self._note(events, held_ms)
         self.judge.observe(self.state, events, self._now_ms())
         return events

@@ -6,7 +6,7 @@ from functools import partial
 from coord.core.commands import Command
 from coord.core.events import Answered, Event, Passed
 from coord.core.ids import NodeName
-from coord.core.nodes import Roster
+from coord.core.nodes import FEATURE_LEVEL, Roster
 from coord.core.state import Group, Outcome, Slot
 from coord.engine.journal import Journal
 from coord.engine.port import Image, Ready
@@ -338,7 +338,11 @@ class SimNode:
         self._take(receive, wakes=False)
 
     def link_up(self, peer: NodeName) -> None:
-        self._take(lambda: self.replica.connected(peer))
+        def connect() -> None:
+            self.replica.connected(peer)
+            self.replica.judge.peer_levels[peer] = FEATURE_LEVEL  # As the peer's report would.
+
+        self._take(connect)
 
     def link_down(self, peer: NodeName) -> None:
         self._take(lambda: self.replica.disconnected(peer))

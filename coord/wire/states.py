@@ -82,6 +82,7 @@ def _parts(state: State) -> Iterator[bytes]:
     for drills in state.drills.values():
         yield from _written_of("drills", Audit, drills)
     yield _written(quiet_ms=state.quiet_ms, roster=codec(Roster).fields_of(state.roster))
+    yield _written(feature_level=state.feature_level)
 
 
 def decode_state(data: bytes) -> State:
@@ -127,6 +128,7 @@ def _state_of(message: record_pb2.State) -> State:
         highest_term=message.highest_term,
         quiet_ms=message.quiet_ms,
         roster=codec(Roster).record_of(message.roster),
+        feature_level=message.feature_level,
         last_handle=message.last_handle,
         groups={found.name: found for found in map(codec(Group).record_of, message.groups)},
         members={

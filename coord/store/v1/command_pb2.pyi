@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes")
+    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     BARRIER_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,7 @@ class Command(_message.Message):
     END_QUIET_FIELD_NUMBER: _ClassVar[int]
     SET_HEIRS_FIELD_NUMBER: _ClassVar[int]
     SET_NODES_FIELD_NUMBER: _ClassVar[int]
+    RAISE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     found: Found
     barrier: Barrier
     open: Open
@@ -47,7 +48,14 @@ class Command(_message.Message):
     end_quiet: EndQuiet
     set_heirs: SetHeirs
     set_nodes: SetNodes
-    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ...) -> None: ...
+    raise_level: RaiseLevel
+    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ...) -> None: ...
+
+class RaiseLevel(_message.Message):
+    __slots__ = ("level",)
+    LEVEL_FIELD_NUMBER: _ClassVar[int]
+    level: int
+    def __init__(self, level: _Optional[int] = ...) -> None: ...
 
 class Found(_message.Message):
     __slots__ = ("settings", "at_ms", "groups")
