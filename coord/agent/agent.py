@@ -183,7 +183,7 @@ class Agent:
 
     def _new_member(self, held: Held | None) -> aio.Member:
         session = Inheritance.of(held.bequest["session"]) if held else None
-        until_ms = self._now() + held.left_ms if held else 0
+        until_ms = held.until_ms if held else 0
         keeper = LastingKeeper(self._leave, session, until_ms)
         return member_of(self._settings, self._company, keeper, self._promoted, self._demoted)
 
@@ -214,7 +214,8 @@ class Agent:
 
     def _resume(self, held: Held) -> None:
         memo, lease_ms = Memo.of(held.bequest["program"]), held.bequest["session"]["lease_ms"]
-        self._supervisor.resume(self._now(), memo, left_ms=held.left_ms, lease_ms=lease_ms)
+        now = self._now()
+        self._supervisor.resume(now, memo, left_ms=held.until_ms - now, lease_ms=lease_ms)
         self._program = held.main
 
     def _leave(self, session: Inheritance | None) -> None:

@@ -46,6 +46,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from coord.agent.cgroup import Cgroup
+from coord.agent.deadline import Due, KillDeadline
 from coord.agent.kernel import (
     adopt_orphans,
     came,
@@ -64,9 +65,6 @@ from coord.system import steady_ns
 LOOK_AGAIN_MS = 5
 """While processes are being killed: new ones may have been forked meanwhile."""
 LINE_MAX = 1 << 20
-AWAKE_MS = 100
-"""While there is a fuse, it is looked at so often: waiting stands still while the machine is
-suspended, the lease does not."""
 NOT_RUN = 127
 SPARED_MS = 3000
 """For what was taking authority away when the agent was lost."""
@@ -106,9 +104,7 @@ class Guardian:
         self._last = 0
         self._how = ""
         """How the last program ended."""
-        self._fuse: tuple[int, int] | None = None
-        self._margin_ms = 0
-        self._grace_ms = 0
+        self._deadline: KillDeadline | None = None
         self._will: dict[str, Any] | None = None
         self._heeded = False
         """The agent itself has begun to take the authority away."""
@@ -167,8 +163,8 @@ class Guardian:
         self._tell(
             held={
                 "bequest": self._bequest,
-                "fuse": self._fuse,
-                "margin_ms": self._margin_ms,
+                "fuse": self._deadline.at if self._deadline else None,
+                "margin_ms": self._deadline.margin_ms if self._deadline else 0,
                 "last": self._last,
                 "main": main,
                 "how": self._how,
@@ -179,7 +175,8 @@ class Guardian:
 
     def _tell_parent(self, ended: bool) -> None:
         """The parent feeds the machine's watchdog: until when?"""
-        armed = None if ended or self._fuse is None else (self._fuse, self._margin_ms)
+        deadline = self._deadline
+        armed = None if ended or deadline is None else (deadline.at, deadline.margin_ms)
         if armed != self._armed:
             with suppress(OSError):  # Said again at the next look.
                 self._parent.send(json.dumps(armed).encode())
@@ -207,10 +204,8 @@ class Guardian:
                 self._run(told)
             case {"stop": name} if (job := self._jobs.get(name)) is not None:
                 self._stop(job)
-            case {"fuse": fuse}:
-                self._fuse = None if fuse is None else (fuse[0], fuse[1])
-                self._margin_ms = told.get("margin_ms", 0)
-                self._grace_ms = told.get("grace_ms", 0)
+            case {"fuse": _}:
+                self._deadline = KillDeadline.from_message(told)
             case {"will": will}:
                 self._will, self._heeded = will, False
             case {"bequest": bequest}:
@@ -266,7 +261,7 @@ class Guardian:
     def _run(self, told: dict[str, Any]) -> None:
         job = Job(told["run"], 0, told["main"], told["spared"], *told["stop"])
         self._last = max(self._last, job.name)
-        if self._burnt() and not job.spared:
+        if self._due().kill_program and not job.spared:
             self._tell(ended=job.name, how="not started: the lease is about to end")
             return
         self._heeded |= job.spared
@@ -303,11 +298,12 @@ class Guardian:
     def _look_after(self) -> None:
         """Notices who has ended, and kills whose time is up."""
         self._reap()
-        if self._link is None and self._burnt(self._grace_ms):
+        due = self._due()
+        if due.stop_program:
             self._abandon()
-        elif self._burnt(self._grace_ms * 3 // 4) and not self._burnt():
+        elif due.kill_agent:
             self._end_hanging_agent()
-        now_ns, burnt = steady_ns()[0], self._burnt()
+        now_ns, burnt = steady_ns()[0], due.kill_program
         for job in self._jobs.values():
             late = job.kill_at_ns is not None and now_ns >= job.kill_at_ns
             if late or (burnt and not job.spared):
@@ -360,26 +356,23 @@ class Guardian:
 
     # ---- time ----
 
-    def _burnt(self, early_ms: int = 0) -> bool:
-        """Whether the fuse has burnt down, or will have in `early_ms`."""
-        return self._fuse is not None and any(
-            now + early_ms * 1_000_000 >= at
-            for now, at in zip(steady_ns(), self._fuse, strict=True)
-        )
+    def _due(self) -> Due:
+        if self._deadline is None:
+            return Due()
+        return self._deadline.due(steady_ns(), agent_connected=self._link is not None)
 
     def _patience_ms(self) -> int | None:
         """How long nothing needs to be looked after."""
-        burnt = self._burnt()
+        burnt = self._due().kill_program
         if any(job.how or (burnt and not job.spared) for job in self._jobs.values()):
             return LOOK_AGAIN_MS
         if self._alone and not self._jobs:
             return LOOK_AGAIN_MS
         now = steady_ns()
         due = [job.kill_at_ns - now[0] for job in self._jobs.values() if job.kill_at_ns is not None]
-        if self._fuse is not None and not burnt:
-            due += [at - read for at, read in zip(self._fuse, now, strict=True)]
-            due.append(AWAKE_MS * 1_000_000)
         waits = [max(wait_ns // 1_000_000 + 1, LOOK_AGAIN_MS) for wait_ns in due]
+        if self._deadline is not None and not burnt:
+            waits.append(self._deadline.timeout_ms(now) or 0)
         return min(waits, default=None)
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from coord.agent.deadline import KillDeadline
 from coord.errors import StorageError
 from coord.ports import Clock
 from coord.system import birth_of, steady_ns
@@ -80,8 +81,8 @@ class Held:
     """What the last agent has left with the guardian."""
 
     bequest: dict[str, Any]
-    left_ms: int
-    """Of the lease; 0: there was no fuse."""
+    until_ms: int
+    """The end of the lease on this agent's clock; 0 if there was no kill deadline."""
     main: Running | None
     """Its program, if that still runs."""
     how: str
@@ -117,11 +118,10 @@ class Processes:
             name, pid = held["main"]
             main = self._running[name] = Running(name)
             main.pid.set_result(pid)
-        left_ms = 0
-        if held["fuse"] is not None:
-            burns_ns = (at - now for at, now in zip(held["fuse"], steady_ns(), strict=True))
-            left_ms = max(0, min(burns_ns) // 1_000_000 + held["margin_ms"])
-        return Held(held["bequest"], left_ms, main, held["how"], held["epitaph"])
+        until_ms = 0
+        if deadline := KillDeadline.from_message(held):
+            until_ms = deadline.lease_end_ms(member_ms=self._clock.member_ms(), now=steady_ns())
+        return Held(held["bequest"], until_ms, main, held["how"], held["epitaph"])
 
     def run(
         self,
@@ -159,14 +159,13 @@ class Processes:
     def set_fuse(self, at_ms: int | None, margin_ms: int = 0, grace_ms: int = 0) -> None:
         """Everything shall be dead at this time of the member's clock; None: no longer. The lease
         ends `margin_ms` later; without an agent the program is told to stop `grace_ms` earlier."""
-        # Read first: standing still between the two readings can only make it earlier.
-        clocks = steady_ns()
         if at_ms is None:
             self._hold("fuse", fuse=None)
         else:
-            left_ns = (at_ms - self._clock.member_ms()) * 1_000_000
-            fuse = [now_ns + left_ns for now_ns in clocks]
-            self._hold("fuse", fuse=fuse, margin_ms=margin_ms, grace_ms=grace_ms)
+            deadline = KillDeadline.from_member_clock(
+                at_ms, margin_ms, grace_ms, now=steady_ns(), member_ms=self._clock.member_ms()
+            )
+            self._hold("fuse", **deadline.to_message())
 
     def set_will(self, argv: Sequence[str], env: Mapping[str, str], patience_ms: int) -> None:
         """What takes authority away where the agent no longer can; no words: nothing."""

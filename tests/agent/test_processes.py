@@ -231,7 +231,7 @@ async def test_a_program_is_kept_for_the_next_agent_if_that_knows_how_to_go_on(
         assert held.main is not None
         assert held.main.pid.result() == pid
         assert held.bequest == {"term": 7}
-        assert 60_000 < held.left_ms <= 65_000
+        assert 60_000 < held.until_ms - clock.member_ms() <= 65_000
         await until(lambda: not lives(hook_pid))  # It is begun anew, not gone on with.
         heir.bequeath(None)
         heir.close()

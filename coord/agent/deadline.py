@@ -1,0 +1,84 @@
+"""The kill deadline: when a member's processes must be dead, and what is due before then.
+
+Pure: clock readings in, decisions out. Standard library only, because the guardian runs without
+site-packages.
+
+A deadline is an absolute reading of the host's two steady clocks (`system.steady_ns`), so a delay
+on the way from one process to another cannot extend it. It has passed when either clock shows it.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Self, TypeAlias
+
+Reading: TypeAlias = tuple[int, int]
+"""CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW, in ns."""
+
+NS_PER_MS = 1_000_000
+POLL_MAX_MS = 100
+"""Timeouts pause while the host is suspended. The lease does not."""
+
+
+class Due(NamedTuple):
+    """What the guardian must do now."""
+
+    kill_program: bool = False
+    """SIGKILL for everything that runs under the lease. Nothing more may start."""
+    stop_program: bool = False
+    """No agent took over in time: send the stop signal, and accept no further agent."""
+    kill_agent: bool = False
+    """An agent that has not withdrawn its handoff state by now is hung."""
+
+
+@dataclass(frozen=True, slots=True)
+class KillDeadline:
+    at: Reading
+    margin_ms: int = 0
+    """From the deadline to the end of the lease."""
+    grace_ms: int = 0
+    """From the stop signal to the deadline."""
+
+    @classmethod
+    def from_member_clock(
+        cls, at_ms: int, margin_ms: int, grace_ms: int, *, now: Reading, member_ms: int
+    ) -> Self:
+        """Converts a time on the agent's clock. Read `now` before `member_ms`: a pause between the
+        two then makes the deadline earlier."""
+        left_ns = (at_ms - member_ms) * NS_PER_MS
+        return cls((now[0] + left_ns, now[1] + left_ns), margin_ms, grace_ms)
+
+    def lease_end_ms(self, *, member_ms: int, now: Reading) -> int:
+        """The end of the lease on the agent's clock. Read `member_ms` before `now`."""
+        return member_ms + self.left_ms(now) + self.margin_ms
+
+    @classmethod
+    def from_message(cls, message: Mapping[str, Any]) -> Self | None:
+        if (at := message["fuse"]) is None:
+            return None
+        return cls((at[0], at[1]), message.get("margin_ms", 0), message.get("grace_ms", 0))
+
+    def to_message(self) -> dict[str, Any]:
+        return {"fuse": list(self.at), "margin_ms": self.margin_ms, "grace_ms": self.grace_ms}
+
+    def left_ms(self, now: Reading) -> int:
+        """Rounded down; negative after the deadline."""
+        return min(self.at[0] - now[0], self.at[1] - now[1]) // NS_PER_MS
+
+    def passed(self, now: Reading) -> bool:
+        return self.left_ms(now) <= 0
+
+    def due(self, now: Reading, *, agent_connected: bool) -> Due:
+        left_ms = self.left_ms(now)
+        return Due(
+            kill_program=left_ms <= 0,
+            stop_program=not agent_connected and left_ms <= self.grace_ms,
+            kill_agent=agent_connected and 0 < left_ms <= self.grace_ms * 3 // 4,
+        )
+
+    def timeout_ms(self, now: Reading) -> int | None:
+        """How long the guardian may sleep before it calls `due` again; None after the deadline."""
+        return None if self.passed(now) else min(self.left_ms(now), POLL_MAX_MS)
+
+    def backstop_in_ms(self, now: Reading) -> int:
+        """Until parent and agent stop relying on the guardian, and kill the program themselves."""
+        return self.left_ms(now) + self.margin_ms // 2
