@@ -1,21 +1,22 @@
 """`coordctl verify`: do all nodes hold the same state, and does it keep the rules?
 
-Each node reports its log index with a digest of its state there. Equal index must mean equal
-digest. Nodes are rarely seen at the same index in one look, so there are several, until each node
-was seen at an index of another one.
+The command requests a checkpoint, at which every node hashes its whole state, and polls until each
+node has been compared with another at a checkpoint made after the command began. Nodes below
+feature level 3 have no checkpoints: for them, the digest of commands and outcomes is compared.
 """
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 import click
 
-from coord.api.v1 import admin_pb2
+from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.endpoints import connect
 from coord.cli.options import Settings, Verb, duration
 from coord.cli.render import BAD, GOOD, WARN, count, listed, paint, wrapped
 
+CHECKPOINT_LEVEL = 3
 LOOKS = 40
 PAUSE_S = 0.25
 """Nodes report about once a second: ten seconds are enough for a busy cluster, too."""
@@ -46,7 +47,8 @@ def verify(settings: Settings, wait_ms: int | None) -> None:
     for look in range(max(LOOKS, int((wait_ms or 0) / 1000 / PAUSE_S))):
         if look:
             cluster.run(asyncio.sleep(PAUSE_S))
-        seen.note(cluster.ask(admin_pb2.GetStatusRequest(), admin_pb2.GetStatusResponse))
+        request = admin_pb2.GetStatusRequest(compare_state=True)
+        seen.note(cluster.ask(request, admin_pb2.GetStatusResponse))
         missing = seen.alone if wait_ms else seen.alone - seen.unreachable
         if seen.violations or not missing:
             break
@@ -67,8 +69,11 @@ class Seen:
         self.unreachable: set[str] = set()
         self.index = 0
         self._compared: set[str] = set()
-        self._digests: dict[int, dict[str, str]] = defaultdict(dict)
-        """Log index -> node -> digest of its state there."""
+        self._history_only: set[str] = set()
+        """Nodes with no peer of the same version to compare the whole state with."""
+        self._first_index: int | None = None
+        self._digests: dict[tuple[int, int], dict[str, str]] = defaultdict(dict)
+        """(Feature level, log index) -> node -> digest. Level 0 holds the history digests."""
         self._terms: dict[tuple[str, int], int] = {}
 
     @property
@@ -84,22 +89,40 @@ class Seen:
         self.index = max(self.index, told.header.applied_index)
         self.nodes = {node.name for node in told.nodes}
         self.unreachable = {node.name for node in told.nodes if node.role == "unreachable"}
-        for node in told.nodes:
-            if not node.digest or node.name in self.unreachable:
-                continue
-            same = self._digests[node.applied_index]
-            same[node.name] = node.digest
-            if len(same) > 1:
-                self._compared |= same.keys()
-            if len({*same.values()}) > 1:
-                names = listed(sorted(same))
-                self._broken(f"{names} differ in their state at log index {node.applied_index}")
+        self._compare([node for node in told.nodes if node.name not in self.unreachable])
         for group in told.groups if newer else ():
             for slot in group.slots:
                 place = (group.name, slot.index)
                 if slot.term < self._terms.get(place, 0):
                     self._broken(f"{group.name}, slot {slot.index}: its term went back")
                 self._terms[place] = slot.term
+
+    def _compare(self, nodes: list[types_pb2.Node]) -> None:
+        if self._first_index is None:
+            self._first_index = self.index
+        levels = Counter(node.feature_level for node in nodes)
+        self._history_only = {
+            node.name
+            for node in nodes
+            if node.feature_level < CHECKPOINT_LEVEL
+            or (levels[node.feature_level] == 1 and len(levels) > 1)
+        }
+        for node in nodes:
+            if node.state_index > self._first_index:
+                self._compared |= self._record(
+                    node.name, node.feature_level, node.state_index, node.state_digest
+                )
+            if node.digest:
+                compared = self._record(node.name, 0, node.applied_index, node.digest)
+                self._compared |= compared & self._history_only
+
+    def _record(self, node: str, level: int, index: int, digest: str) -> set[str]:
+        """Returns the nodes that have been compared at this index."""
+        digests = self._digests[level, index]
+        digests[node] = digest
+        if len({*digests.values()}) > 1 and not self.violations:
+            self._broken(f"{listed(sorted(digests))} differ in their state at log index {index}")
+        return set(digests) if len(digests) > 1 else set()
 
     def _broken(self, violation: str) -> None:
         if violation not in self.violations:
@@ -112,6 +135,7 @@ class Seen:
             "log_index": self.index,
             "compared": sorted(self.nodes - self.alone),
             "not_compared": sorted(self.alone),
+            "history_only": sorted(self._history_only - self.alone),
         }
 
     def lines(self) -> Iterator[str]:
@@ -120,10 +144,12 @@ class Seen:
         if self.violations:
             yield "Save what there is before anything else: coordctl backup save NAME"
             return
-        agreed = sorted(self.nodes - self.alone)
+        agreed = sorted(self.nodes - self.alone - self._history_only)
         yield paint(f"No broken rule at log index {self.index}.", GOOD)
         if len(agreed) > 1:
             yield f"Same state on {count(len(agreed), 'node')}: {listed(agreed)}."
+        if partly := sorted(self._history_only - self.alone):
+            yield f"Same history on {listed(partly)}. Upgrade all nodes to compare the whole state."
         for name in sorted(self.alone):
-            why = "unreachable" if name in self.unreachable else "never seen at another's index"
+            why = "unreachable" if name in self.unreachable else "no digest yet (try --wait 2m)"
             yield paint(f"{name} could not be compared: {why}.", WARN)

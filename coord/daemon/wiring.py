@@ -18,6 +18,7 @@ from coord.daemon.admission import Admission
 from coord.daemon.collector import loading
 from coord.daemon.neighbours import Neighbours
 from coord.daemon.papers import Papers
+from coord.daemon.quarantine import check_quarantine, quarantine
 from coord.daemon.telemetry import open_spans
 from coord.engine.identity import open_identity
 from coord.engine.peers import PeerLinks
@@ -26,6 +27,7 @@ from coord.engine.syncobj import SyncObjEngine
 from coord.errors import StorageError
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
+from coord.node.state_check import StateDiverged
 from coord.server.access import Doorkeeper
 from coord.server.acks import Acks
 from coord.server.serve import Server, start_server
@@ -90,6 +92,7 @@ async def start_node(
     async with AsyncExitStack() as parts:
         disk = SystemDisk(config.data_dir(name))
         parts.callback(disk.close)
+        check_quarantine(disk)
         identity = open_identity(
             disk, chance, cluster_id=config.cluster.id, node=own.name, create=True
         )
@@ -122,7 +125,11 @@ async def start_node(
             neighbours.follow(replica.state)
             coordinator.subscribe(lambda events: neighbours.follow(replica.state))
             log.info("taking part", extra={"node": name, "applied": replica.state.applied})
-            await coordinator.run()
+            try:
+                await coordinator.run()
+            except StateDiverged as error:
+                quarantine(disk, error.message)
+                raise
 
         running = asyncio.get_running_loop().create_task(_unless(removed, run()))
         parts.push_async_callback(_end, running, coordinator)

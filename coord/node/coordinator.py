@@ -25,8 +25,9 @@ from coord.node.calls import Calls, Handler
 from coord.node.effects import Capture, Effects
 from coord.node.judge import Phase
 from coord.node.port import Header, MemberFacts, MemberStream
-from coord.node.replica import Replica
+from coord.node.replica import CHECKPOINT_TOKEN, Replica
 from coord.node.reports import Reports, described
+from coord.node.state_check import StateCheck
 from coord.node.steering import Steering
 from coord.node.waiters import Waiters
 from coord.ports import Chance
@@ -89,6 +90,12 @@ class Coordinator(Steering):
         # One thread for the journal, one for snapshots: neither waits for the other.
         self._journal_thread = started_threads(1, "journal")
         self._snapshot_thread = started_threads(1, "snapshot")
+        self._state_check = StateCheck(
+            self,
+            self._snapshot_thread,
+            add_checkpoint=self._add_checkpoint,
+            send_report=lambda: self._tell(self._others),
+        )
         self.draining = False
         self._begun = False
 
@@ -123,8 +130,10 @@ class Coordinator(Steering):
         loop = asyncio.get_running_loop()
         self._begun = True
         reporting = loop.create_task(self._report())
+        checking = loop.create_task(self._state_check.run())
+        checking.add_done_callback(lambda _: self._wake.set())
         try:
-            while True:
+            while not checking.done():
                 self._wake.clear()
                 ready = self._replica.step()
                 for peer, message in ready.early:
@@ -137,8 +146,10 @@ class Coordinator(Steering):
                     await asyncio.sleep(0)  # Lets what has arrived be read first.
                     continue
                 await self._wake.sleep(due_ms)
+            await checking
         finally:
             reporting.cancel()
+            checking.cancel()
 
     def _use(self, effects: Effects) -> None:
         for peer, envelope in effects.outbox:
@@ -159,6 +170,8 @@ class Coordinator(Steering):
         if effects.events or effects.installed:
             for listener in tuple(self._listeners):
                 listener(effects.events)
+        if effects.checkpoint is not None:
+            self._state_check.submit(effects.checkpoint)
         if effects.capture is not None:
             task = asyncio.get_running_loop().create_task(self._save(effects.capture))
             self._saving.add(task)
@@ -197,7 +210,15 @@ class Coordinator(Steering):
         report = described(self._describe(), self.status(), self._replica.leases, self.state)
         report.node = self.name
         report.streams = len(self._waiters.streams)
+        self._state_check.describe(report)
         return report
+
+    def compare_state(self) -> None:
+        self._state_check.request()
+
+    def _add_checkpoint(self) -> None:
+        self._replica.confirm(CHECKPOINT_TOKEN)
+        self._wake.set()
 
     def _hear(self, peer: NodeName, talk: peer_pb2.Talk) -> None:
         match talk.WhichOneof("kind"):

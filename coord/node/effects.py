@@ -34,4 +34,6 @@ class Effects:
     talk: list[tuple[NodeName, peer_pb2.Talk]] = field(default_factory=list)
     """Messages between nodes that are not the replica's business."""
     capture: Capture | None = None
+    checkpoint: State | None = None
+    """A copy of the state at a checkpoint, to be compared with the other nodes'."""
     sentences: list[str] = field(default_factory=list)

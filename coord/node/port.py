@@ -112,6 +112,10 @@ class Coordinator(Protocol):
         """What each node last said about itself, this one included. Silent ones are missing."""
         ...
 
+    def compare_state(self) -> None:
+        """Makes all nodes hash their state soon; the digests appear in `nodes`."""
+        ...
+
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         """For every node of the cluster: since when its last report came; -1: never heard."""
         ...

@@ -37,6 +37,11 @@ from coord.wire.states import decode_state
 SNAPSHOT_BYTES = 16 << 20
 """So much log calls for a snapshot, however few its entries: with 100,000 members each holds
 thousands of heartbeats, and a node that starts has to apply them all (1-2 s for so much)."""
+CHECKPOINT_TOKEN = 1 << 61
+"""The barrier token that marks a checkpoint (see `state_check`): above every Raft term, and below
+the tokens of reads."""
+CHECKPOINT_MAX_AGE = 200
+"""In entries. A node that replays its log skips older checkpoints."""
 AGAIN_MS = 10
 """Until a request that could not be sent is looked at again."""
 
@@ -264,7 +269,10 @@ class Replica:
             effects.installed = True
             self._answer_known(effects.events)
         for entry in ready.committed:
-            effects.events += self._apply(entry)
+            events = self._apply(entry)
+            effects.events += events
+            if self._is_recent_checkpoint(events):
+                effects.checkpoint = self.state.copy()
         if self.judge.declined or self.judge.strangers:
             self._tell_judgements()
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
@@ -276,6 +284,12 @@ class Replica:
         if ready.committed and not self._saving:
             effects.capture = self._capture(ready.committed[-1])
         return effects
+
+    def _is_recent_checkpoint(self, events: list[Event]) -> bool:
+        match events:
+            case [Passed(tokens)] if CHECKPOINT_TOKEN in tokens:
+                return self._engine.status().commit_index - self.state.applied <= CHECKPOINT_MAX_AGE
+        return False
 
     def _tell_judgements(self) -> None:
         """Answers of this node's judge, to whoever asked."""

@@ -8,6 +8,7 @@ from coord.api.v1 import types_pb2
 from coord.core.ids import NodeName
 from coord.core.nodes import NodeRole
 from coord.node.port import Coordinator
+from coord.node.state_check import divergences, explain
 from coord.store.v1 import peer_pb2
 from coord.wire.api import length
 
@@ -46,6 +47,7 @@ def nodes_told(coordinator: Coordinator) -> list[types_pb2.Node]:
 
 
 def _described(report: peer_pb2.NodeReport, newest: int) -> types_pb2.Node:
+    checkpoint = report.checkpoints[-1] if report.checkpoints else peer_pb2.Checkpoint()
     return types_pb2.Node(
         name=report.node,
         role=report.role,
@@ -64,11 +66,20 @@ def _described(report: peer_pb2.NodeReport, newest: int) -> types_pb2.Node:
         rss_bytes=report.rss_bytes,
         uptime=length(report.uptime_ms),
         digest=report.digest.hex(),
+        feature_level=report.feature_level,
+        state_digest=checkpoint.digest.hex(),
+        state_index=checkpoint.index,
     )
 
 
-def violations_between(reports: Sequence[peer_pb2.NodeReport]) -> list[str]:
+def violations_between(coordinator: Coordinator) -> list[str]:
     """Nodes that applied the same log and came to different states: that must never be."""
+    findings = [explain(finding) for finding in divergences(coordinator)]
+    return findings or _history_differences(coordinator.nodes())
+
+
+def _history_differences(reports: Sequence[peer_pb2.NodeReport]) -> list[str]:
+    """Compares commands and their outcomes, which nodes of every version report."""
     by_index: dict[int, dict[bytes, list[str]]] = defaultdict(lambda: defaultdict(list))
     for report in reports:
         if report.digest:

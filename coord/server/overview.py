@@ -56,6 +56,8 @@ class Overview:
         self, request: admin_pb2.GetStatusRequest, call: Call
     ) -> admin_pb2.GetStatusResponse:
         coordinator = self._coordinator
+        if request.compare_state:
+            coordinator.compare_state()
         groups = await self._groups()
         nodes = nodes_told(coordinator)
         quorum = coordinator.status().quorum
@@ -71,7 +73,7 @@ class Overview:
             quorum=quorum,
             epoch=coordinator.state.roster.epoch,
             timing=timing,
-            violations=[*await self._broken(), *violations_between(coordinator.nodes())],
+            violations=[*await self._broken(), *violations_between(coordinator)],
         )
 
     async def GetGroup(

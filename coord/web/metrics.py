@@ -42,6 +42,8 @@ READ: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_round_trip_seconds": ("To the farthest other node, as the kernel measured it.", ()),
     "coord_stalls": ("Times that this node stood still in the last ten minutes.", ()),
     "coord_worst_stall_seconds": ("The longest of these.", ()),
+    "coord_diverged_nodes": ("Nodes whose replicated state differs from the others'.", ()),
+    "coord_feature_level": ("The feature level in use; 0 until all nodes support level 3.", ()),
     "coord_streams": ("Members' connections to this node.", ()),
     "coord_node_silent_seconds": ("Since another node was last heard by this one.", ("node",)),
     "coord_heartbeats_committed_total": ("Heartbeats that renewed a lease.", ()),
@@ -217,6 +219,7 @@ def _of_node(coordinator: Coordinator) -> Iterator[Reading]:
     yield "coord_raft_term", (), status.raft_term
     yield "coord_elections_total", (), status.elections
     yield "coord_applied_index", (), coordinator.header().applied_index
+    yield "coord_feature_level", (), coordinator.state.feature_level
     yield "coord_commit_index", (), status.commit_index
     yield "coord_journal_bytes", (), status.journal_bytes
     yield "coord_fsync_seconds", (), status.sync_ms / 1000
@@ -227,6 +230,7 @@ def _of_node(coordinator: Coordinator) -> Iterator[Reading]:
             yield "coord_stalls", (), report.stalls
             yield "coord_worst_stall_seconds", (), report.worst_stall_ms / 1000
             yield "coord_streams", (), report.streams
+            yield "coord_diverged_nodes", (), len(report.divergences)
     for node, silent_ms in coordinator.nodes_silent_ms().items():
         if node != coordinator.name:
             silent_s = silent_ms / 1000 if silent_ms >= 0 else float("inf")

@@ -100,6 +100,13 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
           description: "A node without room for its journal stops. Free some space."
 
+      - alert: CoordStateDiverged
+        expr: max by (job) (coord_diverged_nodes) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The replicated state differs between nodes"
+          description: "A node that differs from the majority stops. For the node and the remedy, run: coordctl verify"
+
       - alert: CoordNodeStalls
         expr: coord_stalls > 3
         labels: {severity: warning}

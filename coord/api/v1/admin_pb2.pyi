@@ -12,8 +12,10 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class GetStatusRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("compare_state",)
+    COMPARE_STATE_FIELD_NUMBER: _ClassVar[int]
+    compare_state: bool
+    def __init__(self, compare_state: _Optional[bool] = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
     __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "quorum", "violations", "epoch", "timing")

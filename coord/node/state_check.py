@@ -1,0 +1,186 @@
+"""Compares the replicated state between nodes, and stops a node that differs from the majority.
+
+A checkpoint is a barrier entry with a reserved token. Every node hashes its whole state as of that
+entry, in a thread, and adds the digest to its node report. Older versions treat the entry as an
+ordinary barrier and report no digest.
+"""
+
+import asyncio
+import logging
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Executor
+from contextlib import suppress
+from hashlib import sha256
+from typing import Protocol
+
+from coord.core.ids import NodeName
+from coord.core.nodes import Roster
+from coord.core.state import State
+from coord.errors import BrokenInvariant, StorageError
+from coord.store.v1 import peer_pb2
+from coord.wire.states import state_digest
+
+log = logging.getLogger("coord.node")
+
+INTERVAL_S, INTERVAL_FACTOR = 10.0, 200
+"""The leader adds a checkpoint at this interval, or after this multiple of the time that the last
+hash took if that is longer: hashing uses at most 0.5 % of a core."""
+MIN_INTERVAL_S, MIN_INTERVAL_FACTOR = 0.5, 10
+"""The same limits for checkpoints that `coordctl verify` requests."""
+CHECKPOINTS_KEPT = 4
+"""Digests in a report, so that a node that lags can still be compared."""
+POLL_S = 0.5
+
+
+class StateDiverged(StorageError):
+    """This node's state differs from that of a majority of the voters."""
+
+
+class Cluster(Protocol):
+    """What the check needs from the coordinator."""
+
+    @property
+    def name(self) -> NodeName: ...
+
+    @property
+    def roster(self) -> Roster: ...
+
+    @property
+    def leading(self) -> bool: ...
+
+    def nodes(self) -> Sequence[peer_pb2.NodeReport]: ...
+
+
+class StateCheck:
+    def __init__(
+        self,
+        cluster: Cluster,
+        thread: Executor,
+        *,
+        add_checkpoint: Callable[[], None],
+        send_report: Callable[[], None],
+    ) -> None:
+        self._cluster = cluster
+        self._thread = thread
+        self._add_checkpoint = add_checkpoint
+        self._send_report = send_report
+        self._digests: deque[peer_pb2.Checkpoint] = deque(maxlen=CHECKPOINTS_KEPT)
+        self._findings: dict[str, peer_pb2.Divergence] = {}
+        self._pending: State | None = None
+        self._wake = asyncio.Event()
+        self._requested = False
+
+    def request(self) -> None:
+        """Asks for a checkpoint as soon as the rate limit allows."""
+        self._requested = True
+        self._wake.set()
+
+    def submit(self, state: State) -> None:
+        """Queues a copy of the state at a checkpoint. It replaces an older one that still waits."""
+        self._pending = state
+        self._wake.set()
+
+    def describe(self, report: peer_pb2.NodeReport) -> None:
+        report.checkpoints.extend(self._digests)
+        report.divergences.extend(self._findings.values())
+
+    async def run(self) -> None:
+        """Runs until cancelled. Raises StateDiverged if this node must stop."""
+        loop = asyncio.get_running_loop()
+        last_s, cost_s = loop.time(), 0.0
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(POLL_S):
+                    await self._wake.wait()
+            self._wake.clear()
+            # Before hashing: the digest that stops this node has then reached its peers.
+            self._compare()
+            if self._pending is not None:
+                last_s = loop.time()
+                await self._hash(self._pending)
+                cost_s = loop.time() - last_s
+            elif self._is_due(loop.time() - last_s, cost_s):
+                last_s, self._requested = loop.time(), False
+                self._add_checkpoint()
+
+    async def _hash(self, state: State) -> None:
+        self._pending = None
+        digest = await asyncio.get_running_loop().run_in_executor(self._thread, _digest, state)
+        self._digests.append(peer_pb2.Checkpoint(index=state.applied, digest=digest))
+        self._send_report()
+
+    def _is_due(self, elapsed_s: float, cost_s: float) -> bool:
+        if self._requested:
+            return elapsed_s >= max(MIN_INTERVAL_S, MIN_INTERVAL_FACTOR * cost_s)
+        return elapsed_s >= max(INTERVAL_S, INTERVAL_FACTOR * cost_s) and self._cluster.leading
+
+    def _compare(self) -> None:
+        known = self._findings
+        self._findings = compare(self._cluster.nodes(), self._cluster.roster, known.values())
+        for name, finding in self._findings.items():
+            if name == self._cluster.name and finding.outvoted:
+                raise StateDiverged(explain(finding))
+            if name not in known:
+                log.critical("replicated state differs", extra={"why": explain(finding)})
+
+
+def compare(
+    reports: Sequence[peer_pb2.NodeReport],
+    roster: Roster,
+    known: Iterable[peer_pb2.Divergence] = (),
+) -> dict[str, peer_pb2.Divergence]:
+    """The nodes whose state differs, by name.
+
+    A node that stopped reports no further digests, so `known` findings stay until the node is
+    removed, replaced, or agrees with the others at a later checkpoint.
+    """
+    incarnations = {report.node: report.incarnation for report in reports}
+    findings = {one.node: one for one in known if incarnations.get(one.node) == one.incarnation}
+    # Versions with different feature levels may encode the same state differently.
+    digests: dict[tuple[int, int], dict[bytes, set[str]]] = defaultdict(lambda: defaultdict(set))
+    for report in reports:
+        for checkpoint in report.checkpoints:
+            digests[checkpoint.index, report.feature_level][checkpoint.digest].add(report.node)
+    voters = {name for name, _ in roster.voters}
+    for (index, _), by_digest in sorted(digests.items()):
+        sides = list(by_digest.values())
+        majority = next((side for side in sides if 2 * len(side & voters) > len(voters)), set())
+        for name in majority:
+            if name in findings and findings[name].index <= index:
+                del findings[name]
+        for name in sorted(set().union(*sides) - majority) if len(sides) > 1 else ():
+            if name not in findings or (majority and not findings[name].outvoted):
+                findings[name] = peer_pb2.Divergence(
+                    node=name, incarnation=incarnations[name], index=index, outvoted=bool(majority)
+                )
+    return findings
+
+
+def divergences(cluster: Cluster) -> list[peer_pb2.Divergence]:
+    """What this node has found so far, updated with the newest reports."""
+    reports = cluster.nodes()
+    known = [one for report in reports if report.node == cluster.name for one in report.divergences]
+    return list(compare(reports, cluster.roster, known).values())
+
+
+def explain(finding: peer_pb2.Divergence) -> str:
+    name = finding.node
+    if finding.outvoted:
+        return (
+            f"the state of node {name} differs from the majority's at log index {finding.index}, "
+            f"so it must not run. Keep its data directory for analysis, run `coordctl node replace "
+            f"{name}`, and start it with an empty one"
+        )
+    return (
+        f"the state of node {name} differs from another node's at log index {finding.index}, and "
+        f"no majority agrees on either. Start the nodes that are down, so that a majority decides"
+    )
+
+
+def _digest(state: State) -> bytes:
+    try:
+        return state_digest(state)
+    except BrokenInvariant as error:
+        # Compared like any other state: a defect that all nodes share must not stop them all.
+        return sha256(error.message.encode()).digest()

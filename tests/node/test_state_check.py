@@ -1,0 +1,52 @@
+"""Which nodes count as diverged, and which of them must stop."""
+
+from dataclasses import replace
+
+from coord.core.nodes import Node, NodeRole, founders
+from coord.node.state_check import compare
+from coord.store.v1 import peer_pb2
+
+THREE = founders(["n1", "n2", "n3"])
+
+
+def report(node, digests, level=3, incarnation=b"first"):
+    checkpoints = [{"index": index, "digest": digest} for index, digest in digests.items()]
+    return peer_pb2.NodeReport(
+        node=node, checkpoints=checkpoints, feature_level=level, incarnation=incarnation
+    )
+
+
+def outvoted(reports, roster=THREE, known=()):
+    return {name: one.outvoted for name, one in compare(reports, roster, known).items()}
+
+
+def test_a_lagging_minority_is_outvoted():
+    good = {5: b"a", 9: b"b"}
+    reports = [report("n1", good), report("n2", good), report("n3", {5: b"x"})]
+    assert outvoted(reports) == {"n3": True}
+
+
+def test_nobody_stops_without_a_majority_of_voters():
+    roster = replace(THREE, nodes=(*THREE.nodes, Node(name="o", role=NodeRole.OBSERVER)))
+    reports = [report("n1", {5: b"a"}), report("o", {5: b"a"}), report("n2", {5: b"x"})]
+    assert outvoted(reports, roster) == {"n1": False, "n2": False, "o": False}
+
+
+def test_a_third_node_settles_a_tie():
+    tie = compare([report("n1", {5: b"a"}), report("n2", {5: b"x"})], THREE).values()
+    reports = [report("n1", {9: b"b"}), report("n2", {9: b"y"}), report("n3", {9: b"b"})]
+    assert outvoted(reports, known=tie) == {"n2": True}
+
+
+def test_different_versions_are_not_compared():
+    reports = [report("n1", {5: b"a"}), report("n2", {5: b"a"}), report("n3", {5: b"x"}, level=4)]
+    assert outvoted(reports) == {}
+
+
+def test_a_finding_stays_until_the_node_is_replaced_or_removed():
+    stopped = report("n3", {5: b"x"})
+    known = compare([report("n1", {5: b"a"}), report("n2", {5: b"a"}), stopped], THREE).values()
+    later = [report("n1", {90: b"b"}), report("n2", {90: b"b"})]
+    assert outvoted([*later, stopped], known=known) == {"n3": True}
+    assert outvoted([*later, report("n3", {}, incarnation=b"second")], known=known) == {}
+    assert outvoted(later, known=known) == {}
