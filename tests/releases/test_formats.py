@@ -141,7 +141,7 @@ def test_what_the_log_holds_grows_only_with_the_feature_level() -> None:
     ]
     assert not grown or FEATURE_LEVEL > PREVIOUS_LEVEL, (
         f"{grown}: raise core.nodes.FEATURE_LEVEL, and let nobody write them into the log before "
-        f"every node has reported that level (see LEVELS_NEEDED in server/membership.py)"
+        f"every node has reported that level (see State.feature_level)"
     )
 
 

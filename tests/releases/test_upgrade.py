@@ -2,25 +2,18 @@
 
 import asyncio
 import sys
-import tarfile
 from pathlib import Path
 
-import pytest
+import grpc.aio
 
 import coord
+from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place, spawn
+from coord.wire.states import decode_state
+from tests.agent.conftest import eventually
 
-FORMER = Path(__file__).parent / "previous/coord.tar.xz"
 PATIENCE_S = 60
-
-
-@pytest.fixture
-def former(tmp_path: Path) -> Path:
-    """A folder with the former release's program."""
-    with tarfile.open(FORMER) as archive:
-        archive.extractall(tmp_path / "former", filter="data")
-    return tmp_path / "former"
 
 
 def running(program: Path) -> Place:
@@ -40,6 +33,12 @@ async def coordctl(cluster: LocalCluster, *words: str, fails: bool = False) -> s
         told, _ = await process.communicate()
     assert bool(process.returncode) == fails, log.read_text()
     return log.read_text() if fails else told.decode()
+
+
+async def feature_level(cluster: LocalCluster) -> int:
+    async with grpc.aio.insecure_channel(cluster.endpoints[0]) as channel:
+        backup = await admin_pb2_grpc.AdminServiceStub(channel).Backup(admin_pb2.BackupRequest())
+    return decode_state(backup.state).feature_level
 
 
 async def restarted(cluster: LocalCluster, name: str, place: Place) -> None:
@@ -63,10 +62,12 @@ async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
     ):
         term = (await a.until_primary()).term
         for name in cluster.nodes:
+            assert await feature_level(cluster) == 0
             await restarted(cluster, name, Place())
             # Old and new nodes agree on what is asked of them now, and have the same state.
             await coordctl(cluster, "group", "create", f"since-{name}")
-            assert "differ" not in await coordctl(cluster, "status")
+            await coordctl(cluster, "verify", "--wait", "30s")
+        assert await eventually(lambda: feature_level(cluster)) == FEATURE_LEVEL
         assert (a.term(), demoted) == (term, [])
         async with coord.Member("payments", "b", endpoints=cluster.endpoints):
             await coordctl(cluster, "switchover", "payments", "--to", "b")

@@ -1,0 +1,12 @@
+import tarfile
+from pathlib import Path
+
+import pytest
+
+
+@pytest.fixture
+def former(tmp_path):
+    """A directory with the previous release's `coord` package."""
+    with tarfile.open(Path(__file__).parent / "previous/coord.tar.xz") as archive:
+        archive.extractall(tmp_path / "former", filter="data")
+    return tmp_path / "former"

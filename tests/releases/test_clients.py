@@ -1,0 +1,108 @@
+"""The previous release's SDK, coordctl and agent beside this release."""
+
+import asyncio
+import os
+import shutil
+import signal
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+import coord
+from coord.daemon.local import LocalCluster, spawn
+from tests.agent.conftest import WRITER, Stage, eventually
+from tests.releases.test_upgrade import running
+
+OLD_SERVICE = """
+import asyncio, os, coord
+
+assert coord.__file__.startswith(os.getcwd())
+
+async def main():
+    async with coord.Member(
+        "payments",
+        "old",
+        on_promote=lambda grant: print("promoted", grant.term, flush=True),
+        on_demote=lambda grant: print("demoted", grant.term, flush=True),
+    ):
+        await asyncio.Event().wait()
+
+asyncio.run(main())
+"""
+COORDCTL = "from coord.cli.main import main; main()"
+PRIMARY_ONLY = '[process]\nrun = "primary"\n'
+
+
+async def python(installation, cluster, *arguments):
+    return await spawn(
+        *(*running(installation).enter, sys.executable, *arguments),
+        log=cluster.folder / "clients.log",
+        pipe=True,
+        endpoints=cluster.endpoints,
+    )
+
+
+async def succeeds(installation, cluster, *arguments):
+    process = await python(installation, cluster, *arguments)
+    await process.communicate()
+    assert process.returncode == 0, (cluster.folder / "clients.log").read_text()
+
+
+async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, former):
+    async with asyncio.timeout(100), LocalCluster(tmp_path / "cluster") as cluster:
+        old = await python(former, cluster, "-c", OLD_SERVICE)
+        try:
+            assert await old.stdout.readline() == b"promoted 1\n"
+            async with coord.Member("payments", "new", endpoints=cluster.endpoints) as new:
+                await succeeds(former, cluster, "-c", COORDCTL, "switchover", "payments")
+                assert await old.stdout.readline() == b"demoted 1\n"
+                assert (await new.until_primary()).term == 2
+                await succeeds(former, cluster, "-c", COORDCTL, "status")
+            assert await old.stdout.readline() == b"promoted 3\n"
+        finally:
+            old.kill()
+            await old.wait()
+
+
+@pytest.mark.parametrize("fault", ["frozen agent", "stopped service"])
+async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(tmp_path, former, fault):
+    settings = '[[group]]\nname = "g"\nlease = "6s"\n'
+    async with LocalCluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster:
+        hosts = Stage(tmp_path, cluster.endpoints, "g")
+        config = tmp_path / "a/agent.toml"
+        config.parent.mkdir()
+        config.write_text(
+            f'[member]\ngroup = "g"\nid = "a"\n[agent]\nstate = "state"\n{PRIMARY_ONLY}'
+        )
+        agent = ("-m", "coord.agent.main", "--config", str(config))
+        program = ("--", sys.executable, "-ISc", WRITER, str(hosts.book))
+        try:
+            a = hosts.watch("a", config.parent, await python(former, cluster, *agent, *program))
+            before = await a.until(role="primary")
+            b = await hosts.agent("b", PRIMARY_ONLY)
+            await b.until(role="standby")
+
+            shutil.rmtree(former / "coord")
+            shutil.copytree(Path(coord.__file__).parent, former / "coord")
+            await succeeds(former, cluster, *agent, "reload")
+            after = await a.until(role="primary")
+            assert after["agent"] != before["agent"]
+            # The program outlives the last deadline that the old agent gave its guardian.
+            beyond_ns = hosts.entries()[-1][2] + 7 * 10**9
+            await eventually(lambda: hosts.entries()[-1][2] > beyond_ns)
+            assert {entry[:2] for entry in hosts.entries()} == {(before["term"], before["pid"])}
+
+            if fault == "frozen agent":
+                os.kill(after["agent"], signal.SIGSTOP)
+            else:
+                a.process.terminate()
+            try:
+                await eventually(lambda: hosts.entries()[-1][0] > before["term"])
+            finally:
+                with suppress(ProcessLookupError):
+                    os.kill(after["agent"], signal.SIGCONT)
+        finally:
+            await hosts.close()
+        hosts.check()
