@@ -91,6 +91,7 @@ class Driver:
         """Called after whatever the coordinator said has been heeded."""
         self.perform_drill: Callable[[str, int, str], object] = drill.perform
         self._actions: deque[Action] = deque()
+        self._unlogged: deque[tuple[int, str, tuple[object, ...]]] = deque()
         self._acting = False
         self._news = asyncio.Event()
         self._wake: asyncio.TimerHandle | None = None
@@ -188,6 +189,10 @@ class Driver:
             wait_s = max(0, self._told_at + GATHER_MS - self._now()) / 1000
             self._telling = asyncio.get_running_loop().call_later(wait_s, self._tell_released)
         self._set_alarm()
+        while self._unlogged:
+            level, message, args = self._unlogged.popleft()
+            # Queued behind the first step of callbacks that are coroutines.
+            asyncio.get_running_loop().call_soon(log.log, level, message, *args)
 
     def _carry_out(self, action: Action) -> None:
         match action:
@@ -196,15 +201,17 @@ class Driver:
             case Promote(slot, term):
                 # The process may have stood still since this was decided.
                 if self.claim.term(slot) == term:
-                    log.info("promoted: %s", self._place(slot, term))
+                    self._log(logging.INFO, "promoted: %s", self._place(slot, term))
                     self._callbacks.promote(self._tenure(slot, term))
                     self._tell_waiters()
             case Demote(slot, term, why):
-                log.info("demoted: %s: %s", self._place(slot, term), why)
+                self._log(logging.INFO, "demoted: %s: %s", self._place(slot, term), why)
                 self._callbacks.demote(self._tenure(slot, term, why))
             case WarnAtRisk(left_ms):
                 why = f"no heartbeat was acknowledged lately; the lease ends in {left_ms} ms"
-                log.warning("at risk: %s/%s: %s", self._wish.group, self._wish.member, why)
+                self._log(
+                    logging.WARNING, "at risk: %s/%s: %s", self._wish.group, self._wish.member, why
+                )
                 for slot, term in self.claim.terms().items():
                     self._callbacks.at_risk(self._tenure(slot, term, why))
             case SendReleased():
@@ -214,12 +221,22 @@ class Driver:
                 self._goodbye = action
                 self._say_goodbye(action)
             case Reopen(why):
-                log.info("joining again: %s/%s: %s", self._wish.group, self._wish.member, why)
+                self._log(
+                    logging.INFO,
+                    "joining again: %s/%s: %s",
+                    self._wish.group,
+                    self._wish.member,
+                    why,
+                )
                 self._ask()
             case Remark(text):
-                log.warning("%s/%s: %s", self._wish.group, self._wish.member, text)
+                self._log(logging.WARNING, "%s/%s: %s", self._wish.group, self._wish.member, text)
             case _:
                 assert_never(action)
+
+    def _log(self, level: int, message: str, *args: object) -> None:
+        """Logs once the present actions are done: a demotion may be among them."""
+        self._unlogged.append((level, message, args))
 
     def _send_beat(self, beat: SendBeat) -> None:
         message = member_pb2.Beat()

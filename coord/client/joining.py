@@ -45,28 +45,35 @@ class Joining:
     def opened(self, resume_token: bytes) -> None:
         self.wanted = False
         self._wish.resume_token = resume_token
-        if self._file is not None:
-            place = {
-                "group": self._wish.group,
-                "member": self._wish.member,
-                "resume_token": resume_token.hex(),
-            }
-            try:
-                fresh = self._file.with_name(self._file.name + ".new")
-                fresh.unlink(missing_ok=True)
-                descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-                with open(descriptor, "w") as file:
-                    json.dump(place, file)
-                fresh.replace(self._file)
-            except OSError as error:
-                # Costs only time: after a crash the member waits for its old lease to end.
-                log.warning("the member's state file cannot be written: %s", error)
+        self._store(resume_token)
 
     def left(self) -> None:
         """The session was ended in peace: nothing is left to resume."""
         self._wish.resume_token = b""
-        if self._file is not None:
-            self._file.unlink(missing_ok=True)
+        self._store(b"")
+
+    def _store(self, resume_token: bytes) -> None:
+        """Writes the state file, or removes it if there is no token."""
+        if self._file is None:
+            return
+        place = {
+            "group": self._wish.group,
+            "member": self._wish.member,
+            "resume_token": resume_token.hex(),
+        }
+        try:
+            if not resume_token:
+                self._file.unlink(missing_ok=True)
+                return
+            fresh = self._file.with_name(self._file.name + ".new")
+            fresh.unlink(missing_ok=True)
+            descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            with open(descriptor, "w") as file:
+                json.dump(place, file)
+            fresh.replace(self._file)
+        except OSError as error:
+            # Costs only time: after a crash the member waits for its old lease to end.
+            log.warning("the member's state file cannot be written: %s", error)
 
     def _remembered(self) -> bytes:
         if self._file is None or not self._file.exists():

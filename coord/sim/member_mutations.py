@@ -95,7 +95,6 @@ def lost_link_is_death(patches: Patches) -> None:
             self.witness.ended(self.process)
 
     patches.around(SimMember, "freeze", lost)
-    patches.around(SimMember, "_elsewhere", lost)
 
 
 def from_grant(patches: Patches) -> None:

@@ -66,6 +66,7 @@ class Network:
         and whoever builds on something else should know that nothing breaks."""
         self.echoes: Echoes | None = None
         self._arrived_us: dict[tuple[str, str], int] = {}
+        self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
 
     def free(self, start: str, end: str) -> bool:
         return (start, end) not in self._blocked
@@ -180,8 +181,14 @@ class Network:
 
             self._world.after(self._chance.between(2, 150) * MS, connect)
 
+    def on_death(self, name: NodeName, reset: Callable[[], None]) -> None:
+        """Calls `reset` when the node's present process ends: for clients' connections."""
+        self._on_death.setdefault(name, []).append(reset)
+
     def died(self, name: NodeName) -> None:
         """A process has ended, and its links with it, however soon it is started again."""
+        for reset in self._on_death.pop(name, ()):
+            reset()
         for pair in [pair for pair in self._links if name in pair]:
             del self._links[pair]
             other = self._hosts[pair[pair[0] == name]]

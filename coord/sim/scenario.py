@@ -340,4 +340,6 @@ def replay(text: str) -> str:
             told += [line, *(f"    {said}" for said in scenario.do(line.removeprefix("> ")))]
         elif not line.startswith("    "):
             told.append(line)
+    if hasattr(scenario, "sim"):
+        scenario.sim.world.close()
     return "\n".join(told) + "\n"

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from coord.core.ids import GroupName, MemberId
 from coord.node.judge import Phase
+from coord.sim.bindings import bound
 from coord.sim.chance import SimChance
 from coord.sim.checkers import Checkers
 from coord.sim.echoes import Echoes
@@ -70,6 +71,7 @@ class Simulation:
         self.options = options or drawn(root.child("options"), tuple(FAULTS))
         self.seed = seed
         self.world = World()
+        self.world.environment = lambda: bound(self.options.pace)
         self.chance = root.child("start")
         self.machines: dict[str, MachineClock] = {}
         self.planned = [fault for fault in self._plan(root) if only is None or fault.number in only]
@@ -184,6 +186,7 @@ class Simulation:
             result.unsettled = []
         for finding in result.violations + result.unsettled:
             self.trace(f"WRONG: {finding}")
+        self.world.close()
         return result
 
     def _happen(self, fault: Planned) -> None:

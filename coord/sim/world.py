@@ -1,7 +1,9 @@
 """True time, and the clocks that only approximate it."""
 
+import atexit
 import heapq
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 
 Call = Callable[[], None]
 
@@ -18,6 +20,23 @@ class World:
         self.events = 0
         self._planned: list[tuple[int, int, Call]] = []
         self._count = 0
+        self._findings: Sequence[str] = ()
+        self.environment: Callable[[], AbstractContextManager[None]] = nullcontext
+        """Entered while events run."""
+        self._on_close: list[Call] = []
+
+    def on_close(self, call: Call) -> None:
+        if not self._on_close:
+            # Until then, this keeps the garbage collector from running suspended coroutines.
+            atexit.register(self.close)
+        self._on_close.append(call)
+
+    def close(self) -> None:
+        """Ends all simulated processes. Nothing may run afterwards."""
+        with self.environment():
+            while self._on_close:
+                self._on_close.pop()()
+        atexit.unregister(self.close)
 
     def at(self, when_us: int, call: Call) -> None:
         self._count += 1
@@ -30,7 +49,14 @@ class World:
 
     def run_until(self, end_us: int, findings: Sequence[str] = ()) -> None:
         """Or until there are findings."""
-        planned, heappop = self._planned, heapq.heappop
+        self._findings = findings
+        with self.environment():
+            self.run_nested(end_us)
+
+    def run_nested(self, end_us: int) -> None:
+        """From inside an event that takes time. Returns later than `end_us` if another event that
+        takes time is under way then."""
+        planned, heappop, findings = self._planned, heapq.heappop, self._findings
         while planned and planned[0][0] <= end_us and not findings:
             self.now_us, _, call = heappop(planned)
             self.events += 1
@@ -94,6 +120,14 @@ class MachineClock:
 
     def wall_ms(self) -> int:
         return 1_800_000_000_000 + self._boot_us() // MS + self.wall_offset_ms
+
+    def true_span_us(self, span_us: float) -> int:
+        """The true time in which this clock advances by at least `span_us`."""
+        return int(max(0, span_us) * 1_000_000 / (1_000_000 + self._rate_ppm)) + 3
+
+    def steady_ns(self) -> tuple[int, int]:
+        """As `system.steady_ns`."""
+        return self._boot_us() * 1000, self._raw_us() * 1000
 
     def true_us_at_member_ms(self, reading_ms: int) -> int:
         """The true time at which `member_ms` reaches a value: known to checkers only."""
