@@ -1,0 +1,141 @@
+"""Three nodes in one event loop: real coordinators, engines and gRPC servers; links and disks in
+memory, so that a test can drop single messages and delay an fsync."""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import grpc
+
+from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
+from coord.core.nodes import FEATURE_LEVEL, founders
+from coord.core.state import Group, Settings, Slot
+from coord.engine.settings import EngineSettings
+from coord.engine.syncobj import SyncObjEngine
+from coord.node.coordinator import Coordinator
+from coord.node.replica import Replica
+from coord.server.serve import start_server
+from coord.sim.disk import MemoryDisk
+from coord.store.v1 import peer_pb2
+from coord.system import SystemChance, SystemClock
+
+NAMES = ("n1", "n2", "n3")
+
+
+async def until(condition):
+    async with asyncio.timeout(20):
+        while not condition():  # noqa: ASYNC110 -- there is no event to wait for
+            await asyncio.sleep(0.005)
+
+
+class PausableClock(SystemClock):
+    """While Raft's clock is paused, a leader stays leader however slow the test machine is."""
+
+    def __init__(self):
+        super().__init__()
+        self._paused_at = None
+        self._skipped_s = 0
+
+    def engine_s(self):
+        return self._paused_at or super().engine_s() - self._skipped_s
+
+    def pause(self):
+        self._paused_at = self.engine_s()
+
+    def resume(self):
+        self._skipped_s = super().engine_s() - self.engine_s()
+        self._paused_at = None
+
+
+class Node:
+    def __init__(self, cluster, name):
+        self.cluster, self.name = cluster, name
+        self.engine = SyncObjEngine(
+            name=name,
+            peers=NAMES,
+            clock=cluster.clock,
+            chance=SystemChance(),
+            disk=MemoryDisk(),
+            settings=EngineSettings(),
+        )
+        replica = Replica(
+            name=name,
+            engine=self.engine,
+            clock=cluster.clock,
+            settings=Settings(cluster_id="test"),
+            groups=[Group(name="g", slots=(Slot(),))],
+        )
+        replica.begin()
+        self.coordinator = Coordinator(
+            replica=replica,
+            engine=self.engine,
+            links=self,
+            chance=SystemChance(),
+            founders=lambda: founders(NAMES),
+            describe=lambda: peer_pb2.NodeReport(feature_level=FEATURE_LEVEL),
+        )
+
+    @property
+    def state(self):
+        return self.coordinator.state
+
+    def send(self, peer, envelope):
+        if peer in NAMES and not self.cluster.drops(self, envelope):
+            receive = self.cluster.nodes[peer].coordinator.receive
+            asyncio.get_running_loop().call_soon(receive, self.name, envelope)
+        return True
+
+    async def start(self, stack):
+        stack.callback(self.coordinator.close)
+        stack.callback(asyncio.create_task(self.coordinator.run()).cancel)
+        for peer in set(NAMES) - {self.name}:
+            self.coordinator.connected(peer)
+        self.server = await start_server(
+            self.coordinator, address="127.0.0.1:0", clock=self.cluster.clock, chance=SystemChance()
+        )
+        stack.push_async_callback(self.server.stop)
+        self.endpoint = f"127.0.0.1:{self.server.port}"
+        channel = await stack.enter_async_context(grpc.aio.insecure_channel(self.endpoint))
+        self.admin = admin_pb2_grpc.AdminServiceStub(channel)
+        self.discovery = discovery_pb2_grpc.DiscoveryServiceStub(channel)
+        self.members = member_pb2_grpc.MemberServiceStub(channel)
+
+
+class Cluster:
+    def __init__(self):
+        self.clock = PausableClock()
+        self.drops = lambda sender, envelope: False
+        self.nodes = {name: Node(self, name) for name in NAMES}
+
+    def partition(self):
+        self.drops = lambda sender, envelope: True
+
+    def heal(self):
+        self.drops = lambda sender, envelope: False
+        self.clock.resume()
+
+    async def lose_leader(self):
+        self.partition()
+        self.clock.resume()
+        await until(lambda: self.leader.coordinator.status().leader is None)
+
+
+@asynccontextmanager
+async def running():
+    """A cluster with a leader and the group 'g'. Raft's clock is paused."""
+    cluster = Cluster()
+    nodes = list(cluster.nodes.values())
+
+    def settled():
+        last = max(node.coordinator.status().last_index for node in nodes)
+        return any(node.coordinator.leading for node in nodes) and all(
+            node.state.applied == last and node.state.feature_level == FEATURE_LEVEL
+            for node in nodes
+        )
+
+    async with AsyncExitStack() as stack:
+        for node in nodes:
+            await node.start(stack)
+        await until(settled)
+        cluster.clock.pause()
+        cluster.leader, *cluster.followers = sorted(nodes, key=lambda n: not n.coordinator.leading)
+        yield cluster

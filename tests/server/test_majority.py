@@ -1,0 +1,68 @@
+"""The real node loop answers only what a majority has on disk."""
+
+import asyncio
+import threading
+
+import grpc
+import pytest
+
+from coord.api.v1 import discovery_pb2
+from coord.core.commands import DeleteGroup
+from tests.node.loops import running, until
+
+
+def block_fsync(nodes):
+    """Returns the names of the nodes that are waiting, and the event that lets them go on."""
+    blocked, release = set(), threading.Event()
+    for node in nodes:
+
+        def slow_sync(name=node.name, sync=node.engine.sync):
+            blocked.add(name)
+            release.wait()
+            sync()
+
+        node.engine.sync = slow_sync
+    return blocked, release
+
+
+async def test_nothing_is_committed_before_a_follower_has_synced_it():
+    async with running() as cluster:
+        blocked, release = block_fsync(cluster.followers)
+        leader = cluster.leader.coordinator
+        before = leader.status().last_index
+        write = asyncio.create_task(leader.submit(DeleteGroup(request_id="r", name="g")))
+        try:
+            await until(lambda: len(blocked) == 2)
+            await asyncio.wait([write], timeout=0.3)
+            assert [peer.match_index for peer in leader.status().peers] == [before, before]
+            assert not write.done()
+        finally:
+            release.set()
+        assert (await write).index > before
+
+
+async def test_no_vote_is_sent_before_it_is_synced():
+    async with running() as cluster:
+        candidate, other = cluster.followers
+        blocked, release = block_fsync((cluster.leader, other))
+        try:
+            assert cluster.leader.coordinator.transfer_leadership(candidate.name)
+            await until(lambda: len(blocked) == 2)
+            await asyncio.sleep(0.3)
+            assert not candidate.engine.leadership().leads
+        finally:
+            release.set()
+        await until(lambda: candidate.engine.leadership().leads)
+
+
+@pytest.mark.parametrize("method", ["CheckTerm", "GetPrimary", "ListMembers"])
+async def test_a_linearizable_read_needs_a_majority_even_at_the_leader(method):
+    request = getattr(discovery_pb2, f"{method}Request")(group="g")
+    async with running() as cluster:
+        await getattr(cluster.leader.discovery, method)(request)
+        cluster.partition()
+        for node in (cluster.leader, cluster.followers[0]):
+            with pytest.raises(grpc.aio.AioRpcError) as failure:
+                await getattr(node.discovery, method)(request, timeout=0.5)
+            assert failure.value.code().name in ("UNAVAILABLE", "DEADLINE_EXCEEDED")
+        assert cluster.leader.coordinator.leading
