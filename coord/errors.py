@@ -23,7 +23,8 @@ Facts are attributes (`facts`, a dict of strings) so that programs need not pars
 sentence says what failed, on what, and what to do next.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import ClassVar, NamedTuple
 
 
@@ -143,3 +144,44 @@ BY_REASON: dict[str, type[CoordError]] = {reason_of(kind): kind for kind in _tre
 def named(name: str, message: str, **facts: object) -> CoordError:
     """The error whose class is called `name`, as stored in a command's outcome."""
     return BY_NAME.get(name, CoordError)(message, **facts)
+
+
+def rejected_at(index: int, name: str, message: str) -> CoordError:
+    """A rejection that is in the log. It holds for every attempt with the same request id."""
+    return named(name, message, log_index=index)
+
+
+def settles_request(error: CoordError) -> bool:
+    """Whether the error also rules out earlier attempts whose outcome was unknown."""
+    return isinstance(error, Rejected) and "log_index" in error.facts
+
+
+@contextmanager
+def after_change(done: str, **facts: object) -> Iterator[None]:
+    """For the later steps of an operation: their errors must not claim that nothing happened."""
+    try:
+        yield
+    except (Rejected, Unavailable) as error:
+        raise OutcomeUnknown(f"{done}, but the next step failed: {cause(error)}", **facts) from None
+
+
+def cause(error: Exception) -> str:
+    """The message without its claim that nothing changed, for quoting in an OutcomeUnknown."""
+    return str(error).partition("; nothing was changed")[0]
+
+
+_UNRELIABLE = (
+    "reaches no majority of the cluster; nothing was changed",
+    "was lost before it answered",
+    "the change before it is not finished on all nodes",
+    "leads the cluster and could not hand over",
+)
+"""Nodes below feature level 3 send these as Unavailable even if the command is in a log. Only the
+text identifies them, so newer nodes must not use it for an Unavailable."""
+
+
+def corrected(error: CoordError) -> CoordError:
+    """What another node's error means for a request that changes something."""
+    if isinstance(error, Unavailable) and any(text in error.message for text in _UNRELIABLE):
+        return OutcomeUnknown(f"{cause(error)}; the request may still take effect", **error.facts)
+    return error

@@ -14,7 +14,7 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import OPTIONS, error_of
 from coord.client.discovery import Client
 from coord.client.stream import Nodes
-from coord.errors import CoordError, OutcomeUnknown, Unavailable
+from coord.errors import Conflict, CoordError, OutcomeUnknown, Unavailable, cause, settles_request
 from coord.ports import Clock
 from coord.system import SystemChance
 
@@ -54,10 +54,11 @@ class Estate:
     async def name(self, slot: int, term: int, data: str, heirs: tuple[str, ...]) -> None:
         """Raises Conflict if the term is over, or the group has other data.
 
-        Raises Unavailable where nobody knows whether it was done, or will be: some node may still
-        have the request. Only saying the same again, until there is an answer, makes sure."""
+        Raises OutcomeUnknown if some node may still have the request. Repeat the call until there
+        is an answer."""
         said = (slot, term, data, heirs)
-        if self._tried[0] != said:
+        repeated = self._tried[0] == said
+        if not repeated:
             self._tried = (said, self._chance.token(12).hex())
         request = member_pb2.HeirsRequest(
             group=self._group,
@@ -67,15 +68,17 @@ class Estate:
             request_id=self._tried[1],
         )
         try:
-            await self._ask(request)
-        except Unavailable:
+            await self._ask(request, in_doubt=repeated)
+        except OutcomeUnknown:
             raise
         except CoordError:
             self._tried = (None, "")
             raise
         self._tried = (None, "")
 
-    async def _ask(self, request: member_pb2.HeirsRequest) -> Left:
+    async def _ask(self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False) -> Left:
+        """`in_doubt`: an earlier attempt with this request id may be in a log."""
+        changing = bool(request.slot_term.term)
         nodes, trouble = self._nodes, "none was tried"
         ends_ms = self._clock.member_ms() + PATIENCE_MS
         while (now := self._clock.member_ms()) < ends_ms:
@@ -85,12 +88,18 @@ class Estate:
             try:
                 told = await stub.Heirs(request, timeout=ASK_S, metadata=nodes.metadata)
             except grpc.aio.AioRpcError as failure:
-                error: CoordError = error_of(failure)
+                error = error_of(failure, changing=changing)
+                in_doubt |= changing and isinstance(error, OutcomeUnknown)
+                trouble = f"{endpoint}: {cause(error)}"
                 if not isinstance(error, Unavailable | OutcomeUnknown):
-                    raise error from None
-                trouble = f"{endpoint}: {error.message}"
+                    # A Conflict always comes from the log, but older nodes do not mark it.
+                    if not in_doubt or settles_request(error) or isinstance(error, Conflict):
+                        raise error from None
+                    break
                 nodes.endpoints.failed(endpoint, self._clock.member_ms())
                 continue
             nodes.endpoints.worked(endpoint)
             return Left(told.data, tuple(told.heirs))
+        if in_doubt:
+            raise OutcomeUnknown(f"the heirs of {self._group} may have been recorded ({trouble})")
         raise Unavailable(f"no node took the heirs of {self._group} ({trouble})")

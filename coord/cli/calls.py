@@ -19,7 +19,7 @@ from google.protobuf.message import Message
 
 from coord.cli.links import Links, Unreachable
 from coord.client.channel import error_of, metadata_for
-from coord.errors import CoordError, OutcomeUnknown, Unavailable
+from coord.errors import CoordError, OutcomeUnknown, Unavailable, cause, settles_request
 
 Answer = TypeVar("Answer", bound=Message)
 Result = TypeVar("Result")
@@ -60,11 +60,11 @@ class Wish:
 
     def given_up(self) -> CoordError:
         """The error for when no node did it."""
-        sentences = [str(e) for e in self.troubles.values() if not isinstance(e, Unreachable)]
+        errors = [e for e in self.troubles.values() if not isinstance(e, Unreachable)]
         if self.in_doubt:
-            return self.unknown("; ".join(dict.fromkeys(sentences)) or "the node is gone")
-        if sentences:
-            return Unavailable("; ".join(dict.fromkeys(sentences)))
+            return self.unknown("; ".join(dict.fromkeys(map(cause, errors))) or "the node is gone")
+        if errors:
+            return Unavailable("; ".join(dict.fromkeys(map(str, errors))))
         told: dict[str, list[str]] = {}
         for endpoint, error in self.troubles.items():
             told.setdefault(str(error), []).append(endpoint)
@@ -170,6 +170,11 @@ class Cluster:
                         second_best = second_best or found
                     except (Unavailable, OutcomeUnknown) as error:
                         wish.failed(endpoint, error)
+                    except CoordError as error:
+                        if wish.in_doubt and not settles_request(error):
+                            why = f"one attempt got no answer, and the next failed: {cause(error)}"
+                            raise wish.unknown(why) from None
+                        raise
                 left -= 1
         return second_best
 

@@ -12,6 +12,7 @@ from coord.cli.failures import FAILED
 from coord.cli.options import Change, Settings
 from coord.cli.render import GOOD, WARN, count, paint, span, wrapped
 from coord.cli.transitions import movement
+from coord.errors import after_change
 
 PATIENCE_MS = 600_000
 """Groups leave one after the other: a thousand of them in some minutes."""
@@ -34,7 +35,8 @@ def drain(
     if not settings.as_json:
         leave = count(len(answer.leaving), "primary leaves", "primaries leave")
         click.echo(f"{what} is drained. {leave}:")
-    left = _follow(settings, cluster, request, {(d.group, d.member): d for d in answer.leaving})
+    with after_change(f"{what} is drained", request_id=request.request_id):
+        left = _follow(settings, cluster, request, {(d.group, d.member): d for d in answer.leaving})
     del answer.leaving[:]
     answer.leaving.extend(left)
     settings.show(answer, lambda told: _ended(told, what))

@@ -11,7 +11,7 @@ from coord.cli.completion import NODE
 from coord.cli.endpoints import connect
 from coord.cli.options import Change, Noun, Settings, changes
 from coord.cli.render import BAD, Cell, size, span, table
-from coord.errors import OutcomeUnknown
+from coord.errors import OutcomeUnknown, after_change
 
 F = TypeVar("F", bound=Callable[..., Any])
 LOOKS, PAUSE_S = 20, 0.25
@@ -166,7 +166,8 @@ def transfer_leader(settings: Settings, to: str, change: Change) -> None:
         return
     before = answer.header.leader
     for _ in range(LOOKS):
-        told = cluster.ask(admin_pb2.GetStatusRequest(), admin_pb2.GetStatusResponse)
+        with after_change(f"{before} was asked to hand over", next=SEE):
+            told = cluster.ask(admin_pb2.GetStatusRequest(), admin_pb2.GetStatusResponse)
         answer.header.CopyFrom(told.header)
         leader = told.header.leader
         if leader and (leader == to or leader != before):

@@ -19,6 +19,7 @@ from coord.errors import (
     TooMuch,
     Unauthenticated,
     Unavailable,
+    corrected,
 )
 
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
@@ -140,10 +141,16 @@ def error_of(failure: grpc.aio.AioRpcError, *, changing: bool = False) -> CoordE
             for detail in status_pb2.Status.FromString(value).details:
                 info = error_details_pb2.ErrorInfo()
                 if detail.Unpack(info) and info.domain == "coord":
-                    return BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
+                    error = BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
+                    return corrected(error) if changing else error
     if details.startswith(NEVER_SENT) and HUNG_UP in details:
         details += " (if the nodes speak TLS, pass tls=coord.Tls(ca=..., cert=..., key=...))"
     kind = _BY_CODE.get(failure.code(), CoordError)
-    if changing and kind is Unavailable and not details.startswith(NEVER_SENT):
+    # gRPC reports a reset stream as INTERNAL or UNKNOWN, an oversized reply as RESOURCE_EXHAUSTED.
+    if (
+        changing
+        and kind in (Unavailable, CoordError, TooMuch)
+        and not details.startswith(NEVER_SENT)
+    ):
         return OutcomeUnknown(details)
     return kind(details)

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from coord.core.ids import NodeName
-from coord.errors import CoordError, NotLeader, Unavailable, named
+from coord.errors import CoordError, NotLeader, OutcomeUnknown, Unavailable, corrected, named
 from coord.store.v1 import peer_pb2
 
 log = logging.getLogger("coord.node")
@@ -54,7 +54,7 @@ class Calls:
         for leader, waiter in self._asked.values():
             if leader == peer and not waiter.done():
                 waiter.set_exception(
-                    Unavailable(f"the leader '{peer}' was lost before it answered", leader=peer)
+                    OutcomeUnknown(f"the leader '{peer}' was lost before it answered", leader=peer)
                 )
 
     def answered(self, answer: peer_pb2.Answered) -> None:
@@ -62,7 +62,7 @@ class Calls:
         if waiter is None or waiter.done():
             return
         if answer.error:
-            waiter.set_exception(named(answer.error, answer.message))
+            waiter.set_exception(corrected(named(answer.error, answer.message)))
         else:
             waiter.set_result(answer.response)
 

@@ -19,10 +19,11 @@ from coord.core.state import Outcome, State
 from coord.core.succession import Probe, Report
 from coord.core.view import View
 from coord.engine.port import Engine, EngineStatus, Image, RaftRole
-from coord.errors import CoordError, NotLeader, OutcomeUnknown, Unavailable
+from coord.errors import CoordError, NotLeader, Unavailable
 from coord.node.alarm import Alarm
 from coord.node.calls import Calls, Handler
 from coord.node.effects import Capture, Effects
+from coord.node.errands import no_majority, outcome_unknown
 from coord.node.judge import Phase
 from coord.node.port import Header, MemberFacts, MemberStream
 from coord.node.replica import CHECKPOINT_TOKEN, Replica
@@ -303,32 +304,33 @@ class Coordinator(Steering):
         request_id: str = getattr(command, "request_id", "")
         if not request_id:
             raise ValueError("a command needs a request id, or a retry could do it twice")
-        known = self._waiters.outcomes.get(request_id)
-        waiter = known or asyncio.get_running_loop().create_future()
-        if known is None:
+        if request_id not in self._waiters.outcomes:
             self._replica.submit(request_id, encode_command(command))
-            self._waiters.outcomes[request_id] = waiter
             self._wake.set()
+        loop = asyncio.get_running_loop()
+        waiter: asyncio.Future[Outcome] = loop.create_future()
+        self._waiters.outcomes.setdefault(request_id, []).append(waiter)
+        timer = loop.call_later(timeout_ms / 1000, self._time_out, request_id, waiter)
         try:
-            async with asyncio.timeout(timeout_ms / 1000):
-                return await asyncio.shield(waiter)
-        except TimeoutError:
-            sent = self._replica.forget(request_id)
-            self._waiters.outcomes.pop(request_id, None)
-            if sent and self.status().leader is not None:
-                raise OutcomeUnknown(
-                    f"no answer from the cluster within {timeout_ms} ms; it may have happened: try "
-                    f"again with the same request id",
-                    request_id=request_id,
-                ) from None
-            raise self._no_majority() from None
+            return await waiter
+        finally:
+            # If the caller disconnects, its request goes on until the timeout and no longer.
+            if not waiter.cancelled():
+                timer.cancel()
 
-    def _no_majority(self) -> Unavailable:
-        return Unavailable(
-            f"node '{self.name}' reaches no majority of the cluster; nothing was changed: try "
-            f"another node",
-            node=self.name,
-        )
+    def _time_out(self, request_id: str, waiter: asyncio.Future[Outcome]) -> None:
+        waiters = self._waiters.outcomes.get(request_id, [])
+        if waiter not in waiters:
+            return
+        waiters.remove(waiter)
+        error: CoordError
+        if waiters:
+            error = outcome_unknown(request_id, "another call with this request id is in progress")
+        else:
+            del self._waiters.outcomes[request_id]
+            error = self._replica.give_up(request_id)
+        if not waiter.done():
+            waiter.set_exception(error)
 
     async def confirm(self, *, timeout_ms: int = 5_000) -> None:
         token = self._token()
@@ -340,7 +342,7 @@ class Coordinator(Steering):
             async with asyncio.timeout(timeout_ms / 1000):
                 await waiter
         except TimeoutError:
-            raise self._no_majority() from None
+            raise no_majority(self.name) from None
         finally:
             self._waiters.barriers.pop(token, None)
             self._replica.abandon(token)

@@ -2,6 +2,9 @@
 
 The same request id goes with every try, so the state machine does it once. Whoever leads next hears
 of everything that is still open.
+
+This module also decides what a failed request may claim: "nothing was changed" only if every copy
+that this node sent was declined.
 """
 
 from collections.abc import Iterable
@@ -9,7 +12,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from coord.core.ids import NodeName
-from coord.errors import CoordError, NotLeader, TooMuch
+from coord.errors import CoordError, NotLeader, OutcomeUnknown, TooMuch, Unavailable
 
 REQUESTS_MAX = 20_000
 """Requests that may wait at one node; also for its judge to be ready."""
@@ -30,7 +33,8 @@ class _Request:
     command: bytes
     sent_to: NodeName | None = None
     sent_ms: int = 0
-    sent: bool = False
+    unanswered: int = 0
+    """Copies that were sent and not declined. Each may be in a log."""
     pause_ms: int = DECLINED_MS
     """How long to wait if this node declines (once more)."""
 
@@ -38,6 +42,8 @@ class _Request:
 class Errands:
     def __init__(self) -> None:
         self._requests: dict[str, _Request] = {}
+        self._in_doubt: dict[str, int] = {}
+        """`unanswered` of the latest requests that ended as OutcomeUnknown, for their retries."""
         self._barriers: dict[int, tuple[NodeName | None, int]] = {}
         """Reads that wait: to whom the token was sent, and when."""
         self.resend_ms = RESEND_MS
@@ -45,15 +51,36 @@ class Errands:
     def __bool__(self) -> bool:
         return bool(self._requests or self._barriers)
 
-    def submit(self, request_id: str, command: bytes) -> None:
-        if len(self._requests) >= REQUESTS_MAX:
-            raise TooMuch(f"{REQUESTS_MAX} requests wait at this node")
-        self._requests[request_id] = _Request(command)
+    def submit(self, request_id: str, command: bytes, *, applied: bool = False) -> None:
+        """`applied`: the state already has an outcome for this request id."""
+        earlier = self._requests.get(request_id)
+        unanswered = earlier.unanswered if earlier else self._in_doubt.get(request_id, int(applied))
+        if earlier is None and len(self._requests) >= REQUESTS_MAX:
+            full = f"{REQUESTS_MAX} requests wait at this node"
+            raise outcome_unknown(request_id, full) if unanswered else TooMuch(full)
+        self._in_doubt.pop(request_id, None)
+        self._requests[request_id] = _Request(command, unanswered=unanswered)
 
     def forget(self, request_id: str) -> bool:
-        """Stops asking. True: it was sent, and may yet happen."""
+        """Stops sending. True: a copy may be in a log."""
+        self._in_doubt.pop(request_id, None)
         request = self._requests.pop(request_id, None)
-        return request is not None and request.sent
+        return request is not None and request.unanswered > 0
+
+    def give_up(self, request_id: str, node: NodeName) -> CoordError:
+        """Stops sending a request that timed out at `node`. Returns the error for its caller."""
+        if self._abandon(request_id):
+            return outcome_unknown(request_id, "no majority confirmed the request in time")
+        return no_majority(node)
+
+    def _abandon(self, request_id: str) -> bool:
+        """As `forget`, but a retry inherits the unanswered copies."""
+        request = self._requests.pop(request_id, None)
+        if request is not None and request.unanswered:
+            self._in_doubt[request_id] = request.unanswered
+            if len(self._in_doubt) > REQUESTS_MAX:
+                del self._in_doubt[next(iter(self._in_doubt))]
+        return request_id in self._in_doubt
 
     def confirm(self, token: int) -> None:
         self._barriers[token] = (None, 0)
@@ -66,17 +93,20 @@ class Errands:
     def open(self) -> list[str]:
         return list(self._requests)
 
-    def declined(self, request_id: str, error: CoordError, now_ms: int) -> bool:
-        """The asked node did nothing. True: that is the answer. Else another one may lead now."""
+    def declined(self, request_id: str, error: CoordError, now_ms: int) -> CoordError | None:
+        """A node declined one copy. Returns the error for the caller; None: it is sent again."""
         request = self._requests.get(request_id)
         if request is None:
-            return False
+            return None
+        request.unanswered = max(0, request.unanswered - 1)
         if isinstance(error, NotLeader):
             request.sent_ms = now_ms - self.resend_ms + request.pause_ms
             request.pause_ms = min(2 * request.pause_ms, self.resend_ms)
-            return False
-        del self._requests[request_id]
-        return True
+            return None
+        if self._abandon(request_id):
+            why = f"one attempt got no answer and another was declined ({error.message})"
+            return outcome_unknown(request_id, why)
+        return error
 
     def due_in_ms(self, leader: NodeName, now_ms: int) -> int:
         """When this leader should hear something, perhaps once more. There must be something."""
@@ -99,7 +129,8 @@ class Errands:
                 continue
             if request.sent_to != leader:
                 request.pause_ms = DECLINED_MS
-            request.sent_to, request.sent_ms, request.sent = leader, now_ms, True
+            request.sent_to, request.sent_ms = leader, now_ms
+            request.unanswered += 1
             due.append((request_id, request.command))
         return due
 
@@ -115,3 +146,17 @@ class Errands:
 
 def not_leading() -> CoordError:
     return NotLeader("this node does not lead the cluster (any more)")
+
+
+def no_majority(node: NodeName) -> Unavailable:
+    return Unavailable(
+        f"node '{node}' reaches no majority of the cluster in time; nothing was changed: try "
+        f"another node",
+        node=node,
+    )
+
+
+def outcome_unknown(request_id: str, why: str) -> OutcomeUnknown:
+    return OutcomeUnknown(
+        f"{why}; it may have happened: try again with the same request id", request_id=request_id
+    )

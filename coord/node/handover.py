@@ -8,7 +8,7 @@ from coord.core.commands import Command
 from coord.core.events import Event, Moved
 from coord.core.ids import GroupName, LogIndex, SlotIndex
 from coord.core.state import Outcome, State, Transition
-from coord.errors import OutcomeUnknown, named
+from coord.errors import OutcomeUnknown, rejected_at
 
 
 class Submits(Protocol):
@@ -46,16 +46,17 @@ async def moved(
                 waiter.set_result(event.transition.index)
 
     stop = coordinator.subscribe(look)
+    deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
     try:
-        async with asyncio.timeout(timeout_ms / 1000):
-            if command is not None:
-                await coordinator.submit(command, timeout_ms=timeout_ms)
-            elif known is not None:
-                if known.error:
-                    raise named(known.error, known.message)
-                for transition in coordinator.state.history.get(group, ()):
-                    if transition.index >= known.index and _gives(transition, group, slot):
-                        return transition.index
+        if command is not None:
+            await coordinator.submit(command, timeout_ms=timeout_ms)
+        elif known is not None:
+            if known.error:
+                raise rejected_at(known.index, known.error, known.message)
+            for transition in coordinator.state.history.get(group, ()):
+                if transition.index >= known.index and _gives(transition, group, slot):
+                    return transition.index
+        async with asyncio.timeout_at(deadline):
             return await waiter
     except TimeoutError:
         raise OutcomeUnknown(

@@ -129,7 +129,7 @@ class Coordinator(Protocol):
 
         The command must carry a `request_id`; retries under way use the same one. Raises the
         Rejected that the state answers with, Unavailable if it certainly did not happen,
-        OutcomeUnknown if the time ran out after it was sent.
+        OutcomeUnknown if it may be in a log.
         """
         ...
 
@@ -140,7 +140,8 @@ class Coordinator(Protocol):
 
     async def call_leader(self, method: str, request: bytes, *, actor: str = "") -> bytes:
         """Runs a public API method on the leader (see `serve_calls`) and returns its response.
-        Raises the CoordError that it raised there; Unavailable if there is no leader."""
+        Raises the CoordError that it raised there; Unavailable if the call was not sent;
+        OutcomeUnknown if the connection was lost afterwards."""
         ...
 
     def serve_calls(self, handler: Callable[[str, bytes, str], Awaitable[bytes]]) -> None:

@@ -155,12 +155,14 @@ class Replica:
         return first
 
     def submit(self, request_id: str, command: bytes) -> None:
-        """Asks the leader for a command, again and again, until it is answered or forgotten."""
-        self._errands.submit(request_id, command)
+        """Asks the leader for a command, again and again, until it is answered or given up."""
+        self._errands.submit(request_id, command, applied=request_id in self.state.requests)
 
-    def forget(self, request_id: str) -> bool:
-        """Stops asking. True: it was sent, and may yet happen."""
-        return self._errands.forget(request_id)
+    def give_up(self, request_id: str) -> CoordError:
+        """Stops sending a request that timed out. Returns the error for its caller."""
+        # A decline that `finish` has not delivered yet must not become the answer to a retry.
+        self._failed = [failed for failed in self._failed if failed[0] != request_id]
+        return self._errands.give_up(request_id, self.name)
 
     def confirm(self, token: int) -> None:
         """Asks for a barrier: once `Passed` names the token, the state has all that was committed
@@ -231,8 +233,8 @@ class Replica:
         return others
 
     def _was_declined(self, request_id: str, error: CoordError) -> None:
-        if self._errands.declined(request_id, error, self._now_ms()):
-            self._failed.append((request_id, error))
+        if answer := self._errands.declined(request_id, error, self._now_ms()):
+            self._failed.append((request_id, answer))
 
     def _forward(self, now_ms: int) -> None:
         """Sends heartbeats, requests and barriers to the leader, which may be this node."""

@@ -19,7 +19,7 @@ from coord.core.events import (
 )
 from coord.core.ids import GroupName, Handle, SessionId, SlotIndex
 from coord.core.state import Outcome, Session, State
-from coord.errors import CoordError, named
+from coord.errors import CoordError, rejected_at
 from coord.node.port import MemberStream
 
 SLOTS_TOLD_TO_ALL = 16
@@ -45,7 +45,8 @@ class Waiters:
         self._known: dict[Handle, _Attached] = {}
         self._handles: dict[SessionId, Handle] = {}
         self._by_group: dict[GroupName, dict[Handle, None]] = {}
-        self.outcomes: dict[str, asyncio.Future[Outcome]] = {}
+        self.outcomes: dict[str, list[asyncio.Future[Outcome]]] = {}
+        """By request id: one future for each caller."""
         self.barriers: dict[int, asyncio.Future[None]] = {}
 
     @property
@@ -97,7 +98,8 @@ class Waiters:
             self._sessions_of.get(stream, {}).pop(session, None)
 
     def failed(self, request_id: str, error: CoordError) -> None:
-        _settle(self.outcomes.pop(request_id, None), error=error)
+        for waiter in self.outcomes.pop(request_id, ()):
+            _settle(waiter, error=error)
 
     def strangers(self, sessions: Iterable[SessionId]) -> None:
         """The leader does not know them: they ended long ago, or in another cluster."""
@@ -158,11 +160,10 @@ class Waiters:
         match event:
             case Renewed():
                 self._acknowledge(state, event)
+            case Answered(request_id, outcome) if outcome.error:
+                self.failed(request_id, rejected_at(outcome.index, outcome.error, outcome.message))
             case Answered(request_id, outcome):
-                waiter = self.outcomes.pop(request_id, None)
-                if outcome.error:
-                    _settle(waiter, error=named(outcome.error, outcome.message))
-                else:
+                for waiter in self.outcomes.pop(request_id, ()):
                     _settle(waiter, outcome)
             case Passed(tokens):
                 for token in tokens:

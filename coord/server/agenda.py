@@ -36,8 +36,8 @@ class Agenda:
     async def Schedule(
         self, request: admin_pb2.ScheduleRequest, call: Call
     ) -> admin_pb2.ScheduleResponse:
-        group_named(self._coordinator.state, request.appointment.group)
         stamp = self._wishes.stamp("schedule", request, call)
+        group_named(self._coordinator.state, request.appointment.group)
         actor, now_ms = stamp.pop("actor"), stamp["at_ms"]
         wanted = replace(appointment_from(request.appointment, now_ms), actor=actor)
         if wanted.kind:

@@ -7,7 +7,7 @@ caller notices nothing. What is merely shown is shown without a leader too, with
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 import grpc
@@ -15,9 +15,9 @@ from google.protobuf import message_factory
 from google.protobuf.message import DecodeError, Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2
-from coord.errors import CoordError, NotLeader, OutcomeUnknown, Unavailable
+from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause
 from coord.node.port import Coordinator
-from coord.server.gate import Context, caller, malformed, patience_ms
+from coord.server.gate import Context, caller, is_change, malformed, patience_ms
 from coord.server.gate import Handler as RpcHandler
 
 ON_LEADER: Final = frozenset(
@@ -54,6 +54,8 @@ class Call:
     patience_ms: int = PATIENCE_MS
     warning: str = ""
     """Not empty: this node answers although the leader should."""
+    request_ids: list[str] = field(default_factory=list)
+    """Of the commands that carry out this call; `Wishes.stamp` adds them."""
 
 
 Handler = Callable[[Any, Call], Awaitable[Message]]
@@ -100,9 +102,8 @@ class Calls:
 
     async def answer(self, method: str, request: Message, call: Call) -> Message | bytes:
         """The response, as a message or (from the leader) in bytes. Raises CoordError."""
-        handler = self._handlers[method]
         if method not in ON_LEADER or self._coordinator.leading:
-            return await handler(request, call)
+            return await self._handle(method, request, call)
         shown_anyway = method in WITHOUT_LEADER
         wait_ms = min(call.patience_ms // 2, LEADER_MS) if shown_anyway else call.patience_ms
         try:
@@ -111,10 +112,11 @@ class Calls:
                     method, request.SerializeToString(), actor=call.actor
                 )
         except TimeoutError:
-            unheard: CoordError = OutcomeUnknown(
-                f"the leader did not answer {method} within {wait_ms} ms; it may have happened: "
-                f"look with coordctl status, or try again with the same request id"
+            unheard = _unanswered(
+                request, f"the leader did not answer {method} within {wait_ms} ms"
             )
+        except OutcomeUnknown as error:
+            unheard = error if is_change(request) else Unavailable(error.message, **error.facts)
         except Unavailable as error:
             unheard = error
         if not shown_anyway:
@@ -123,7 +125,22 @@ class Calls:
             f"no leader answers: this is what node {self._coordinator.name} knows, and may be old "
             f"({unheard.message})"
         )
-        return await handler(request, replace(call, warning=warning))
+        return await self._handle(method, request, replace(call, warning=warning))
+
+    async def _handle(self, method: str, request: Message, call: Call) -> Message:
+        """Runs the handler here. Its checks can fail although the command was applied, in this
+        call or in an earlier one with the same request id."""
+        try:
+            return await self._handlers[method](request, call)
+        except (Rejected, Unavailable) as error:
+            for request_id in call.request_ids:
+                outcome = self._coordinator.state.requests.get(request_id)
+                if is_change(request) and outcome is not None and not outcome.error:
+                    raise OutcomeUnknown(
+                        f"a request with this id was applied at log index {outcome.index}, but its "
+                        f"result is not available: {cause(error)}"
+                    ) from None
+            raise
 
     async def ask(self, method: str, request: bytes, actor: str = "") -> bytes:
         """As `answer`, in bytes: for the HTTP server, which shows the same as the CLI."""
@@ -143,5 +160,14 @@ class Calls:
             leader = self._coordinator.header().leader or ""
             raise NotLeader(f"node {self._coordinator.name} does not lead", leader=leader)
         request = self._parsed(method, raw)
-        answer = await self._handlers[method](request, Call(actor=actor))
+        answer = await self._handle(method, request, Call(actor=actor))
         return answer.SerializeToString()
+
+
+def _unanswered(request: Message, why: str) -> CoordError:
+    if not is_change(request):
+        return Unavailable(why)
+    return OutcomeUnknown(
+        f"{why}; it may have happened: look with coordctl status, or try again with the same "
+        f"request id"
+    )

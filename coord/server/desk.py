@@ -11,7 +11,15 @@ from typing import Final
 from coord.api.v1 import member_pb2
 from coord.core.ids import NOBODY, LogIndex, SessionId, SlotIndex, Term
 from coord.core.state import Session
-from coord.errors import InvalidArgument, SessionLost, TooMuch, Unavailable
+from coord.errors import (
+    InvalidArgument,
+    OutcomeUnknown,
+    Rejected,
+    SessionLost,
+    TooMuch,
+    Unavailable,
+    cause,
+)
 from coord.node.port import Coordinator
 from coord.server import outbox
 from coord.server.beats import report_of, taken_of
@@ -54,25 +62,38 @@ class Desk:
         """Opens, releases, closes and notes a heartbeat, in this order, whatever is asked for."""
         response = member_pb2.HeartbeatResponse()
         session = SessionId(request.beat.session_id)
+        if request.HasField("beat") and not request.HasField("close") and not request.beat.sequence:
+            raise InvalidArgument(
+                "a heartbeat's sequence starts at 1 and grows with each heartbeat"
+            )
+        done = ""
         try:
             async with asyncio.timeout(patience_ms / 1000):
                 if request.HasField("open") and not session:
-                    begun = await self._open(request.open, patience_ms)
+                    accepted = await self._sessions.open(request.open, patience_ms)
+                    done = "the session was accepted"
+                    begun = await self._begun(accepted)
                     response.opened.CopyFrom(outbox.opened(begun, self._heartbeat_ms))
                     session = begun.id
                 if request.HasField("released"):
                     await self._sessions.release(request.released)
+                    done = "the slots were released"
                 if request.HasField("close"):
                     await self._sessions.close(SessionId(request.close.session_id))
                 elif request.HasField("beat"):
                     sequence = await self._beat(session, request.beat)
                     response.ack.CopyFrom(member_pb2.Ack(session_id=session, sequence=sequence))
         except TimeoutError:
-            raise Unavailable(
+            raise OutcomeUnknown(
                 f"no majority confirmed this within {patience_ms} ms; send it again, here or to "
                 f"another node",
                 leader=self._coordinator.header().leader or "",
             ) from None
+        except (Rejected, Unavailable) as error:
+            # SessionLost stays true whatever was done before, and the member must act on it.
+            if not done or isinstance(error, SessionLost):
+                raise
+            raise OutcomeUnknown(f"{done}, but the next step failed: {cause(error)}") from None
         self._tell_roles(session, response)
         response.header.CopyFrom(self._headers.now())
         return response
@@ -84,8 +105,7 @@ class Desk:
             response.roles.CopyFrom(self._roles.of(known))
             response.release_requested.extend(self._roles.asked_of(known))
 
-    async def _open(self, wish: member_pb2.Open, patience_ms: int) -> Session:
-        begun = await self._sessions.open(wish, patience_ms)
+    async def _begun(self, begun: Session | SessionId) -> Session:
         if isinstance(begun, Session):
             return begun
         self._attach(begun)
@@ -98,10 +118,6 @@ class Desk:
 
     async def _beat(self, session: SessionId, beat: member_pb2.Beat) -> int:
         """The sequence that was committed: this heartbeat's, or a newer one's."""
-        if not beat.sequence:
-            raise InvalidArgument(
-                "a heartbeat's sequence starts at 1 and grows with each heartbeat"
-            )
         if not self._lines.carries(self, session):
             self._attach(session)
         self._coordinator.beat(session, beat.sequence, report_of(beat), taken_of(beat))

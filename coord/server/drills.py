@@ -10,9 +10,16 @@ from coord.api.v1 import admin_pb2
 from coord.core.commands import Note
 from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex, WallMs
-from coord.core.state import DRILL, Cause, Group, Member, Session, State, Transition
+from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
 from coord.core.succession import HEALTHY
-from coord.errors import Conflict, CoordError, InvalidArgument, Rejected
+from coord.errors import (
+    Conflict,
+    CoordError,
+    InvalidArgument,
+    OutcomeUnknown,
+    Rejected,
+    after_change,
+)
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
 from coord.wire.api import length, moment
@@ -43,6 +50,10 @@ def drills_noted(state: State, group: str = "") -> list[admin_pb2.Drill]:
         entries = state.drills.get(GroupName(group), ())
     else:
         entries = tuple(sorted(chain(*state.drills.values()), key=lambda entry: entry.index))
+    return _parsed(entries)
+
+
+def _parsed(entries: Sequence[Audit]) -> list[admin_pb2.Drill]:
     found = []
     for entry in reversed(entries):
         noted = _NOTED.fullmatch(entry.outcome)
@@ -76,6 +87,7 @@ class Drills:
         self._coordinator = coordinator
         self._clock = clock
         self._chance = chance
+        self._running: dict[str, asyncio.Task[admin_pb2.Drill]] = {}
 
     def check(self, group: Group, kind: str) -> Session:
         """Who would be hit. Raises InvalidArgument; Conflict where it would be an outage."""
@@ -113,6 +125,48 @@ class Drills:
             if member.session == NOBODY and member.ended_cause not in (Cause.CLOSED, Cause.REMOVED)
         ]
 
+    async def run_once(
+        self, group: Group, kind: str, actor: str, request_id: str
+    ) -> admin_pb2.Drill:
+        """As `run`, but a retry gets the first attempt's result and does not hit the next primary.
+        The drill goes on if the caller disconnects, so that its result is recorded."""
+        task = self._running.get(request_id)
+        if task is None:
+            if request_id in self._coordinator.state.requests:
+                return self._recorded(group.name, request_id)
+            task = asyncio.create_task(self._start(group, kind, actor, request_id))
+            self._running[request_id] = task
+            task.add_done_callback(lambda _: self._running.pop(request_id))
+        return await asyncio.shield(task)
+
+    async def _start(self, group: Group, kind: str, actor: str, request_id: str) -> admin_pb2.Drill:
+        """Commits the request id first, so that any later leader knows of the drill."""
+        primary = self.check(group, kind)
+        await self._coordinator.submit(
+            Note(
+                request_id=request_id,
+                actor=actor,
+                action="start drill",
+                target=group.name,
+                outcome=f"{kind} of {primary.member}",
+                at_ms=WallMs(self._clock.wall_ms()),
+            )
+        )
+        if self.check(group, kind).handle != primary.handle:
+            raise Conflict(f"the primary of '{group.name}' changed as the drill started")
+        return await self.run(group, kind, actor, request_id)
+
+    def _recorded(self, group: GroupName, request_id: str) -> admin_pb2.Drill:
+        state = self._coordinator.state
+        result = state.requests.get(f"{request_id}/result")
+        entries = [e for e in state.drills.get(group, ()) if result and e.index == result.index]
+        if not entries:
+            raise OutcomeUnknown(
+                f"this drill was started before and has no recorded result; another drill needs a "
+                f"new request id; see: coordctl history {group}"
+            )
+        return _parsed(entries)[0]
+
     async def run(self, group: Group, kind: str, actor: str, request_id: str) -> admin_pb2.Drill:
         """Fails the group over, waits for the new owner's word, and notes how it went. If that was
         not well, the old primary gets its role back."""
@@ -146,7 +200,8 @@ class Drills:
                 drill.detail += f"; {await self._back(group.name, primary, actor, request_id)}"
         finally:
             watch.end()
-        await self._note(drill)
+        with after_change(f"the drill ran ({outcome_noted(drill)})"):
+            await self._note(drill, f"{request_id}/result")
         return drill
 
     async def interrupted(self, group: Group, kind: str, actor: str) -> str:
@@ -158,13 +213,13 @@ class Drills:
             detail="the node that held it went away meanwhile: nobody saw how it ended",
             actor=actor,
         )
-        await self._note(drill)
+        await self._note(drill, f"note/{self._chance.token(12).hex()}")
         return outcome_noted(drill)
 
-    async def _note(self, drill: admin_pb2.Drill) -> None:
+    async def _note(self, drill: admin_pb2.Drill, request_id: str) -> None:
         await self._coordinator.submit(
             Note(
-                request_id=f"note/{self._chance.token(12).hex()}",
+                request_id=request_id,
                 actor=drill.actor,
                 action=DRILL,
                 target=drill.group,
@@ -223,7 +278,7 @@ class Drills:
                 "",
                 reason="drill",
                 actor=actor,
-                request_id=request_id,
+                request_id=f"{request_id}/switchover",
             )
             return
         # Frozen for two leases: it must find its lease over when it wakes, and stop by itself.

@@ -6,6 +6,7 @@ the reason and the facts, so that no client needs to read sentences. What nobody
 under a reference, and only the reference is told.
 """
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NoReturn, TypeAlias
@@ -14,8 +15,9 @@ import grpc
 from google.protobuf.message import DecodeError, Message
 from google.rpc import error_details_pb2, status_pb2
 
+from coord.api.v1 import member_pb2
 from coord.core.ids import NodeName
-from coord.errors import CoordError, InvalidArgument, TooMuch, Unavailable
+from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, TooMuch, Unavailable
 from coord.node.port import Coordinator
 from coord.ports import Chance
 from coord.server.access import CALLER, Doorkeeper, calling, most_bytes
@@ -87,6 +89,17 @@ class Gate:
                     keeper.end_stream(asking)
             except grpc.aio.AbortError:
                 raise
+            except asyncio.CancelledError:
+                if not is_change(request):
+                    raise
+                # When the node stops, the transport would answer UNAVAILABLE: nothing happened.
+                await tell(
+                    context,
+                    OutcomeUnknown(
+                        f"the call was interrupted at node {self._coordinator.name}; it may have "
+                        f"happened: try again with the same request id"
+                    ),
+                )
             except CoordError as error:
                 await tell(context, error)
             except Exception:
@@ -112,6 +125,15 @@ class Gate:
             ),
             grpc.StatusCode.INTERNAL,
         )
+
+
+def is_change(request: object) -> bool:
+    """Whether a unary request may write to the log."""
+    if isinstance(request, member_pb2.HeartbeatRequest | member_pb2.WitnessRequest):
+        return True
+    if isinstance(request, member_pb2.HeirsRequest):
+        return bool(request.slot_term.term)
+    return hasattr(request, "request_id") and not getattr(request, "dry_run", False)
 
 
 async def tell(

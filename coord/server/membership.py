@@ -9,21 +9,27 @@ if the node that was asked is gone by then.
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import Any, Final
+from math import ceil
+from typing import Any, Final, TypeVar
 
 from coord.api.v1 import admin_pb2
 from coord.core.commands import SetNodes
 from coord.core.ids import NodeName
-from coord.core.nodes import FEATURE_LEVEL, Node, NodeRole, Roster, objection
+from coord.core.nodes import Node, NodeRole, Roster, objection
 from coord.errors import (
     AlreadyExists,
     Conflict,
     CoordError,
     InvalidArgument,
     NotFound,
+    OutcomeUnknown,
+    Rejected,
     Unavailable,
+    cause,
+    rejected_at,
+    settles_request,
 )
 from coord.node.port import Coordinator
 from coord.server.calls import Call
@@ -34,6 +40,8 @@ from coord.store.v1 import peer_pb2
 from coord.wire.api import check_name, check_text
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 LOOK_S: Final = 0.25
 """A learner that has caught up votes so soon."""
@@ -103,24 +111,21 @@ class Membership:
     ) -> None:
         """Again and again, until the change before it is everywhere."""
         stamp = self._wishes.stamp(what, request, call)
-        try:
-            async with asyncio.timeout(call.patience_ms / 1000):
-                while stamp["request_id"] not in self._coordinator.state.requests:
-                    roster = new(self._known())
-                    if why := objection(self._coordinator.roster, roster):
-                        raise Conflict(why)
-                    command = SetNodes(roster=roster, action=what, target=name, **stamp)
-                    try:
-                        await self._wishes.do(command, call, dry_run=request.dry_run)
-                        return
-                    except Unavailable as error:
-                        log.info("a change of nodes waits", extra={"why": error.message})
-                        await asyncio.sleep(AGAIN_S)
-        except TimeoutError:
-            raise Unavailable(
-                f"{what} {name}: the change before it is not finished on all nodes; nothing was "
-                f"changed. Look with: coordctl node list"
-            ) from None
+
+        async def attempt(timeout_ms: int) -> None:
+            known = self._coordinator.state.requests.get(stamp["request_id"])
+            if known is not None:
+                if known.error:
+                    raise rejected_at(known.index, known.error, known.message)
+                return
+            roster = new(self._known())
+            if why := objection(self._coordinator.roster, roster):
+                raise Conflict(why)
+            command = SetNodes(roster=roster, action=what, target=name, **stamp)
+            limited = replace(call, patience_ms=timeout_ms)
+            await self._wishes.do(command, limited, dry_run=request.dry_run)
+
+        await _retry(f"{what} {name}", attempt, call.patience_ms)
 
     def _known(self) -> Roster:
         """The present list, with what nodes have said about themselves. Raises Conflict."""
@@ -136,8 +141,7 @@ class Membership:
             else node
             for node in roster.nodes
         )
-        level = min([FEATURE_LEVEL, *(told.feature_level for told in reports.values())])
-        return replace(roster, nodes=nodes, level=max(level, roster.level))
+        return replace(roster, nodes=nodes, level=max(LEVELS_NEEDED, roster.level))
 
     def _reports(self) -> dict[NodeName, peer_pb2.NodeReport]:
         """Of those that are there. An older one may be of a node that had the same name before."""
@@ -149,29 +153,24 @@ class Membership:
         }
 
     async def _hand_over(self, request: admin_pb2.RemoveNodeRequest, call: Call) -> bytes:
-        """Has another node lead, and remove this one. Raises Conflict, Unavailable."""
+        """Has another node lead, and remove this one."""
         coordinator = self._coordinator
         if len(coordinator.roster.voters) < 2:
             raise Conflict(f"'{coordinator.name}' is the last voting node and cannot go")
-        trouble = "nobody can take over"
-        try:
-            async with asyncio.timeout(call.patience_ms / 1000):
-                while True:
-                    coordinator.transfer_leadership(None)
-                    await asyncio.sleep(AGAIN_S)
-                    if coordinator.header().leader in (None, coordinator.name):
-                        continue
-                    try:
-                        return await coordinator.call_leader(
-                            "RemoveNode", request.SerializeToString(), actor=call.actor
-                        )
-                    except Unavailable as error:
-                        trouble = error.message
-        except TimeoutError:
-            raise Unavailable(
-                f"'{coordinator.name}' leads the cluster and could not hand over ({trouble}); look "
-                f"with: coordctl node list"
-            ) from None
+
+        async def attempt(timeout_ms: int) -> bytes:
+            coordinator.transfer_leadership(None)
+            if coordinator.header().leader in (None, coordinator.name):
+                raise Unavailable("it leads the cluster, and no other node has taken over")
+            try:
+                async with asyncio.timeout(timeout_ms / 1000):
+                    return await coordinator.call_leader(
+                        "RemoveNode", request.SerializeToString(), actor=call.actor
+                    )
+            except TimeoutError:
+                raise OutcomeUnknown("the new leader did not answer in time") from None
+
+        return await _retry(f"node remove {coordinator.name}", attempt, call.patience_ms)
 
     # ---- what the leader does by itself ----
 
@@ -203,6 +202,29 @@ class Membership:
             await self._coordinator.submit(command)
         except CoordError as error:
             log.info("a learner cannot vote yet", extra={"node": node.name, "why": error.message})
+
+
+async def _retry(what: str, attempt: Callable[[int], Awaitable[T]], timeout_ms: int) -> T:
+    """Repeats `attempt`, which gets the time left in ms, while the cluster is unavailable."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout_ms / 1000
+    in_doubt, why = False, "timed out"
+    while (left_s := deadline - loop.time()) > 0:
+        try:
+            return await attempt(ceil(left_s * 1000))
+        except Rejected as error:
+            if not in_doubt or settles_request(error):
+                raise
+            why = cause(error)
+            break
+        except (Unavailable, OutcomeUnknown) as error:
+            in_doubt |= isinstance(error, OutcomeUnknown)
+            why = cause(error)
+        log.info("a change of nodes waits", extra={"why": why})
+        await asyncio.sleep(min(AGAIN_S, deadline - loop.time()))
+    if in_doubt:
+        raise OutcomeUnknown(f"{what} may have happened: {why}; see: coordctl node list")
+    raise Unavailable(f"{what}: {why}; nothing was changed; see: coordctl node list")
 
 
 def _unknown(name: str, roster: Roster) -> NotFound:

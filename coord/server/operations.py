@@ -156,7 +156,8 @@ class Operations:
         check_name(kind, name)
         state = self._coordinator.state
         places = {getattr(session, kind) for session in state.sessions.values()} - {""}
-        if drained and name not in places:
+        repeated = stamp["request_id"] in state.requests
+        if drained and name not in places and not repeated:
             known = ", ".join(sorted(places)[:8]) or "none"
             raise NotFound(f"no live member is in {kind} '{name}' (there are: {known})")
         return SetDrain(place=f"{kind}:{name}", drained=drained, reason=reason, **stamp)
@@ -276,6 +277,7 @@ class Operations:
     async def RunDrill(
         self, request: admin_pb2.RunDrillRequest, call: Call
     ) -> admin_pb2.RunDrillResponse:
+        request_id = self._wishes.stamp("drill", request, call)["request_id"]
         group = group_named(self._coordinator.state, request.group)
         kind = request.kind or "switchover"
         if request.dry_run:
@@ -284,9 +286,7 @@ class Operations:
                 group=group.name, kind=kind, detail=f"would hit {primary.member}"
             )
         else:
-            request_id = self._wishes.stamp("drill", request, call)["request_id"]
-            # To its end, also if the caller goes away meanwhile: it must be noted how it went.
-            drill = await asyncio.shield(self._drills.run(group, kind, call.actor, request_id))
+            drill = await self._drills.run_once(group, kind, call.actor, request_id)
         return admin_pb2.RunDrillResponse(header=self._headers.now(), drill=drill)
 
     # ---- nodes ----
@@ -303,10 +303,12 @@ class Operations:
             action="transfer leadership",
             target=request.to or "any node",
             outcome="asked",
-            **self._wishes.stamp("transfer", request, call),
+            # Not one of the call's commands: an audit entry alone changes nothing.
+            **self._wishes.stamp("transfer", request, Call(actor=call.actor)),
         )
+        repeated = command.request_id in self._coordinator.state.requests
         await self._wishes.do(command, call, dry_run=request.dry_run)
-        if request.dry_run:
+        if request.dry_run or (repeated and request.to == self._coordinator.name):
             return admin_pb2.TransferLeadershipResponse(header=self._headers.now())
         if not self._coordinator.transfer_leadership(NodeName(request.to) if request.to else None):
             raise Conflict(

@@ -32,9 +32,10 @@ class Wishes:
     def stamp(self, what: str, request: Asked, call: Call) -> dict[str, Any]:
         """What every command carries. The request id is made up where the caller gave none."""
         check_text("request_id", request.request_id)
-        wish = request.request_id or self._chance.token(12).hex()
+        request_id = f"{what}/{request.request_id or self._chance.token(12).hex()}"
+        call.request_ids.append(request_id)
         return {
-            "request_id": f"{what}/{wish}",
+            "request_id": request_id,
             "actor": call.actor,
             "at_ms": WallMs(self._clock.wall_ms()),
         }

@@ -162,3 +162,47 @@ def test_a_node_that_is_too_old_for_a_command_leaves_it_to_the_others() -> None:
     told = meant(failure, changing=True)
     assert isinstance(told, Unavailable)
     assert "upgrade every node" in told.message
+
+
+@pytest.mark.parametrize(
+    ("second", "code"),
+    [
+        (Conflict("a switchover is in progress"), 5),
+        (PermissionDenied("only operators may"), 5),
+        (Conflict("rejected when it was applied", log_index=7), 3),
+    ],
+)
+def test_only_the_log_can_reject_a_request_after_a_lost_answer(
+    coordctl, node, second, code
+) -> None:
+    node.answers["Switchover"] = [grpc.StatusCode.UNAVAILABLE, second]
+    result = coordctl("switchover", "payments")
+    assert result.exit_code == code
+    assert second.message in result.stderr
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        Unavailable(
+            "node 'n1' reaches no majority of the cluster; nothing was changed: try another"
+        ),
+        Unavailable("the leader 'n1' was lost before it answered"),
+        grpc.StatusCode.INTERNAL,
+    ],
+)
+def test_old_nodes_and_reset_streams_leave_the_outcome_unknown(coordctl, node, answer) -> None:
+    node.answers["Pause"] = answer
+    result = coordctl("pause", "payments", "--timeout", "200ms")
+    assert result.exit_code == 5
+    assert "nothing was changed" not in result.stderr
+
+
+@pytest.mark.parametrize("words", ["member drain payments a", "node transfer-leader"])
+def test_a_failure_while_waiting_for_the_effect_does_not_deny_the_change(
+    coordctl, node, words
+) -> None:
+    drained = admin_pb2.DrainResponse(leaving=[{"group": "payments", "member": "a", "to": "b"}])
+    node.answers["Drain"] = [drained, *[Unavailable("no leader")] * 5]
+    node.answers["GetStatus"] = Unavailable("no leader")
+    assert coordctl(*words.split(), "--timeout", "400ms").exit_code == 5

@@ -1,7 +1,7 @@
 """Requests on their way to a leader."""
 
 from coord.core.ids import NodeName
-from coord.errors import NotLeader
+from coord.errors import NotLeader, OutcomeUnknown, TooMuch
 from coord.node.errands import DECLINED_MS, UNDER_WAY_MAX, Errands
 
 N1, N2 = NodeName("n1"), NodeName("n2")
@@ -49,3 +49,17 @@ def test_a_crowd_of_requests_reaches_any_leader_only_as_fast_as_he_answers() -> 
     assert errands.due_in_ms(N2, 1) == 0
     assert errands.requests_due(N2, 1) == [wishes[UNDER_WAY_MAX]]
     assert not errands.forget("999"), "never sent, so certainly not done"
+
+
+def test_a_decline_does_not_rule_out_a_copy_sent_to_an_earlier_leader() -> None:
+    errands = Errands()
+    errands.submit("r", b"command")
+    errands.requests_due(N1, 0)
+    errands.requests_due(N2, 1)
+    assert isinstance(errands.declined("r", TooMuch("the disk is full"), 2), OutcomeUnknown)
+
+
+def test_a_decline_is_final_when_every_copy_was_declined() -> None:
+    errands, full = asked_and_declined(), TooMuch("the disk is full")
+    [(request_id, _)] = errands.requests_due(N2, 2)
+    assert errands.declined(request_id, full, 3) is full

@@ -12,13 +12,33 @@ function requestId() {
   return `page/${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }
 
-const run = (method, request) =>
-  ask(`/v1/do/${method}`, "POST", { ...request, request_id: requestId() });
+const run = (method, request, id = requestId()) =>
+  ask(`/v1/do/${method}`, "POST", { ...request, request_id: id });
+
+// Returns a function that sends a change. While the outcome of a request is unknown, sending it
+// again uses the same request id.
+function sender(method) {
+  const inDoubt = new Map();
+  return async (request) => {
+    const key = JSON.stringify(request);
+    const id = inDoubt.get(key) ?? requestId();
+    try {
+      return await run(method, request, id);
+    } catch (error) {
+      if (!error.answer || error.answer.reason === "OUTCOME_UNKNOWN") inDoubt.set(key, id);
+      else if (error.answer.facts?.log_index) inDoubt.delete(key);
+      if (!inDoubt.has(key)) throw error;
+      const [cause] = error.message.split("; nothing was changed");
+      throw new Error(`It may or may not have happened (${cause}). Confirming again is safe.`);
+    }
+  };
+}
 
 // `request` may be a function, for what depends on the fields. `checked`: sentences made from what
 // the dry run answered; `done`: the one that is told in the end.
 function confirm({ title, will, fields = [], method, request, verb, danger, checked, done }) {
   const asked = () => (typeof request === "function" ? request() : request);
+  const send = sender(method);
   const found = html("div.found");
   const parts = [html("ul.will", will().map((line) => html("li", line))), ...fields, found];
   const open = show({
@@ -26,7 +46,7 @@ function confirm({ title, will, fields = [], method, request, verb, danger, chec
     parts,
     verb,
     danger,
-    act: async () => done(await run(method, asked())),
+    act: async () => done(await send(asked())),
   });
   const check = async () => {
     const [list] = parts;

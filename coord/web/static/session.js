@@ -10,7 +10,8 @@ const listeners = [];
 export const may = (action) => me.may.includes(action);
 export const onSession = (listener) => listeners.push(listener);
 
-// The answer, as JSON. Throws an Error with the node's sentence.
+// The answer, as JSON. Throws an Error with the node's sentence; its `answer` is the node's
+// error, and is missing if the connection or a proxy failed.
 export async function ask(path, method = "GET", body) {
   const asked = body && { "Content-Type": "application/json" };
   const response = await fetch(path, {
@@ -20,7 +21,10 @@ export async function ask(path, method = "GET", body) {
   });
   const answer = await response.json().catch(() => ({}));
   if (response.status === 401 && method === "POST") take({ signed_in: false, may: [] });
-  if (!response.ok) throw new Error(answer.error?.message ?? response.statusText);
+  if (!response.ok) {
+    const error = new Error(answer.error?.message ?? response.statusText);
+    throw Object.assign(error, { answer: answer.error });
+  }
   return answer;
 }
 
