@@ -1,5 +1,7 @@
 """`coordctl fence test`: does this database really refuse a primary that is none any more?"""
 
+import re
+import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -10,7 +12,7 @@ import click
 from coord.cli.failures import FAILED
 from coord.cli.options import Noun, Settings
 from coord.cli.render import BAD, GOOD, paint
-from coord.errors import InvalidArgument, StaleTerm, Unavailable
+from coord.errors import CoordError, InvalidArgument, StaleTerm, Unavailable
 from coord.fencing.files import FileGuard
 from coord.fencing.postgres import PostgresGuard
 from coord.fencing.redis import RedisGuard
@@ -22,7 +24,7 @@ Write = Callable[[int], Any]
 Read = Callable[[], int]
 """Returns the term that was written last."""
 
-PATIENCE_S = 5
+TIMEOUT_S = 5
 AGAIN = "the same with an address and an account that work"
 
 
@@ -53,7 +55,7 @@ def test(settings: Settings, target: str) -> None:
     passed = all(well for _, well in steps)
     if settings.as_json:
         told = [{"step": step, "passed": well} for step, well in steps]
-        settings.show_json({"target": target, "passed": passed, "steps": told})
+        settings.show_json({"target": without_password(target), "passed": passed, "steps": told})
     else:
         for step, well in steps:
             click.echo(f"{paint('ok    ', GOOD) if well else paint('FAILED', BAD)} {step}")
@@ -61,6 +63,22 @@ def test(settings: Settings, target: str) -> None:
         click.echo(f"This guard {verdict} the data from a stale primary.")
     if not passed:
         click.get_current_context().exit(FAILED)
+
+
+def without_password(target: str) -> str:
+    target = re.sub(r"(://[^:/@]*:)[^/]*@", r"\1***@", target)
+    return re.sub(r"(password=)[^&]*", r"\1***", target)
+
+
+@contextmanager
+def _reporting(*kinds: type[Exception]) -> Iterator[None]:
+    try:
+        yield
+    except kinds as error:
+        raise CoordError(
+            f"cannot test the target: {str(error).strip()}",
+            next="check that the target is of this kind and that this account may write to it",
+        ) from None
 
 
 def prove(write: Write, read: Read) -> Iterator[tuple[str, bool]]:
@@ -98,7 +116,7 @@ def opened(target: str, resource: str) -> Iterator[tuple[Write, Read]]:
         )
     else:
         found = _sqlite(Path(target), resource)
-    with found as ready:
+    with _reporting(OSError, sqlite3.Error), found as ready:
         yield ready
 
 
@@ -106,9 +124,9 @@ def opened(target: str, resource: str) -> Iterator[tuple[Write, Read]]:
 def _sqlite(file: Path, resource: str) -> Iterator[tuple[Write, Read]]:
     if not file.is_file():
         raise InvalidArgument(f"there is no database {file}")
-    guard = SQLiteGuard(file, resource, timeout_ms=PATIENCE_S * 1000)
+    guard = SQLiteGuard(file, resource, timeout_ms=TIMEOUT_S * 1000)
     table = "coord_fence_test"
-    guard.connection.execute(f"CREATE TABLE IF NOT EXISTS {table} (term INTEGER)")
+    guard.connection.execute(f"CREATE TEMPORARY TABLE {table} (term INTEGER)")
 
     def write(term: int) -> None:
         with guard.writing(term) as connection:
@@ -121,7 +139,6 @@ def _sqlite(file: Path, resource: str) -> Iterator[tuple[Write, Read]]:
     try:
         yield write, read
     finally:
-        guard.connection.execute(f"DROP TABLE {table}")
         guard.connection.execute("DELETE FROM coord_fence WHERE resource = ?", (resource,))
         guard.close()
 
@@ -133,12 +150,15 @@ def _postgres(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
     except ImportError:
         raise Unavailable("PostgreSQL needs its driver: pip install 'psycopg[binary]'") from None
     try:
-        connection = psycopg.connect(url, autocommit=True, connect_timeout=PATIENCE_S)
+        connection = psycopg.connect(url, autocommit=True, connect_timeout=TIMEOUT_S)
     except psycopg.Error as error:
         raise Unavailable(f"cannot reach the database: {str(error).strip()}", next=AGAIN) from None
     guard = PostgresGuard(resource)
-    with connection:
-        guard.install(connection)
+    with _reporting(psycopg.Error), connection:
+        # Test the function that applications use; do not replace it.
+        installed = "SELECT 1 WHERE to_regprocedure('coord_check_term(text, bigint)') IS NOT NULL"
+        if not connection.execute(installed).rowcount:
+            guard.install(connection)
         # Seen by this connection only, and gone with it.
         connection.execute("CREATE TEMPORARY TABLE coord_fence_test (id serial, term bigint)")
 
@@ -163,17 +183,20 @@ def _redis(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
         import redis
     except ImportError:
         raise Unavailable("Redis needs its driver: pip install redis") from None
-    client = redis.Redis.from_url(url, socket_connect_timeout=PATIENCE_S)
+    with _reporting(ValueError):
+        client = redis.Redis.from_url(
+            url, socket_connect_timeout=TIMEOUT_S, socket_timeout=TIMEOUT_S
+        )
     guard, key = RedisGuard(client, resource), f"{{{resource}}}:written"
     try:
         client.ping()
-        yield (
-            lambda term: guard.write(term, ("SET", key, term), keys=[key]),
-            lambda: int(cast(bytes, client.get(key))),
-        )
-        client.delete(key)
-        client.delete(f"coord:fence:{{{resource}}}")
-    except redis.ConnectionError as error:
+        with _reporting(redis.ResponseError):
+            yield (
+                lambda term: guard.write(term, ("SET", key, term), keys=[key]),
+                lambda: int(cast(bytes, client.get(key))),
+            )
+            client.delete(key, f"coord:fence:{{{resource}}}")
+    except redis.RedisError as error:
         raise Unavailable(f"cannot reach Redis: {error}", next=AGAIN) from None
     finally:
         client.close()

@@ -39,8 +39,8 @@ def role(settings: Settings, group: str, member: str | None, libpq: bool) -> Non
     \b
     Examples:
       coordctl role payments
-      coordctl role payments --member gateway-1 || test $? = 8 && ./nightly-job
-      psql "$(coordctl role orders --libpq) dbname=orders user=shop"
+      coordctl role payments --member gateway-1; test $? = 8 && ./nightly-job
+      hosts=$(coordctl role orders --libpq) && psql "$hosts dbname=orders user=shop"
     """
     cluster = connect(settings)
     request = discovery_pb2.ListMembersRequest(group=group)

@@ -8,9 +8,13 @@ failover may forget it, together with what was written.
 from collections.abc import Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
-from coord.fencing.terms import TERM_DIGITS, stale
+from coord.errors import InvalidArgument, TooMuch
+from coord.fencing.terms import TERM_DIGITS, require_term, stale
 
 Argument: TypeAlias = str | bytes | int
+
+ARGUMENTS_MAX: Final = 7_997
+"""Per command, with its name: what fits on the stack of Redis' Lua."""
 
 SCRIPT: Final = """
 local newest = redis.call('GET', KEYS[1])
@@ -20,13 +24,26 @@ end
 if newest ~= ARGV[1] then
     redis.call('SET', KEYS[1], ARGV[1])
 end
-local results, at = {}, 2
+local counters = {INCR = true, INCRBY = true, DECR = true, DECRBY = true}
+local results, as_text, at = {}, {}, 2
 while ARGV[at] do
-    local size = tonumber(ARGV[at])
-    results[#results + 1] = redis.call(unpack(ARGV, at + 1, at + size))
+    local size, name = tonumber(ARGV[at]), string.upper(ARGV[at + 1])
+    local result = redis.call(unpack(ARGV, at + 1, at + size))
+    if (counters[name] or name == 'HINCRBY') and math.abs(result) >= 2^53 then
+        -- Lua has rounded the reply, so read the exact value.
+        if counters[name] then
+            result = redis.call('GET', ARGV[at + 2])
+        else
+            result = redis.call('HGET', ARGV[at + 2], ARGV[at + 3])
+        end
+        as_text[#as_text + 1] = #results
+    elseif name == 'FLUSHDB' or name == 'FLUSHALL' or name == 'DEL' or name == 'UNLINK' then
+        redis.call('SET', KEYS[1], ARGV[1], 'NX')
+    end
+    results[#results + 1] = result
     at = at + size + 1
 end
-return {1, results}
+return {1, results, as_text}
 """
 """KEYS: the fence, then all keys that are written. ARGV: the term with leading zeros, then each
 command as its number of words and the words."""
@@ -52,21 +69,37 @@ class RedisGuard:
         self._key = f"coord:fence:{{{resource}}}"
 
     def write(
-        self, term: int, *commands: Sequence[Argument], keys: Sequence[str] = ()
+        self, term: int | None, *commands: Sequence[Argument], keys: Sequence[str] = ()
     ) -> list[Any]:
         """Runs all commands, or none if the term is stale (StaleTerm); returns their results.
 
         Redis undoes nothing: if a command fails, those before it have happened. `keys` need be
         named only in a Redis Cluster.
         """
-        words: list[Argument] = [f"{term:0{TERM_DIGITS}d}"]
+        term = require_term(self.resource, term)
+        arguments: list[Argument] = [f"{term:0{TERM_DIGITS}d}"]
         for command in commands:
-            words += [len(command), *command]
-        admitted, told = self._client.eval(SCRIPT, 1 + len(keys), self._key, *keys, *words)
-        if not admitted:
-            raise stale(self.resource, term, int(told))
-        return list(told)
+            _validate(command)
+            arguments += [len(command), *command]
+        reply = self._client.eval(SCRIPT, 1 + len(keys), self._key, *keys, *arguments)
+        if not reply[0]:
+            raise stale(self.resource, term, int(reply[1]))
+        results = list(reply[1])
+        for index in reply[2]:
+            results[index] = int(results[index])
+        return results
 
-    def advance(self, term: int) -> None:
+    def advance(self, term: int | None) -> None:
         """Shuts older terms out without writing anything else. Raises StaleTerm."""
         self.write(term)
+
+
+def _validate(command: Sequence[Argument]) -> None:
+    """Refuses in advance what would fail in the script after earlier commands have run."""
+    if isinstance(command, str | bytes) or not command:
+        raise InvalidArgument('pass each command as a tuple, such as ("SET", "balance", 250)')
+    if len(command) > ARGUMENTS_MAX:
+        raise TooMuch(
+            f"{command[0]!r} has {len(command)} arguments, and a Redis script allows "
+            f"{ARGUMENTS_MAX}; split it into several commands of the same write()"
+        )

@@ -1,17 +1,18 @@
 """Interceptors for gRPC services that are the protected resource: calls present their term.
 
-    grpc.aio.server(interceptors=[TermInterceptor(Fences("payments"),
-    reading=["/shop.Ledger/Get"])]) grpc.server(pool,
-    interceptors=[ThreadTermInterceptor(Fences("payments"))])
+    fences = Fences("payments")
+    grpc.aio.server(interceptors=[TermInterceptor(fences, reading=["/shop.Ledger/Get"])])
+    grpc.server(pool, interceptors=[ThreadTermInterceptor(fences)])
 
 The primary sends `coord.fencing.terms.headers(term)` as metadata. Errors are told as coord's own
 nodes tell theirs: FAILED_PRECONDITION for a stale term, with google.rpc.ErrorInfo (reason
-STALE_TERM).
+STALE_TERM). Each message of a request stream is checked, so a busy stream cannot keep a newer
+primary waiting.
 """
 
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Iterator
+from contextlib import aclosing, contextmanager
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import grpc
@@ -28,7 +29,7 @@ else:
 
 
 class TermInterceptor(grpc.aio.ServerInterceptor):
-    """For `grpc.aio` servers, whose methods are coroutine functions or asynchronous generators."""
+    """For `grpc.aio` servers."""
 
     def __init__(self, fences: Fences, reading: Collection[str] = ()) -> None:
         """`reading`: methods ("/package.Service/Method") that need no term."""
@@ -44,11 +45,15 @@ class TermInterceptor(grpc.aio.ServerInterceptor):
         if handler is None or handler_call_details.method in self._reading:
             return handler
         kind, serve = _served(handler)
+        if not (inspect.iscoroutinefunction(serve) or inspect.isasyncgenfunction(serve)):
+            return _guard_threaded(handler, self._fences)  # The server runs it in its thread pool.
 
         async def guarded(request: Any, context: Any) -> Any:
             try:
                 slot, term = presented(_metadata(context))
                 async with self._fences.admitted_task(slot, term):
+                    if handler.request_streaming:
+                        request = _checked_async(request, self._fences, slot, term)
                     answer = serve(request, context)
                     if not inspect.isasyncgen(answer):
                         return await answer
@@ -75,28 +80,55 @@ class ThreadTermInterceptor(grpc.ServerInterceptor):
         handler = continuation(handler_call_details)
         if handler is None or handler_call_details.method in self._reading:
             return handler
-        kind, serve = _served(handler)
+        return _guard_threaded(handler, self._fences)
 
-        @contextmanager
-        def admitted(context: Any) -> Iterator[None]:
-            try:
-                slot, term = presented(_metadata(context))
-                with self._fences.admitted(slot, term):
-                    yield
-            except CoordError as error:
-                code, message, details = _status(error)
-                context.set_trailing_metadata(details)
-                context.abort(code, message)
 
-        def guarded(request: Any, context: Any) -> Any:
-            with admitted(context):
-                return serve(request, context)
+def _guard_threaded(handler: Handler, fences: Fences) -> Handler:
+    kind, serve = _served(handler)
 
-        def guarded_stream(request: Any, context: Any) -> Iterator[Any]:
-            with admitted(context):
-                yield from serve(request, context)
+    @contextmanager
+    def admitted(request: Any, context: Any) -> Iterator[Any]:
+        slot, term = presented(_metadata(context))
+        with fences.admitted(slot, term):
+            yield _checked(request, fences, slot, term) if handler.request_streaming else request
 
-        return _like(handler, kind, guarded_stream if handler.response_streaming else guarded)
+    def guarded(request: Any, context: Any) -> Any:
+        try:
+            with admitted(request, context) as checked:
+                return serve(checked, context)
+        except CoordError as error:
+            _set_status(context, error)
+            context.abort(*_status(error)[:2])
+
+    def guarded_stream(request: Any, context: Any) -> Iterator[Any]:
+        try:
+            with admitted(request, context) as checked:
+                yield from serve(checked, context)
+        except CoordError as error:
+            _set_status(context, error)
+
+    return _like(handler, kind, guarded_stream if handler.response_streaming else guarded)
+
+
+def _set_status(context: Any, error: CoordError) -> None:
+    code, message, details = _status(error)
+    context.set_trailing_metadata(details)
+    context.set_code(code)
+    context.set_details(message)
+
+
+def _checked(requests: Iterator[Any], fences: Fences, slot: int, term: int) -> Iterator[Any]:
+    for request in requests:
+        fences.check(slot, term)
+        yield request
+
+
+async def _checked_async(
+    requests: AsyncIterator[Any], fences: Fences, slot: int, term: int
+) -> AsyncIterator[Any]:
+    async for request in requests:
+        fences.check(slot, term)
+        yield request
 
 
 def _served(handler: Handler) -> tuple[str, Callable[[Any, Any], Any]]:
@@ -121,9 +153,11 @@ def _metadata(context: Any) -> dict[str, str]:
     return {name: value for name, value in context.invocation_metadata() if isinstance(value, str)}
 
 
-async def _write_all(answers: AsyncIterator[Any], context: Any) -> None:
-    async for answer in answers:
-        await context.write(answer)
+async def _write_all(answers: AsyncGenerator[Any, Any], context: Any) -> None:
+    # The handler's cleanup may write too, so it must run before a newer term is admitted.
+    async with aclosing(answers):
+        async for answer in answers:
+            await context.write(answer)
 
 
 def _status(error: CoordError) -> tuple[grpc.StatusCode, str, tuple[tuple[str, bytes], ...]]:

@@ -2,11 +2,42 @@
 
 import sqlite3
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+import time
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import Any, Final
 
-from coord.fencing.terms import stale
+from coord.errors import InvalidArgument
+from coord.fencing.terms import POLL_S, SQL_TERM_MAX, require_term, stale
+
+BURST_S: Final = 0.1
+PAUSE_S: Final = 0.005
+"""SQLite does not queue writers. After a burst of transactions a guard leaves the database
+unlocked for this long, so that a busy old primary cannot starve the new one."""
+
+
+class _Connection(sqlite3.Connection):
+    """While `guarded`, refuses statements that end the transaction or would run after its end."""
+
+    guarded = False
+    refused = False
+
+    def set_authorizer(self, authorizer_callback: Callable[..., int] | None) -> None:
+        connection = weakref.proxy(self)
+
+        def authorize(action: int, *details: str | None) -> int:
+            if connection.guarded and (
+                action == sqlite3.SQLITE_TRANSACTION or not connection.in_transaction
+            ):
+                connection.refused = True
+                return sqlite3.SQLITE_DENY
+            if authorizer_callback is None:
+                return sqlite3.SQLITE_OK
+            return authorizer_callback(action, *details)
+
+        super().set_authorizer(authorize)
 
 
 class SQLiteGuard:
@@ -33,31 +64,38 @@ class SQLiteGuard:
         self.resource = resource
         # Without an isolation level Python begins no transactions by itself.
         self.connection = sqlite3.connect(
-            database, timeout=timeout_ms / 1000, isolation_level=None, check_same_thread=False
+            database,
+            timeout=timeout_ms / 1000,
+            isolation_level=None,
+            check_same_thread=False,
+            factory=_Connection,
+            cached_statements=0,  # A cached statement is not authorized again.
         )
-        self._turn = threading.Lock()
-        self.connection.execute(
+        self.connection.set_authorizer(None)
+        self._lock = threading.RLock()
+        self._presented: list[int] = []  # Terms of the threads that hold or await the lock.
+        self._burst_began = self._last_ended = 0.0
+        self._execute_polling(
             "CREATE TABLE IF NOT EXISTS coord_fence "
             "(resource TEXT PRIMARY KEY, term INTEGER NOT NULL)"
         )
 
     @contextmanager
-    def writing(self, term: int) -> Iterator[sqlite3.Connection]:
+    def writing(self, term: int | None) -> Iterator[sqlite3.Connection]:
         """One transaction: committed at the end of the block, rolled back by an exception. Raises
-        StaleTerm before the block is entered."""
-        with self._turn:
-            # Takes the write lock at once: nobody can raise the fence between check and commit.
-            self.connection.execute("BEGIN IMMEDIATE")
-            try:
+        StaleTerm before the block is entered; InvalidArgument if the block tries to end the
+        transaction itself."""
+        term = require_term(self.resource, term, SQL_TERM_MAX)
+        self._presented.append(term)
+        try:
+            with self._lock, self._transaction():
                 self._check(term)
-                yield self.connection
-                self.connection.execute("COMMIT")
-            except BaseException:
-                if self.connection.in_transaction:
-                    self.connection.execute("ROLLBACK")
-                raise
+                with self._guarded():
+                    yield self.connection
+        finally:
+            self._presented.remove(term)
 
-    def advance(self, term: int) -> None:
+    def advance(self, term: int | None) -> None:
         """Shuts older terms out without writing anything else. Raises StaleTerm."""
         with self.writing(term):
             pass
@@ -65,13 +103,73 @@ class SQLiteGuard:
     def close(self) -> None:
         self.connection.close()
 
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        if self.connection.in_transaction or self.connection.guarded:
+            raise InvalidArgument(
+                f"{self.resource}: a transaction is already open; end it before calling writing()"
+            )
+        now = time.monotonic()
+        if now - self._burst_began > BURST_S:
+            time.sleep(max(0, self._last_ended + PAUSE_S - now))
+            self._burst_began = now
+        try:
+            # Takes the write lock at once: nobody can raise the fence between check and commit.
+            self._execute_polling("BEGIN IMMEDIATE")
+            yield
+            self.connection.execute("COMMIT")
+        finally:
+            self.connection.rollback()
+            self._last_ended = time.monotonic()
+
+    @contextmanager
+    def _guarded(self) -> Iterator[None]:
+        connection, cause = self.connection, None
+        connection.guarded, connection.refused = True, False
+        try:
+            yield
+        except sqlite3.DatabaseError as error:
+            if not connection.refused:
+                raise
+            cause = error
+        finally:
+            connection.guarded = False
+        if connection.refused:
+            raise InvalidArgument(
+                f"{self.resource}: rolled back, because the term check holds for one transaction "
+                "only. Inside writing(), do not use commit(), rollback(), executescript() or "
+                "`with connection`, and do not continue after an error that rolls back"
+            ) from cause
+
+    def _execute_polling(self, statement: str) -> None:
+        """SQLite's own busy handler sleeps for up to 100 ms and would miss a writer's pause."""
+        timeout_ms = self._select_number("PRAGMA busy_timeout")
+        deadline = time.monotonic() + timeout_ms / 1000
+        self.connection.execute("PRAGMA busy_timeout = 0")
+        try:
+            while True:
+                try:
+                    self.connection.execute(statement)
+                    return
+                except sqlite3.OperationalError as error:
+                    busy = error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_BUSY
+                    if not busy or time.monotonic() >= deadline:
+                        raise
+                time.sleep(POLL_S)
+        finally:
+            self.connection.execute(f"PRAGMA busy_timeout = {timeout_ms}")
+
+    def _select_number(self, query: str, *parameters: Any) -> int:
+        with closing(self.connection.cursor()) as cursor:
+            cursor.row_factory = None
+            row = cursor.execute(query, parameters).fetchone()
+        return row[0] if row else 0
+
     def _check(self, term: int) -> None:
-        known = self.connection.execute(
-            "SELECT term FROM coord_fence WHERE resource = ?", (self.resource,)
-        ).fetchone()
-        newest = known[0] if known else 0
-        if term < newest:
-            raise stale(self.resource, term, newest)
+        query = "SELECT term FROM coord_fence WHERE resource = ?"
+        newest = self._select_number(query, self.resource)
+        if term < (highest := max(newest, *self._presented)):
+            raise stale(self.resource, term, highest)
         if term > newest:
             self.connection.execute(
                 "INSERT OR REPLACE INTO coord_fence (resource, term) VALUES (?, ?)",

@@ -5,31 +5,54 @@ request has been served. So a newer term waits until the older ones' requests un
 """
 
 import asyncio
-import threading
+import os
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from pathlib import Path
 from typing import Final
 
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
+from coord.fencing.shared import MUTEX, open_terms
 
 TERM_HEADER: Final = "x-coord-term"
 SLOT_HEADER: Final = "x-coord-slot"
 """Which slot the term is of; left out: 0."""
 TERM_DIGITS: Final = 20
 """Decimal digits of the highest term, 2^64 - 1."""
+TERM_MAX: Final = 2**64 - 1
+SQL_TERM_MAX: Final = 2**63 - 1
+POLL_S: Final = 0.001
+POLL_MAX_S: Final = 0.02
 PATIENCE_MS: Final = 10_000
 """How long a newer term waits for an older one's requests. They may hang; then an operator must
 look, because nobody can say whether they will still write."""
 
 
-def headers(term: int, slot: int = 0) -> dict[str, str]:
+def headers(term: int | None, slot: int = 0) -> dict[str, str]:
     """What a primary sends along with its requests, as HTTP headers or gRPC metadata.
 
     >>> headers(17)
     {'x-coord-term': '17', 'x-coord-slot': '0'}
     """
+    term = require_term(f"slot {slot}", term)
     return {TERM_HEADER: str(term), SLOT_HEADER: str(slot)}
+
+
+def require_term(resource: str, term: int | None, maximum: int = TERM_MAX) -> int:
+    """Raises StaleTerm for None, which `Member.term()` returns once the role is lost, and
+    InvalidArgument for a value that is not a term."""
+    if term is None:
+        raise StaleTerm(
+            f"{resource} refuses a write without a term: this member is not primary. Stop writing",
+            resource=resource,
+        )
+    if isinstance(term, bool) or not isinstance(term, int) or not 0 <= term <= maximum:
+        raise InvalidArgument(
+            f"{resource}: {term!r} is not a term; pass member.term(), an integer up to {maximum}"
+        )
+    return term
 
 
 def stale(resource: str, term: int, newest: int) -> StaleTerm:
@@ -43,76 +66,103 @@ def stale(resource: str, term: int, newest: int) -> StaleTerm:
 
 
 class Fence:
-    """The newest term that one resource has seen, and the requests under way. Not thread-safe."""
+    """The newest term that one resource has seen, and the requests under way in this process."""
 
     def __init__(self, resource: str) -> None:
         self.resource = resource
         self.newest = 0
         self._under_way: Counter[int] = Counter()
 
-    def enter(self, term: int) -> None:
+    def enter(self, term: int | None) -> None:
         """Raises StaleTerm."""
-        if term < self.newest:
-            raise stale(self.resource, term, self.newest)
-        self.newest = term
-        self._under_way[term] += 1
+        term = require_term(self.resource, term)
+        with MUTEX:
+            if term < self.newest:
+                raise stale(self.resource, term, self.newest)
+            self.newest = term
+            self._under_way[term] += 1
 
     def leave(self, term: int) -> None:
-        self._under_way[term] -= 1
-        if not self._under_way[term]:
-            del self._under_way[term]
+        with MUTEX:
+            self._under_way[term] -= 1
+            if not self._under_way[term]:
+                del self._under_way[term]
 
     def is_clear(self, term: int) -> bool:
         """No request of an older term is under way."""
-        return all(other >= term for other in self._under_way)
+        with MUTEX:
+            return all(other >= term for other in self._under_way)
 
 
 class Fences:
-    """One fence for each slot of a group, for one process. Forgotten when it restarts: combine it
-    with a guard of the storage where that matters."""
+    """One fence for each slot of a group, shared by threads, event loops and worker processes.
 
-    def __init__(self, group: str, slots: int = 1, patience_ms: int = PATIENCE_MS) -> None:
+    With `directory`, all processes on this host that name it share the terms, which survive
+    restarts. Without it, the workers of one server share them until that server restarts.
+    """
+
+    def __init__(
+        self,
+        group: str,
+        slots: int = 1,
+        patience_ms: int = PATIENCE_MS,
+        *,
+        directory: str | Path | None = None,
+    ) -> None:
         self._fences = [Fence(f"{group}/{slot}") for slot in range(slots)]
-        self._patience_s = patience_ms / 1000
-        self._threads = threading.Condition()
-        self._tasks: asyncio.Condition | None = None
+        self._timeout_s = patience_ms / 1000
+        self._file = open_terms(group, directory)
 
     @contextmanager
-    def admitted(self, slot: int, term: int) -> Iterator[None]:
+    def admitted(self, slot: int, term: int | None) -> Iterator[None]:
         """Runs a request under this term, in a thread. Raises StaleTerm; Unavailable if an older
         request does not end."""
-        fence = self._fence(slot)
-        with self._threads:
-            fence.enter(term)
+        for delay in self._enter(slot, term):
+            time.sleep(delay)
         try:
-            with self._threads:
-                if not self._threads.wait_for(lambda: fence.is_clear(term), self._patience_s):
-                    raise _hangs(fence, term)
             yield
         finally:
-            with self._threads:
-                fence.leave(term)
-                self._threads.notify_all()
+            self._file.leave(slot)
 
     @asynccontextmanager
-    async def admitted_task(self, slot: int, term: int) -> AsyncIterator[None]:
-        """The same for an event loop. Use one `Fences` for threads or for one loop, not for
-        both."""
-        fence = self._fence(slot)
-        self._tasks = self._tasks or asyncio.Condition()
-        fence.enter(term)
+    async def admitted_task(self, slot: int, term: int | None) -> AsyncIterator[None]:
+        """The same for an event loop."""
+        for delay in self._enter(slot, term):
+            await asyncio.sleep(delay)
         try:
-            async with self._tasks:
-                try:
-                    async with asyncio.timeout(self._patience_s):
-                        await self._tasks.wait_for(lambda: fence.is_clear(term))
-                except TimeoutError:
-                    raise _hangs(fence, term) from None
             yield
         finally:
+            self._file.leave(slot)
+
+    def check(self, slot: int, term: int) -> None:
+        """Raises StaleTerm if a newer term has arrived. Lets a long request end early."""
+        resource = self._fence(slot).resource
+        if require_term(resource, term) < (newest := self._file.newest(slot)):
+            raise stale(resource, term, newest)
+
+    def require_shared(self) -> None:
+        """For a process that is known to be one of several workers. Raises Unavailable."""
+        if self._file.private_to == os.getpid():
+            raise Unavailable(
+                "this server's worker processes may not share their terms; "
+                "pass the same `directory` to Fences in all of them"
+            )
+
+    def _enter(self, slot: int, term: int | None) -> Iterator[float]:
+        """Yields the seconds to sleep between attempts, until the request is admitted."""
+        fence = self._fence(slot)
+        term = require_term(fence.resource, term)
+        deadline, delay = time.monotonic() + self._timeout_s, POLL_S
+        fence.enter(term)
+        try:
+            while not self._file.try_enter(slot, term):
+                self.check(slot, term)
+                if time.monotonic() >= deadline:
+                    raise _hangs(fence, term)
+                yield delay
+                delay = min(2 * delay, POLL_MAX_S)
+        finally:
             fence.leave(term)
-            async with self._tasks:
-                self._tasks.notify_all()
 
     def _fence(self, slot: int) -> Fence:
         if not 0 <= slot < len(self._fences):

@@ -42,7 +42,7 @@ class TermMiddleware:
         async with AsyncExitStack() as under_way:
             if scope["type"] == "http" and scope["method"] not in READING:
                 told = {
-                    name.decode("latin-1"): value.decode("latin-1")
+                    name.decode("latin-1").lower(): value.decode("latin-1")
                     for name, value in scope["headers"]
                 }
                 try:
@@ -55,7 +55,7 @@ class TermMiddleware:
 
 
 class WsgiTermMiddleware:
-    """For WSGI applications, on servers with threads or one request at a time."""
+    """For WSGI applications, on servers with threads, worker processes or both."""
 
     def __init__(self, app: WsgiApp, fences: Fences) -> None:
         self._app = app
@@ -74,6 +74,8 @@ class WsgiTermMiddleware:
         with ExitStack() as under_way:
             try:
                 slot, term = presented(told)
+                if environ.get("wsgi.multiprocess"):
+                    self._fences.require_shared()
                 under_way.enter_context(self._fences.admitted(slot, term))
             except (InvalidArgument, StaleTerm, Unavailable) as error:
                 body = _body(error)

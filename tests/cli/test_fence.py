@@ -49,3 +49,23 @@ def test_a_guard_that_lets_the_old_primary_through_fails(coordctl, monkeypatch) 
 )
 def test_a_target_that_is_none_or_cannot_be_reached_is_said_to_be(coordctl, target, code) -> None:
     assert coordctl("fence", "test", target).exit_code == code
+
+
+def test_a_table_with_the_name_of_the_test_table_is_kept(coordctl):
+    ledger = sqlite3.connect("ledger.db")
+    ledger.execute("CREATE TABLE coord_fence_test AS SELECT 42 AS term")
+    assert coordctl("fence", "test", "ledger.db").exit_code == 0
+    assert ledger.execute("SELECT * FROM coord_fence_test").fetchall() == [(42,)]
+
+
+def test_a_driver_error_is_reported_without_a_traceback(coordctl):
+    Path("notes.txt").write_text("not a database" * 100)
+    result = coordctl("fence", "test", "notes.txt")
+    assert result.exit_code == 1
+    assert "not a database" in result.stderr
+
+
+def test_passwords_are_not_printed():
+    assert (
+        fence.without_password("redis://:a@h:1/0?password=b") == "redis://:***@h:1/0?password=***"
+    )

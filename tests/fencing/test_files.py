@@ -1,12 +1,14 @@
 """coord.fencing.files: files, and objects in stores that write conditionally."""
 
+import os
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from coord.errors import StaleTerm, Unavailable
+from coord.errors import CoordError, StaleTerm, Unavailable
 from coord.fencing.files import FileGuard, ObjectGuard
 
 
@@ -120,3 +122,68 @@ def test_it_does_not_try_for_ever() -> None:
     store.put = lambda *_: False  # type: ignore[method-assign]
     with pytest.raises(Unavailable, match="in a row"):
         ObjectGuard(store, "state").write(7, b"")
+
+
+def test_threads_of_one_term_write_whole_versions(tmp_path):
+    guard, versions = FileGuard(tmp_path / "state"), [b"a" * 100_000, b"b"]
+
+    def write(data):
+        guard.write(7, data)
+        return guard.path.read_bytes()
+
+    with ThreadPoolExecutor(4) as pool:
+        assert set(pool.map(write, versions * 30)) <= set(versions)
+
+
+def test_mode_and_owner_are_kept(tmp_path):
+    path = tmp_path / "state"
+    path.touch(0o640)
+    if os.geteuid() == 0:
+        os.chown(path, 1234, 5678)
+    before = path.stat()
+    FileGuard(path).write(7, b"secret")
+    for after in (path.stat(), (tmp_path / ".state.lock").stat()):
+        assert after.st_mode == before.st_mode
+        assert (after.st_uid, after.st_gid) == (before.st_uid, before.st_gid)
+
+
+def test_a_symlink_is_followed_and_shares_the_term_of_its_target(tmp_path):
+    link, target = tmp_path / "link", tmp_path / "state"
+    link.symlink_to(target)
+    (tmp_path / f".link.term-{8:020d}").touch()  # Where the previous release keeps it.
+    with pytest.raises(StaleTerm):
+        FileGuard(link).write(7, b"late")
+    FileGuard(link).write(8, b"new")
+    with pytest.raises(StaleTerm):
+        FileGuard(target).write(7, b"late")
+    assert link.is_symlink()
+    assert target.read_bytes() == b"new"
+
+
+def test_a_new_term_removes_only_its_own_files_leftovers(tmp_path):
+    (tmp_path / ".state.new-6-123").touch()
+    FileGuard(tmp_path / "state.term-1").advance(9)
+    FileGuard(tmp_path / "state").advance(7)
+    assert not (tmp_path / ".state.new-6-123").exists()
+    assert len(list(tmp_path.iterdir())) == 4
+
+
+def test_advancing_an_object_keeps_the_old_primarys_last_write():
+    store = Store()
+    guard = ObjectGuard(store, "state")
+    guard.write(7, b"first")
+
+    def old_primary():
+        store.meanwhile = lambda: None
+        guard.write(7, b"last")
+
+    store.meanwhile = old_primary
+    assert guard.advance(8, lambda: store.objects["state"][2]) == b"last"
+    assert store.objects["state"][1:] == (8, b"last")
+
+
+def test_a_version_that_ignores_the_term_is_reported():
+    store = Store()
+    store.look, store.put = lambda _: ("content hash", 7), lambda *_: True
+    with pytest.raises(CoordError, match="version did not change"):
+        ObjectGuard(store, "state").write(8, b"same content")

@@ -5,13 +5,16 @@ import shutil
 import subprocess
 import tempfile
 import threading
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import psycopg
 import pytest
 
-from coord.errors import StaleTerm
+from coord.errors import InvalidArgument, OutcomeUnknown, StaleTerm
 from coord.fencing.postgres import PostgresGuard
 
 PATIENCE_S = 60
@@ -136,3 +139,93 @@ def test_many_first_transactions_of_a_term_do_not_lock_each_other_out(connect) -
     for payer in payers:
         payer.join(PATIENCE_S)
     assert len(payments(connect())) == 8
+
+
+@pytest.mark.parametrize("isolation", list(psycopg.IsolationLevel))
+def test_old_transactions_queue_behind_a_waiting_new_primary(connect, isolation):
+    old, late, new, monitor = connect(), connect(), connect(), connect()
+    late.isolation_level = new.isolation_level = isolation
+    GUARD.advance(old, 7)
+    waiting, calls = "SELECT 1 FROM pg_locks WHERE NOT granted", []
+    deadline = time.monotonic() + 60
+    with ThreadPoolExecutor() as pool, GUARD.writing(old, 7):
+        for arguments in ((new, 8, "new"), (late, 7, "late")):
+            calls.append(pool.submit(pay, *arguments))
+            while monitor.execute(waiting).rowcount < len(calls):
+                assert not calls[-1].done()
+                assert time.monotonic() < deadline
+    assert isinstance(calls[1].exception(), StaleTerm)
+    assert payments(monitor) == ["new"]
+
+
+def test_a_write_after_a_read_is_committed(connect):
+    connection = connect()
+    connection.autocommit, connection.row_factory = False, psycopg.rows.dict_row
+    for _ in range(8):  # Enough for psycopg to prepare the statements.
+        connection.execute("SELECT * FROM ledger")
+        pay(connection, 2**60 + 1, "paid")
+    assert payments(connect()) == ["paid"] * 8
+    with pytest.raises(StaleTerm):
+        pay(connection, 2**60, "late")
+
+
+def test_earlier_writes_are_left_to_the_caller(connect):
+    connection = connect()
+    connection.autocommit = False
+    connection.execute("INSERT INTO ledger VALUES ('earlier')")
+    with pytest.raises(InvalidArgument, match="uncommitted"):
+        pay(connection, 7, "paid")
+    assert (payments(connection), payments(connect())) == (["earlier"], [])
+
+
+def test_the_callers_own_transaction_block_commits(connect):
+    connection = connect()
+    connection.autocommit = False
+    with connection.transaction(), GUARD.writing(connection, 7):
+        pay(connection, 7, "paid")
+        assert payments(connect()) == []
+    assert payments(connect()) == ["paid"]
+
+
+@pytest.mark.parametrize(
+    ("statement", "error"),
+    [
+        ("COMMIT", InvalidArgument),
+        ("ROLLBACK", OutcomeUnknown),
+        ("SELECT 1 / 0", psycopg.errors.InFailedSqlTransaction),
+    ],
+)
+def test_a_block_that_ends_its_transaction_fails(connect, statement, error):
+    connection = connect()
+    with (
+        pytest.raises(error),
+        GUARD.writing(connection, 7),
+        suppress(psycopg.errors.DivisionByZero),
+    ):
+        connection.execute(f"INSERT INTO ledger VALUES ('half'); {statement}")
+    pay(connection, 7, "next")
+    assert payments(connection) == ["next"]
+
+
+def test_pipeline_mode(connect):
+    connection = connect()
+    with connection.pipeline():
+        pay(connection, 8, "paid")
+        with pytest.raises(StaleTerm):
+            pay(connection, 7, "late")
+    assert payments(connect()) == ["paid"]
+
+
+def test_a_shorter_idle_timeout_is_kept(connect):
+    connection = connect()
+    connection.execute("SET idle_in_transaction_session_timeout = '4s'")
+    with GUARD.writing(connection, 7):
+        assert connection.execute("SHOW idle_in_transaction_session_timeout").fetchone() == ("4s",)
+
+
+def test_workers_can_install_at_the_same_time(connect):
+    connect().execute("DROP TABLE coord_fence")
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(GUARD.install, [connect() for _ in range(8)]))
+    with pytest.raises(psycopg.Error, match="without a term"):
+        connect().execute("SELECT coord_check_term('payments/0', NULL)")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from coord.errors import StaleTerm
+from coord.errors import StaleTerm, TooMuch
 from coord.fencing.redis import RedisGuard
 
 PATIENCE_S = 60
@@ -73,3 +73,23 @@ def test_more_digits_make_a_higher_term(guard: RedisGuard) -> None:
     guard.advance(10)
     with pytest.raises(StaleTerm):
         guard.advance(9)
+
+
+def test_large_counters_are_exact_and_keep_their_ttl(guard, client):
+    client.set("id", 2**60, ex=1000)
+    commands = ("GET", "none"), ("incr", "id"), ("HINCRBY", "ids", "a", -(2**60) - 1)
+    assert guard.write(7, *commands) == [None, 2**60 + 1, -(2**60) - 1]
+    assert client.ttl("id") > 0
+
+
+def test_an_oversized_command_is_refused_before_anything_runs(guard, client):
+    with pytest.raises(TooMuch):
+        guard.write(7, ("SET", "a", 1), ("RPUSH", "list", *range(7996)))
+    assert client.get("a") is None
+    assert guard.write(7, ("RPUSH", "list", *range(7995))) == [7995]
+
+
+def test_a_guarded_flush_keeps_the_term(guard):
+    guard.write(8, ("FLUSHDB",))
+    with pytest.raises(StaleTerm):
+        guard.advance(7)

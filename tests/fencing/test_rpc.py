@@ -1,5 +1,6 @@
 """coord.fencing.rpc: gRPC services that check the term a caller presents."""
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -88,3 +89,42 @@ async def test_a_service_with_threads_refuses_stale_terms() -> None:
         await check(port)
     finally:
         server.stop(0).wait()
+
+
+def echo(requests, context):
+    yield from requests
+
+
+async def echo_async(requests, context):
+    async for request in requests:
+        yield request
+
+
+@pytest.mark.parametrize("handler", [echo, echo_async])
+async def test_a_busy_stream_yields_to_a_newer_term_at_a_synchronous_handler(handler):
+    guard = TermInterceptor(Fences("payments"), reading=["/shop.Ledger/Get"])
+    server = grpc.aio.server(ThreadPoolExecutor(4), interceptors=[guard], options=OPTIONS)
+    streams = {"Echo": grpc.stream_stream_rpc_method_handler(handler)}
+    ledger = service(pay=lambda request, _: request, pay_all=lambda request, _: [request] * 2)
+    server.add_generic_rpc_handlers([ledger, grpc.method_handlers_generic_handler("s", streams)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+
+    async def send(call):
+        await call.write(b"old")
+        await call.read()
+
+    async def keep_sending(call, until):
+        while not until.done():
+            await send(call)
+
+    try:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+            old = channel.stream_stream("/s/Echo")(metadata=tuple(headers(7).items()))
+            await send(old)
+            new = asyncio.create_task(check(port))
+            with pytest.raises(grpc.aio.AioRpcError, match="refuses term 7"):
+                await keep_sending(old, new)
+            await new
+    finally:
+        await server.stop(0)

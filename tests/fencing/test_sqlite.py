@@ -2,12 +2,16 @@
 
 import doctest
 import sqlite3
+import threading
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from coord.errors import StaleTerm
+from coord.errors import InvalidArgument, StaleTerm
 from coord.fencing import sqlite
 from coord.fencing.sqlite import SQLiteGuard
 
@@ -79,3 +83,64 @@ def test_resources_in_one_database_have_fences_of_their_own(database: Path) -> N
 def test_the_examples_are_true() -> None:
     flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
     assert doctest.testmod(sqlite, optionflags=flags).failed == 0
+
+
+def roll_back_by_conflict(connection):
+    with suppress(sqlite3.IntegrityError):
+        connection.execute("INSERT OR ROLLBACK INTO coord_fence VALUES ('x', NULL)")
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        sqlite3.Connection.commit,
+        sqlite3.Connection.rollback,
+        lambda connection: connection.execute("COMMIT"),
+        lambda connection: connection.cursor().executescript("SELECT 1"),
+        roll_back_by_conflict,
+    ],
+)
+def test_a_block_cannot_write_outside_its_transaction(database, end):
+    guard = SQLiteGuard(database)
+    pay(guard, 7, "before")
+
+    def write():
+        with guard.writing(7) as connection:
+            end(connection)
+            connection.execute("INSERT INTO ledger VALUES (?)", ("unchecked",))
+
+    with pytest.raises(InvalidArgument, match="rolled back"):
+        write()
+    pay(guard, 7, "after")
+    assert payments(database) == ["before", "after"]
+
+
+def test_the_callers_settings_work_and_are_kept(database):
+    guard = SQLiteGuard(database, timeout_ms=1234)
+    guard.connection.row_factory = lambda _, row: {"value": row[0]}
+    guard.advance(2**60 + 1)
+    with pytest.raises(StaleTerm):
+        guard.advance(2**60)
+    assert guard.connection.execute("PRAGMA busy_timeout").fetchone() == {"value": 1234}
+    assert guard.connection.execute("PRAGMA journal_mode").fetchone() == {"value": "wal"}
+
+
+def test_a_busy_old_primary_does_not_starve_the_new_one(database):
+    old, new = SQLiteGuard(database), SQLiteGuard(database)
+    busy, stop = threading.Event(), threading.Event()
+
+    def write():
+        while not stop.is_set():
+            with old.writing(7):
+                busy.set()
+                time.sleep(0.07)
+
+    old.advance(7)
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            assert busy.wait(60)
+            new.advance(8)
+            assert isinstance(writer.exception(60), StaleTerm)
+        finally:
+            stop.set()

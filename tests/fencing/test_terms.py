@@ -8,6 +8,10 @@ import pytest
 
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
 from coord.fencing import terms
+from coord.fencing.files import FileGuard, ObjectGuard
+from coord.fencing.postgres import PostgresGuard
+from coord.fencing.redis import RedisGuard
+from coord.fencing.sqlite import SQLiteGuard
 from coord.fencing.terms import Fences, presented
 
 PATIENCE_S = 60
@@ -91,3 +95,20 @@ def test_what_a_primary_sends_is_understood() -> None:
 
 def test_the_examples_are_true() -> None:
     assert doctest.testmod(terms).failed == 0
+
+
+@pytest.mark.parametrize("term", [None, True, 7.0, -1, 2**64])
+def test_every_guard_refuses_a_missing_or_invalid_term(term, tmp_path):
+    for use in (
+        terms.headers,
+        terms.Fence("payments").enter,
+        SQLiteGuard(":memory:").advance,
+        RedisGuard(None, "payments").advance,
+        FileGuard(tmp_path / "state").advance,
+        lambda term: FileGuard(tmp_path / "state").write(term, b""),
+        lambda term: ObjectGuard(None, "state").write(term, b""),
+        lambda term: PostgresGuard("payments").advance(None, term),
+        lambda term: Fences("payments").admitted(0, term).__enter__(),
+    ):
+        with pytest.raises(StaleTerm if term is None else InvalidArgument):
+            use(term)

@@ -111,3 +111,11 @@ def test_wsgi_requests_of_an_older_primary_get_a_conflict(wsgi: Any) -> None:
     assert ask("PUT", {})[0] == 400
     assert ask("GET", {}) == (200, b"done")
     assert ask("POST", headers(8)) == (200, b"done")  # the first one's place was given back
+
+
+def test_wsgi_workers_that_may_not_share_terms_refuse_writes():
+    statuses = []
+    app = WsgiTermMiddleware(lambda *_: [], Fences("payments"))
+    request = {"REQUEST_METHOD": "POST", "HTTP_X_COORD_TERM": "7", "wsgi.multiprocess": True}
+    assert b"directory" in b"".join(app(request, lambda status, _: statuses.append(status)))
+    assert statuses == ["503 Service Unavailable"]
