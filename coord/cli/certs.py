@@ -27,7 +27,7 @@ def certs() -> None:
     \b
     For a cluster of three:
       coordctl certs init
-      coordctl certs issue n1 --host 10.0.0.1     and so on for n2, n3
+      coordctl certs issue n1 --host 10.0.0.1     # and so on for n2, n3
       coordctl certs issue anna --client
     """
 

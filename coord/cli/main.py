@@ -40,9 +40,9 @@ def cli() -> None:
 
     \b
     First steps:
-      coordctl status                 what is wrong, who is primary
-      coordctl explain payments       why, and who would be next
-      coordctl switchover payments    hand over, without a gap
+      coordctl status                 # what is wrong, who is primary
+      coordctl explain payments       # why, and who would be next
+      coordctl switchover payments    # hand over, without a gap
 
     \b
     Exit codes:

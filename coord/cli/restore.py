@@ -51,8 +51,8 @@ def restore(
 
     \b
     Examples:
-      coordctl backup restore last.backup --config new.toml                all nodes are here
-      coordctl backup restore last.backup --config new.toml --node n1      on n1's machine
+      coordctl backup restore last.backup --config new.toml              # all nodes are here
+      coordctl backup restore last.backup --config new.toml --node n1    # on n1's machine
     """
     if settings.config is None:
         raise click.UsageError("name the new cluster's file: --config new.toml")
