@@ -21,6 +21,7 @@ from coord.engine.port import Entry
 from coord.sim.depositions import Depositions
 from coord.sim.members import SimMember
 from coord.sim.nodes import SimNode
+from coord.sim.outcomes import OutcomeChecker
 from coord.sim.papers import DOUBTED, HURT
 from coord.sim.world import World
 from coord.wire.commands import decode_command
@@ -74,9 +75,11 @@ class Checkers:
     _written: dict[tuple[str, int], int] = field(default_factory=dict)
     """What a resource that checks terms has seen as the highest one."""
 
+    outcomes: OutcomeChecker = field(init=False)
     _depositions: Depositions = field(init=False)
 
     def __post_init__(self) -> None:
+        self.outcomes = OutcomeChecker(self.found)
         self._depositions = Depositions(self.found)
 
     def found(self, finding: str) -> None:
@@ -175,6 +178,7 @@ class Checkers:
                     if self._handles.setdefault(session.handle, session.id) != session.id:
                         self.found(f"handle {session.handle} was given to a second session")
                 case Answered(request_id, outcome):
+                    self.outcomes.applied(request_id, outcome)
                     if self._answers.setdefault(request_id, outcome) != outcome:
                         self.found(f"request '{request_id}' was carried out twice")
                 case Ended(session, Cause.EXPIRED, _):

@@ -140,6 +140,20 @@ MUTANTS = (
         faults=("slow_disk", "slow_network", "isolate_node"),
     ),
     Mutant(
+        name="no-leader-means-unchanged",
+        without="a request that may be in a log times out as OutcomeUnknown",
+        change=node_mutations.no_leader_means_unchanged,
+        faults=("operator_sends_with_timeouts", "isolate_node", "deafen_node", "kill_leader"),
+        nodes=3,
+    ),
+    Mutant(
+        name="retry-forgets-attempt",
+        without="the error of a retry covers earlier attempts at the same node",
+        change=node_mutations.retry_forgets_earlier_attempt,
+        faults=("operator_sends_with_timeouts", "isolate_node", "deafen_node", "kill_leader"),
+        nodes=3,
+    ),
+    Mutant(
         name="reads-at-once",
         without="a linearizable read waits for a barrier",
         change=node_mutations.reads_at_once,

@@ -10,7 +10,9 @@ from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
 from coord.engine.port import Leadership
 from coord.engine.stepper import Stepper
+from coord.errors import CoordError
 from coord.node.batch import Gathering
+from coord.node.errands import Errands, no_majority
 from coord.node.judge import Judge, Phase
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
@@ -178,3 +180,17 @@ def reads_at_once(patches: Patches) -> None:
             self._passed([token])
 
     patches.around(SimNode, "read", read)
+
+
+def no_leader_means_unchanged(patches: Patches) -> None:
+    """A timeout claims that nothing was changed whenever the node knows no leader."""
+
+    def give_up(original: Callable[..., CoordError], self: Replica, request_id: str) -> CoordError:
+        error = original(self, request_id)
+        return error if self._leader else no_majority(self.name)
+
+    patches.around(Replica, "give_up", give_up)
+
+
+def retry_forgets_earlier_attempt(patches: Patches) -> None:
+    patches.put(Errands, "_abandon", Errands.forget)

@@ -360,13 +360,24 @@ class SimNode:
     # ---- what its servers would do ----
 
     def ask(
-        self, request_id: str, command: Command, told: Callable[[Outcome | CoordError], None]
+        self,
+        request_id: str,
+        command: Command,
+        told: Callable[[Outcome | CoordError], None],
+        timeout_ms: float = 0,
     ) -> None:
         """Submits a command; `told` hears the outcome, or never, as with any crashed server."""
 
         def submit() -> None:
             self._asked[request_id] = told
             self.replica.submit(request_id, encode_command(command))
+            if timeout_ms:
+                self._later(timeout_ms, time_out)
+
+        def time_out() -> None:
+            if self._asked.get(request_id) is told:
+                del self._asked[request_id]
+                told(self.replica.give_up(request_id))
 
         self._take(submit)
 

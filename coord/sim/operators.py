@@ -1,11 +1,21 @@
 """Operators at work, meanwhile: switchovers, drains, pauses, groups made, changed and deleted."""
 
 from dataclasses import replace
+from functools import partial
 
-from coord.core.commands import Command, DeleteGroup, PutGroup, RemoveMember, SetDrain, SetPause
+from coord.core.commands import (
+    Command,
+    DeleteGroup,
+    Note,
+    PutGroup,
+    RemoveMember,
+    SetDrain,
+    SetPause,
+)
 from coord.core.ids import GroupName, MemberId, SlotIndex
+from coord.core.state import Outcome
 from coord.core.wishes import failover, switchover
-from coord.errors import Rejected
+from coord.errors import CoordError, OutcomeUnknown, Rejected
 from coord.node.judge import Phase
 from coord.sim.appointments import operator_makes_an_appointment
 from coord.sim.members import ZONES
@@ -18,7 +28,37 @@ from coord.sim.world import MS
 def _ask(sim: Trouble, command: Command) -> None:
     node = sim.chance.one_of([n for n in sim.nodes if n.running] or sim.nodes)
     request_id = getattr(command, "request_id", "")
-    node.ask(request_id, command, lambda _: None)
+    node.ask(request_id, command, partial(_check, sim, request_id))
+
+
+def _check(sim: Trouble, request_id: str, answer: Outcome | CoordError) -> None:
+    # A node counts the copies that it sent, which assumes that links never duplicate a message.
+    if not sim.options.unruly:
+        sim.checkers.outcomes.answered(request_id, answer)
+
+
+def operator_sends_with_timeouts(sim: Trouble) -> str:
+    """Requests that time out because their node stops hearing the others. Those with an unknown
+    outcome are retried at the same node."""
+
+    def send(node: SimNode, command: Note, timeout_ms: float, retries: int) -> None:
+        def answered(answer: Outcome | CoordError) -> None:
+            _check(sim, command.request_id, answer)
+            if retries and isinstance(answer, OutcomeUnknown):
+                send(node, command, timeout_ms, retries - 1)
+
+        node.ask(command.request_id, command, answered, timeout_ms)
+
+    node = sim.chance.one_of(sim.nodes)
+    peers = [peer.name for peer in sim.nodes if peer is not node]
+    for peer in peers:
+        sim.network.block(peer, node.name)
+        sim.later(1, 6, partial(sim.network.unblock, peer, node.name))
+    for _ in range(6):
+        command = Note(request_id=sim.request("note"), action="note", target="", outcome="")
+        timeout_ms = sim.chance.between(1, 1500) * sim.options.pace
+        sim.later(0, 1, partial(send, node, command, timeout_ms, sim.chance.whole(0, 2)))
+    return f"an operator sends requests to {node.name}, which hears no other node"
 
 
 def _group(sim: Trouble) -> GroupName:
@@ -168,6 +208,7 @@ def tidy_up(sim: Trouble) -> None:
 
 OPERATORS: dict[Fault, float] = {
     operator_moves_a_slot: 3,
+    operator_sends_with_timeouts: 2,
     operator_pauses: 1,
     operator_drains: 1,
     operator_drains_a_zone: 0.5,

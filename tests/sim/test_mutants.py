@@ -21,6 +21,8 @@ QUICK = (
     "anybody-stands",
     "emptied-disks-take-part",
     "restored-at-once",
+    "no-leader-means-unchanged",
+    "retry-forgets-attempt",
 )
 
 

@@ -72,7 +72,8 @@ class MemberServiceServicer:
         """The unary form, for scripts and languages where a stream is a burden: opens the session if
         `open` is given, notes the heartbeat, answers with the roles. Same semantics.
         Fails: NOT_FOUND unknown group; ALREADY_EXISTS the member is live elsewhere; ABORTED the session
-        has ended (open a new one); UNAVAILABLE no majority.
+        has ended (open a new one); UNAVAILABLE not sent; DEADLINE_EXCEEDED no majority confirmed it, and
+        it may still take effect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -82,7 +83,7 @@ class MemberServiceServicer:
         """Every process of a member has ended, as the kernel of its host says: its session ends and its
         slots move at once, whatever is left of the lease. Who may call: the witness that the member
         named when it opened the session, which it proves by `secret`.
-        Fails: UNAVAILABLE no majority (say it again).
+        Fails: UNAVAILABLE or DEADLINE_EXCEEDED no majority (send it again).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
