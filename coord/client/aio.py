@@ -210,9 +210,10 @@ class Member:
         if self._witness:
             self._wish.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
+        self._joining = Joining(self._wish, self._chance, self._state_file)
         self._driver = Driver(
             self._wish,
-            Joining(self._wish, self._chance, self._state_file),
+            self._joining,
             self.nodes(),
             on_promote=on_promote,
             on_demote=on_demote,
@@ -222,6 +223,7 @@ class Member:
         self._driver.report = self._report
         try:
             await self._driver.open(self._open_timeout_ms)
+            await self._joining.saved()
         except BaseException:
             await self._driver.close()
             raise
@@ -236,6 +238,7 @@ class Member:
         driver = self._running()
         try:
             await driver.leave()
+            await self._joining.saved()
         finally:
             await driver.close()
 

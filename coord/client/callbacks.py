@@ -2,13 +2,13 @@
 
 import asyncio
 import inspect
-import logging
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
 from coord.client.records import Tenure
+from coord.logqueue import sdk_logger
 
-log = logging.getLogger(__name__)
+log = sdk_logger(__name__)
 
 Callback: TypeAlias = Callable[[Tenure], Awaitable[object] | object]
 

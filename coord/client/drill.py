@@ -1,16 +1,19 @@
 """A drill done for real: the member crashes, or stands still, because an operator asked for it."""
 
-import logging
 import os
 import signal
 import subprocess
 
-log = logging.getLogger(__name__)
+from coord.logqueue import sdk_logger, sdk_queue, stderr
+
+log = sdk_logger(__name__)
 
 
 def perform(kind: str, duration_ms: int, drill_id: str) -> None:
     """Does to this process what a failure would do. Only for members that agreed (`drillable`)."""
     log.warning("drill %s: this process will %s now", drill_id, kind)
+    for queue in (sdk_queue, stderr.queue):
+        queue.flush(0.1)
     if kind == "crash":
         os.kill(os.getpid(), signal.SIGKILL)
     elif kind == "freeze":

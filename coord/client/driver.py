@@ -40,8 +40,9 @@ from coord.errors import (
     TooMuch,
     Unavailable,
 )
+from coord.logqueue import sdk_logger
 
-log = logging.getLogger("coord.client")
+log = sdk_logger("coord.client")
 
 OPEN_PATIENCE_MS = 2_000
 """A node that opens no session within this time (an election or two) is left for another."""

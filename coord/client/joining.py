@@ -1,14 +1,18 @@
 """What a member asks for when it opens a session, and its proof of being the same member again."""
 
+import asyncio
 import json
-import logging
 import os
 from pathlib import Path
 
 from coord.api.v1 import member_pb2
+from coord.logqueue import sdk_logger
 from coord.ports import Chance
 
-log = logging.getLogger(__name__)
+log = sdk_logger(__name__)
+
+SAVE_S = 0.5
+"""How long joining and leaving wait for the state file."""
 
 
 class Joining:
@@ -22,6 +26,7 @@ class Joining:
         self._wish = wish
         self._chance = chance
         self._file = None if state_file is None else Path(state_file)
+        self._saving: asyncio.Task[None] | None = None
         self.wanted = False
         """Asked for, and not answered yet."""
         wish.resume_token = self._remembered()
@@ -45,12 +50,31 @@ class Joining:
     def opened(self, resume_token: bytes) -> None:
         self.wanted = False
         self._wish.resume_token = resume_token
-        self._store(resume_token)
+        self._save()
 
     def left(self) -> None:
         """The session was ended in peace: nothing is left to resume."""
         self._wish.resume_token = b""
-        self._store(b"")
+        self._save()
+
+    async def saved(self) -> None:
+        """Waits briefly for the state file to be up to date."""
+        if self._saving is not None:
+            await asyncio.wait({self._saving}, timeout=SAVE_S)
+
+    def _save(self) -> None:
+        """In a thread: a slow disk must delay neither heartbeats nor any member's demotion."""
+        if self._file is not None and (self._saving is None or self._saving.done()):
+            self._saving = asyncio.create_task(self._store_latest())
+
+    async def _store_latest(self) -> None:
+        stored = None
+        while stored != self._wish.resume_token:
+            stored = self._wish.resume_token
+            try:
+                await asyncio.to_thread(self._store, stored)
+            except RuntimeError as error:  # No thread could be started.
+                log.warning("the member's state file cannot be written: %s", error)
 
     def _store(self, resume_token: bytes) -> None:
         """Writes the state file, or removes it if there is no token."""

@@ -5,7 +5,6 @@ streams come and go here without the lease keeper noticing more than a heartbeat
 """
 
 import asyncio
-import logging
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
@@ -16,9 +15,10 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import MEMBER_OPTIONS, Tls, dial, error_of, metadata_for
 from coord.client.endpoints import Endpoints
 from coord.errors import CoordError
+from coord.logqueue import sdk_logger
 from coord.ports import Chance, Clock
 
-log = logging.getLogger(__name__)
+log = sdk_logger(__name__)
 
 UNSENT_MAX = 256
 """Messages that wait for a node to read them. A member sends a few a second: with so many waiting

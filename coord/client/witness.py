@@ -10,13 +10,13 @@ kernel's word alone counts.
 
 import asyncio
 import json
-import logging
 from typing import Any
 
 from coord.errors import CoordError, Unavailable, named
+from coord.logqueue import sdk_logger
 from coord.system import birth_of
 
-log = logging.getLogger("coord.client")
+log = sdk_logger("coord.client")
 
 VARIABLE = "COORD_WITNESS"
 """The agent's socket, for members that do not name it themselves."""

@@ -3,10 +3,11 @@ of it as JSON."""
 
 import json
 import logging
-import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
+
+from coord.logqueue import stderr
 
 _OWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
@@ -46,9 +47,8 @@ class JsonLines(logging.Formatter):
 
 def set_up(*, as_json: bool, level: str) -> None:
     """Logs go to stderr: service managers collect them there."""
-    handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(JsonLines() if as_json else TextLines())
+    stderr.setFormatter(JsonLines() if as_json else TextLines())
     root = logging.getLogger()
-    root.handlers[:] = [handler]
+    root.handlers[:] = [stderr]
     root.setLevel(level.upper())
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)

@@ -23,6 +23,7 @@ from coord.daemon.local import LocalCluster
 from coord.daemon.logs import set_up
 from coord.daemon.wiring import coord_version, start_node
 from coord.errors import ConfigError, CoordError
+from coord.logqueue import stderr
 from coord.system import ServiceManager, started_threads
 
 log = logging.getLogger("coord.daemon")
@@ -98,8 +99,6 @@ async def _live(path: Path, name: str, first_start: bool, joins: bool) -> int:
     that stops for want of memory might wait for it for ever."""
     code = await _serve(path, name, first_start, joins)
     logging.shutdown()
-    sys.stdout.flush()
-    sys.stderr.flush()
     os._exit(code)
 
 
@@ -110,6 +109,7 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
         loop.add_signal_handler(number, stop.set)
     try:
         loop.set_default_executor(started_threads(THREADS, "coordd"))
+        stderr.capture()
         config = load(path)
         for warning in config.warnings:
             log.warning("configuration", extra={"line": warning.line, "finding": warning.message})

@@ -25,6 +25,7 @@ from coord.core.ids import GroupName
 from coord.core.state import Cause, Group, Transition
 from coord.engine.port import RaftRole
 from coord.errors import CoordError
+from coord.logqueue import stderr
 from coord.node.port import Coordinator
 from coord.web.standing import standing_of
 
@@ -40,6 +41,7 @@ READ: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_disk_free_bytes": ("Free space where the journal is.", ()),
     "coord_fsync_seconds": ("How long the last fdatasync of the journal took.", ()),
     "coord_round_trip_seconds": ("To the farthest other node, as the kernel measured it.", ()),
+    "coord_log_lines_dropped_total": ("Lines lost because the log was blocked or failed.", ()),
     "coord_stalls": ("Times that this node stood still in the last ten minutes.", ()),
     "coord_worst_stall_seconds": ("The longest of these.", ()),
     "coord_diverged_nodes": ("Nodes whose replicated state differs from the others'.", ()),
@@ -222,6 +224,7 @@ def _of_node(coordinator: Coordinator) -> Iterator[Reading]:
     yield "coord_feature_level", (), coordinator.state.feature_level
     yield "coord_commit_index", (), status.commit_index
     yield "coord_journal_bytes", (), status.journal_bytes
+    yield "coord_log_lines_dropped_total", (), stderr.queue.dropped
     yield "coord_fsync_seconds", (), status.sync_ms / 1000
     for report in coordinator.nodes():
         if report.node == coordinator.name:

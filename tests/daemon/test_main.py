@@ -27,17 +27,14 @@ def no_room(*arguments):
         raise RuntimeError("can't start new thread")
     return 1  # The thread was made, and found no memory to begin.
 
-class Gate:
-    def write(self, text):
-        sys.__stderr__.write(text)
-        if "this node leads" in text:
-            threading._start_new_thread = no_room
-
-    def flush(self):
-        sys.__stderr__.flush()
+def gate(record):
+    if "this node leads" in record.getMessage():
+        threading._start_new_thread = no_room
+    return True
 
 if refuse == "later":
-    sys.stderr = Gate()
+    from coord.logqueue import stderr
+    stderr.addFilter(gate)
 else:
     threading._start_new_thread = no_room
 main(prog_name="coordd")

@@ -1,0 +1,177 @@
+"""Logging that never blocks the caller.
+
+Whatever receives a log can stall: a pipe, journald, a terminal, a disk. Lines therefore go into a
+bounded queue that a thread writes out. When the queue is full they are dropped, and the number is
+logged once there is room. O_NONBLOCK would not do: files ignore it, and it would also apply to
+every program that shares the descriptor.
+
+Standard library only, because the agent's parent and guardians run without site-packages.
+"""
+
+import _thread
+import atexit
+import contextvars
+import faulthandler
+import logging
+import os
+import select
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from queue import SimpleQueue
+
+QUEUE_MAX = 1024
+LINE_MAX = 1 << 16
+FLUSH_S = 1.0
+"""How long a process that is exiting waits for its last lines."""
+FORK_S = 0.01
+DROPPED = "%d log lines were dropped because the log was blocked or not writable"
+
+
+class LogQueue:
+    """Runs writes in order, in a thread that starts with the first one."""
+
+    def __init__(self, report: Callable[[int], object]) -> None:
+        """`report` is called in that thread with the number of lines dropped since last time."""
+        self._report = report
+        self._reset()
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._reset)
+
+    def _reset(self) -> None:
+        self.dropped = self._reported = 0
+        self._writes: SimpleQueue[Callable[[], object]] = SimpleQueue()
+        self._started = threading.Lock()
+        self._thread: int | None = None
+
+    def put(self, write: Callable[[], object]) -> None:
+        if self._writes.qsize() >= QUEUE_MAX:
+            self.dropped += 1
+        else:
+            self._writes.put(write)
+        if self._started.acquire(blocking=False):
+            try:
+                # Thread.start() would wait for the thread, forever if that finds no memory.
+                _thread.start_new_thread(self._run, ())
+            except (RuntimeError, MemoryError):
+                self._started.release()
+
+    def in_writer(self) -> bool:
+        return threading.get_ident() == self._thread
+
+    def flush(self, timeout_s: float = FLUSH_S) -> None:
+        """Waits until everything queued so far is written, at most for the timeout."""
+        if self._started.locked() and not self.in_writer() and self._writes.qsize() <= QUEUE_MAX:
+            written = threading.Event()
+            self._writes.put(written.set)
+            written.wait(timeout_s)
+
+    def flush_at_exit(self) -> None:
+        """As `flush`. If no thread could be started, writes in the calling one."""
+        while not self._started.locked() and not self._writes.empty():
+            self._write_next()
+        self.flush()
+
+    def _run(self) -> None:
+        self._thread = threading.get_ident()
+        while True:
+            self._write_next()
+
+    def _write_next(self) -> None:
+        try:
+            self._writes.get()()
+        except Exception:
+            self.dropped += 1
+        if (dropped := self.dropped) > self._reported:
+            with suppress(Exception):  # Reported after the next line instead.
+                self._report(dropped - self._reported)
+                self._reported = dropped
+
+
+class StderrHandler(logging.Handler):
+    """Standard error of coord's own processes. Use the instance `stderr`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.queue = LogQueue(self._report)
+        self._target = 2
+        self._captured: int | None = None
+        self._reading = threading.Lock()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self.write(self.format(record))
+        except Exception:
+            self.write(f"cannot format the log message {record.msg!r}")
+
+    def write(self, line: str) -> None:
+        data = line.encode(errors="backslashreplace")[:LINE_MAX] + b"\n"
+        self.queue.put(partial(self._write, data))
+
+    def capture(self) -> None:
+        """Also queues what is written to descriptor 2 directly, as gRPC's C code does. Only for a
+        process that starts no children afterwards."""
+        if self._captured is not None:
+            return
+        with suppress(OSError, RuntimeError, MemoryError):
+            self._target = os.dup(2)
+            self._captured, pipe = os.pipe()
+            for end in (self._captured, pipe):
+                os.set_blocking(end, False)
+            _thread.start_new_thread(self._relay, (self._captured,))
+            os.dup2(pipe, 2)
+            if faulthandler.is_enabled():
+                faulthandler.enable(self._target)
+
+    def flush(self) -> None:
+        """For a process that is exiting; `logging.shutdown` calls it."""
+        if self._captured is not None:
+            self._read(self._captured)
+        self.queue.flush_at_exit()
+
+    def _relay(self, captured: int) -> None:
+        while True:
+            select.select([captured], [], [])
+            self._read(captured)
+
+    def _read(self, captured: int) -> None:
+        with self._reading, suppress(BlockingIOError):
+            for line in os.read(captured, LINE_MAX).splitlines(keepends=True):
+                self.queue.put(partial(self._write, line))
+
+    def _write(self, data: bytes) -> None:
+        while data:
+            try:
+                data = data[os.write(self._target, data) :]
+            except BlockingIOError:  # A program that shares the descriptor has set O_NONBLOCK.
+                select.select([], [self._target], [])
+
+    def _report(self, count: int) -> None:
+        record = logging.LogRecord("coord", logging.WARNING, "", 0, DROPPED, (count,), None)
+        self._write(f"{self.format(record)}\n".encode())
+
+
+_deferred = contextvars.ContextVar("deferred", default=False)
+stderr = StderrHandler()
+sdk_queue = LogQueue(partial(logging.getLogger("coord.client").warning, DROPPED))
+atexit.register(sdk_queue.flush_at_exit)
+if hasattr(os, "register_at_fork"):
+    # A child forked during a write would inherit the stream's lock in the locked state.
+    os.register_at_fork(before=partial(sdk_queue.flush, FORK_S))
+
+
+def sdk_logger(name: str) -> logging.Logger:
+    """A logger whose handlers, which belong to the application, are called in the background."""
+    logger = logging.getLogger(name)
+    logger.addFilter(_defer)
+    return logger
+
+
+def _defer(record: logging.LogRecord) -> bool:
+    if sdk_queue.in_writer() or _deferred.get() or logging.root.handlers == [stderr]:
+        return True
+    context = contextvars.copy_context()
+    context.run(_deferred.set, True)
+    sdk_queue.put(partial(context.run, logging.getLogger(record.name).handle, record))
+    return False
