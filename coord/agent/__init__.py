@@ -30,9 +30,9 @@ its slots move at once, at any lease. The word is given under these conditions o
    digest and names that; the agent shows the secret. So whoever lists members, or reads the state,
    can end nothing, and a word about another session does nothing.
 
-A broken connection, a missing agent, a failed check are never a reason: without a word, the lease
-decides, as for everybody else.
+A broken connection, a missing agent, a failed check, an error while looking at a process, and state
+from another boot or folder prove nothing: the lease decides, as for everybody else.
 
-Read next: `supervisor.py` (the rules of keeping a program; pure), `guardian.py` (what kills),
+Read next: `supervisor.py` (the rules of keeping a program; pure), `jobs.py` (what kills),
 `parent.py` (what stays), `witness.py`; `roles.py` is where other kinds of programs come in.
 """

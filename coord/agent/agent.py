@@ -75,6 +75,9 @@ class Agent:
         self._program: Running | None = None
         self._preparing: asyncio.Future[None] | None = None
         self._telling: asyncio.Future[None] | None = None
+        self._accepted: Tenure | None = None
+        self._declined: set[Tenure] = set()
+        """Granted while the program serves another slot."""
         self._willed: Tenure | None = None
         self._fit, self._detail = True, ""
         self._progress: int | None = None
@@ -113,7 +116,11 @@ class Agent:
         """For `coord-agent status`."""
         supervisor, identity = self._supervisor, self._settings.member
         working = supervisor.working
-        running = self._program is not None and self._program.pid.done()
+        running = (
+            self._program is not None
+            and self._program.pid.done()
+            and not self._program.pid.cancelled()
+        )
         return {
             "group": identity.group,
             "member": identity.id,
@@ -188,13 +195,24 @@ class Agent:
         return member_of(self._settings, self._company, keeper, self._promoted, self._demoted)
 
     def _promoted(self, granted: Granted) -> None:
-        self._do(self._supervisor.promoted(self._now(), Tenure(granted.slot, granted.term)))
+        tenure, own = Tenure(granted.slot, granted.term), self._accepted
+        if own is not None and own != tenure and self._member.term(own.slot) == own.term:
+            log.warning("releasing slot %d: the program serves slot %d", tenure.slot, own.slot)
+            self._declined.add(tenure)
+            self._run_aside(self._member.step_down(tenure.slot))
+            return
+        self._accepted = tenure
+        self._do(self._supervisor.promoted(self._now(), tenure))
         self._news()
 
     async def _demoted(self, granted: Granted) -> None:
         """Returns when the work has ended: then the slot moves."""
+        tenure = Tenure(granted.slot, granted.term)
+        if tenure in self._declined:
+            self._declined.remove(tenure)
+            return
         self._stopped.clear()
-        self._do(self._supervisor.demoted(self._now(), Tenure(granted.slot, granted.term)))
+        self._do(self._supervisor.demoted(self._now(), tenure))
         await self._stopped.wait()
 
     def _news(self) -> None:
@@ -216,7 +234,7 @@ class Agent:
         memo, lease_ms = Memo.of(held.bequest["program"]), held.bequest["session"]["lease_ms"]
         now = self._now()
         self._supervisor.resume(now, memo, left_ms=held.until_ms - now, lease_ms=lease_ms)
-        self._program = held.main
+        self._program, self._accepted = held.main, memo.working
 
     def _leave(self, session: Inheritance | None) -> None:
         self._session = session

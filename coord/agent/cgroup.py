@@ -5,6 +5,7 @@ behind when it was killed itself: they cannot leave the group. So an empty one p
 ended, even where nobody was there to see it.
 """
 
+import hashlib
 import os
 import select
 from contextlib import suppress
@@ -17,10 +18,16 @@ PATIENCE_MS = 2000
 LOOK_AGAIN_MS = 10
 
 
+def name_for(state: Path) -> str:
+    return f"coord-{hashlib.sha256(os.fsencode(state)).hexdigest()[:16]}"
+
+
 class Cgroup:
     def __init__(self, name: str, state: Path) -> None:
         """Kills whatever is in the group from before. `state`: the agent's folder."""
         self._folder = _own_folder()
+        self._kill: int | None = None
+        """Opened in advance: no descriptor may be free at the deadline."""
         if self._folder is not None:
             self._folder /= name
             try:
@@ -33,7 +40,9 @@ class Cgroup:
         (state / NOTE).unlink(missing_ok=True)
         if self._folder is not None:
             emptied(self._folder)
-            (state / NOTE).write_text(str(self._folder))
+            with suppress(OSError):  # Without the note, the next agent waits for the lease.
+                self._kill = os.open(self._folder / "cgroup.kill", os.O_WRONLY)
+                (state / NOTE).write_text(str(self._folder))
 
     def enter(self) -> None:
         """Puts the calling process into the group. Raises OSError."""
@@ -41,8 +50,9 @@ class Cgroup:
             (self._folder / "cgroup.procs").write_text("0")
 
     def kill(self) -> None:
-        if self._folder is not None:
-            _kill(self._folder)
+        if self._kill is not None:
+            with suppress(OSError):
+                os.write(self._kill, b"1")
 
     def close(self) -> None:
         if self._folder is not None:
@@ -66,9 +76,10 @@ def left_empty(state: Path) -> bool:
     be, and waits for it. False also if the program had no group."""
     try:
         folder = Path((state / NOTE).read_text())
-    except OSError:
+    except (OSError, ValueError):
         return False
-    return emptied(folder)
+    # Another name: the note is truncated, or was copied from an agent that may be running.
+    return folder.name == name_for(state) and emptied(folder)
 
 
 def emptied(folder: Path, patience_ms: int = PATIENCE_MS) -> bool:
@@ -79,7 +90,8 @@ def emptied(folder: Path, patience_ms: int = PATIENCE_MS) -> bool:
             if "populated 0" in (folder / "cgroup.events").read_text():
                 return True
         except FileNotFoundError:
-            return True
+            # Removed, unless the hierarchy is not mounted here.
+            return any(os.path.exists(above / "cgroup.controllers") for above in folder.parents)
         except OSError:
             return False
         select.select([], [], [], LOOK_AGAIN_MS / 1000)

@@ -14,6 +14,7 @@ import click
 from coord.agent.plan import Plan, WatchdogMode, load, socket_of
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, CoordError, NotFound, Unavailable
+from coord.logqueue import stderr
 
 if TYPE_CHECKING:
     from coord.agent.link import Turn
@@ -55,7 +56,7 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
     logging.basicConfig(
         level=log_level.upper(),
         format="%(asctime)s %(levelname)s %(message)s",
-        stream=sys.stderr,
+        handlers=[stderr],
     )
     if context.invoked_subcommand is None:
         sys.exit(_run(config.absolute(), command))
@@ -73,8 +74,10 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
         device = watchdog_of(plan)
         load_roles(plan)
     except CoordError as error:
+        stderr.capture()
         return _failed(error)
     turn = await_turn(watchdog=device, required=plan.watchdog == WatchdogMode.REQUIRED)
+    stderr.capture()
     return asyncio.run(_keep(plan, turn))
 
 

@@ -9,6 +9,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any, Final
 
+from coord.agent.procfs import may_work_in
 from coord.config.reading import Table
 from coord.errors import StorageError
 
@@ -127,11 +128,18 @@ class Sole:
 
     def _server(self) -> int:
         """Both kinds of server work in their data folder: the pid alone may be anybody's by now."""
-        with suppress(OSError, ValueError, IndexError):
-            pid = int(self._pid_file.read_text().split()[0])
-            if os.path.samefile(f"/proc/{pid}/cwd", self._data):
-                return pid
-        return 0
+        try:
+            pid, owner = int(self._pid_file.read_text().split()[0]), self._pid_file.stat().st_uid
+        except (FileNotFoundError, NotADirectoryError, ValueError, IndexError):
+            return 0
+        except OSError as error:
+            raise StorageError(
+                f"cannot find out whether a server is running: {self._pid_file}: "
+                f"{error.strerror}. Make it readable for the agent",
+                directory=self._data,
+            ) from None
+        pid = abs(pid)  # PostgreSQL negates it in single-user mode.
+        return pid if may_work_in(pid, owner, self._data) else 0
 
 
 def mind_the_disk(data: Path, trouble: str) -> str:

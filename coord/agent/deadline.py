@@ -17,6 +17,8 @@ Reading: TypeAlias = tuple[int, int]
 NS_PER_MS = 1_000_000
 POLL_MAX_MS = 100
 """Timeouts pause while the host is suspended. The lease does not."""
+SILENCE_MS = 250
+"""How long a guardian has to show that it works, counted from news of a deadline already past."""
 
 
 class Due(NamedTuple):
@@ -79,6 +81,7 @@ class KillDeadline:
         """How long the guardian may sleep before it calls `due` again; None after the deadline."""
         return None if self.passed(now) else min(self.left_ms(now), POLL_MAX_MS)
 
-    def backstop_in_ms(self, now: Reading) -> int:
-        """Until parent and agent stop relying on the guardian, and kill the program themselves."""
-        return self.left_ms(now) + self.margin_ms // 2
+    def backstop(self, now: Reading) -> "KillDeadline":
+        """When parent and agent stop relying on the guardian, and kill the program themselves."""
+        start, ms = (now, SILENCE_MS) if self.passed(now) else (self.at, self.margin_ms // 2)
+        return KillDeadline((start[0] + ms * NS_PER_MS, start[1] + ms * NS_PER_MS))

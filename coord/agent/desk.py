@@ -81,6 +81,8 @@ class Desk:
             async with asyncio.timeout(PATIENCE_S):
                 question = json.loads(await reader.readline())
             answer = self._answer(question, *_asker(writer.get_extra_info("socket")))
+            if question["ask"] == "entrust":
+                await self._witness.saved()
         except CoordError as error:
             answer = {"error": type(error).__name__, "message": error.message}
         except (TimeoutError, ValueError, TypeError, KeyError, AttributeError):

@@ -10,6 +10,8 @@ what that must know has been left here, in `bequest`. If none comes in time, or 
 or nobody is there to start one (see `parent.py`), the program is ended in good order, and then the
 coordinator is told. An agent that hangs is killed a little before, so that there is a next one.
 
+The decisions are in `jobs.py`. This file does the I/O, and waits nowhere but in its one `poll`.
+
 It speaks with the agent through a socket, a line of JSON each:
 
     -> {"run": ID, "argv": [...], "env": {...}, "main": bool, "spared": bool, "stop": [signal, ms]}
@@ -24,9 +26,10 @@ It speaks with the agent through a socket, a line of JSON each:
     -> {"epitaph": {...}}
           what the coordinator is told when all has ended (`last_word.py`); null: it need not know
     <- {"held": {"bequest", "fuse", "margin_ms", "epitaph", "main": [ID, PID], "how", "last": ID,
-                 "guardian": PID}}
+                 "guardian": PID, "version": N}}
           the first line: what there is from the last agent; `how` the last program ended; the
           highest ID so far
+    <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
     <- {"ran": ID, "pid": PID}
     <- {"ended": ID, "how": "exit code 1"}
 
@@ -40,13 +43,15 @@ import select
 import signal
 import socket
 import sys
+from collections.abc import Container
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
+from coord.agent import procfs
 from coord.agent.cgroup import Cgroup
-from coord.agent.deadline import Due, KillDeadline
+from coord.agent.deadline import KillDeadline, Reading
+from coord.agent.jobs import Jobs
 from coord.agent.kernel import (
     adopt_orphans,
     came,
@@ -55,63 +60,38 @@ from coord.agent.kernel import (
     forget_signals,
     fork,
     go_by,
-    orphans,
+    log,
     receive,
     signal_group,
     wake_by_signals,
 )
+from coord.logqueue import stderr
 from coord.system import steady_ns
 
-LOOK_AGAIN_MS = 5
-"""While processes are being killed: new ones may have been forked meanwhile."""
 LINE_MAX = 1 << 20
 NOT_RUN = 127
-SPARED_MS = 3000
-"""For what was taking authority away when the agent was lost."""
-LAST_BREATH_S = 1.0
-"""For reading what a dead agent still said."""
-WILL = -1
+RESEND_MS = 50
 DONE = "done"
 """To the parent, with the epitaph: nothing is left, and no agent can take over here any more."""
 EPITAPH = "COORD_EPITAPH"
 """The environment variable that `last_word.py` reads."""
 
 
-@dataclass(slots=True)
-class Job:
-    name: int
-    pid: int
-    main: bool
-    spared: bool
-    signal: int
-    patience_ms: int
-    kill_at_ns: int | None = None
-    how: str = ""
-    """How its first process ended."""
-
-
 class Guardian:
+    """The event loop, and the real `jobs.Host`."""
+
     def __init__(self, parent: socket.socket, cgroup: Cgroup) -> None:
         """`parent`: brings each agent's socket; silent when the parent is gone."""
+        self.pid = os.getpid()
         self._parent = parent
         self._link: socket.socket | None = None
-        self._alone = False
-        """Nobody will take over any more: all shall end."""
         self._cgroup = cgroup
         self._poll = select.poll()
-        self._heard = b""
-        self._jobs: dict[int, Job] = {}
-        self._last = 0
-        self._how = ""
-        """How the last program ended."""
-        self._deadline: KillDeadline | None = None
-        self._will: dict[str, Any] | None = None
-        self._heeded = False
-        """The agent itself has begun to take the authority away."""
-        self._bequest: dict[str, Any] | None = None
-        self._epitaph: dict[str, Any] | None = None
-        self._armed: tuple[tuple[int, int], int] | None = None
-        """What the parent knows: until when all must have ended."""
+        self._received = b""
+        self._jobs = Jobs(self)
+        self._armed: KillDeadline | None = None
+        self._unsent = False
+        """The parent's socket had no room for `_armed`."""
 
     def serve(self) -> dict[str, Any] | None:
         """Until nobody takes over and nothing is left to guard. Returns the epitaph, unless the
@@ -120,260 +100,141 @@ class Guardian:
         woken = wake_by_signals()
         for ready in (woken, self._parent.fileno()):
             self._poll.register(ready, select.POLLIN)
-        while not self._alone or self._jobs or self._left_behind():
-            for ready, _ in self._poll.poll(self._patience_ms()):
-                if ready == woken:
-                    came(woken)
-                elif ready == self._parent.fileno():
-                    self._heed_parent()
-                elif self._link is not None and not self._listen():
-                    self._lose_agent()
-            self._look_after()
+        try:
+            while not self._jobs.finished:
+                self._wait(woken)
+                self._jobs.step()
+                if self._jobs.abandoned:
+                    self._close_link()
+        finally:
+            for pid in self.orphans(()) or ():
+                self.kill(pid)
+            self._cgroup.kill()
         self._cgroup.close()
         with suppress(OSError):
-            self._parent.send(json.dumps({DONE: self._epitaph}).encode())
+            self._parent.send(json.dumps({DONE: self._jobs.epitaph}).encode(), socket.MSG_DONTWAIT)
             return None
-        return self._epitaph
+        return self._jobs.epitaph
 
-    # ---- the parent ----
+    def _wait(self, woken: int) -> None:
+        timeout_ms = self._jobs.timeout_ms()
+        if self._unsent and (timeout_ms is None or timeout_ms > RESEND_MS):
+            timeout_ms = RESEND_MS
+        for ready, _ in self._poll.poll(timeout_ms):
+            if ready == woken:
+                came(woken)
+            elif ready == self._parent.fileno():
+                self._read_parent()
+            else:
+                self._read_agent()
 
-    def _heed_parent(self) -> None:
-        told, files = receive(self._parent)
+    def _read_parent(self) -> None:
+        packet, files = receive(self._parent)
         for file in files:
-            self._welcome(socket.socket(fileno=file))
-        if not told:
+            self._accept(socket.socket(fileno=file))
+        if not packet:
             # Without it nobody starts another agent. The one that lives ends with it.
             self._poll.unregister(self._parent.fileno())
-            self._abandon()
+            self._close_link()
+            self._jobs.abandon()
 
-    def _welcome(self, link: socket.socket) -> None:
-        """Another agent: the last one has ended."""
+    def _accept(self, link: socket.socket) -> None:
+        """A new agent. The last one is dead, so all that it sent can be read without waiting."""
+        while self._read_agent():
+            pass
         if self._link is not None:
-            self._link.settimeout(LAST_BREATH_S)
-            while self._listen():
-                pass
-            self._lose_agent()
-        if self._alone:
+            self._close_link()
+            self._jobs.disconnect()
+        if self._jobs.abandoned:
             link.close()  # It will ask for another guardian.
             return
         link.setblocking(False)
         self._link = link
         self._poll.register(link, select.POLLIN)
-        main = next(([job.name, job.pid] for job in self._jobs.values() if job.main), None)
-        self._tell(
-            held={
-                "bequest": self._bequest,
-                "fuse": self._deadline.at if self._deadline else None,
-                "margin_ms": self._deadline.margin_ms if self._deadline else 0,
-                "last": self._last,
-                "main": main,
-                "how": self._how,
-                "epitaph": self._epitaph,
-                "guardian": os.getpid(),
-            }
-        )
+        self._jobs.connect()
 
-    def _tell_parent(self, ended: bool) -> None:
-        """The parent feeds the machine's watchdog: until when?"""
-        deadline = self._deadline
-        armed = None if ended or deadline is None else (deadline.at, deadline.margin_ms)
-        if armed != self._armed:
-            with suppress(OSError):  # Said again at the next look.
-                self._parent.send(json.dumps(armed).encode())
-                self._armed = armed
-
-    # ---- the agent ----
-
-    def _listen(self) -> bool:
-        """False: the agent is gone."""
-        assert self._link is not None
+    def _read_agent(self) -> bool:
+        """False if there was nothing to read."""
+        if self._link is None:
+            return False
         try:
-            heard = self._link.recv(1 << 16)
+            data = self._link.recv(1 << 16)
         except BlockingIOError:
-            return True
+            return False
         except OSError:
-            heard = b""
-        *lines, self._heard = (self._heard + heard).split(b"\n")
+            data = b""
+        *lines, self._received = (self._received + data).split(b"\n")
         for line in lines:
-            self._heed(json.loads(line))
-        return bool(heard) and len(self._heard) < LINE_MAX
+            self._jobs.handle(json.loads(line))
+        if not data or len(self._received) >= LINE_MAX:
+            self._close_link()
+            self._jobs.disconnect()
+        return bool(data)
 
-    def _heed(self, told: dict[str, Any]) -> None:
-        match told:
-            case {"run": _}:
-                self._run(told)
-            case {"stop": name} if (job := self._jobs.get(name)) is not None:
-                self._stop(job)
-            case {"fuse": _}:
-                self._deadline = KillDeadline.from_message(told)
-            case {"will": will}:
-                self._will, self._heeded = will, False
-            case {"bequest": bequest}:
-                self._bequest = bequest
-            case {"epitaph": epitaph}:
-                self._epitaph = epitaph
-
-    def _tell(self, **event: object) -> None:
-        if self._link is not None:
-            with suppress(OSError):  # Gone, or frozen for long: the fuse is what counts then.
-                self._link.send(json.dumps(event).encode() + b"\n")
-
-    def _lose_agent(self) -> None:
-        """The program goes on for the next agent, if there can be one. It begins the rest anew."""
-        assert self._link is not None
-        self._poll.unregister(self._link.fileno())
-        self._link.close()
-        self._link, self._heard = None, b""
-        if self._bequest is None:
-            self._abandon()
-            return
-        self._heeded = False
-        self._bequest.pop("agent", 0)
-        for job in self._jobs.values():
-            if not job.main:
-                job.kill_at_ns = 0
-
-    def _end_hanging_agent(self) -> None:
-        """One that lives has begun to stop the program by now, and taken its bequest back."""
-        if self._link is not None and self._bequest and (agent := self._bequest.pop("agent", 0)):
-            os.kill(agent, signal.SIGKILL)  # As long as the link is open, this pid is the agent's.
-            with suppress(OSError):
-                os.write(2, b"coord-agent: the agent hung, and was killed\n")
-
-    def _abandon(self) -> None:
-        """Nobody renews the lease any more, nor hands the role over: all shall end."""
-        if self._alone:
-            return
-        self._alone = True
+    def _close_link(self) -> None:
         if self._link is not None:
             self._poll.unregister(self._link.fileno())
             self._link.close()
-            self._link = None
-        for job in self._jobs.values():
-            if not job.spared:
-                self._stop(job)
-            elif job.kill_at_ns is None:
-                # It may finish; if it cannot, the will is there to do the same.
-                job.kill_at_ns = steady_ns()[0] + SPARED_MS * 1_000_000
+            self._link, self._received = None, b""
 
-    # ---- processes ----
+    # ---- jobs.Host ----
 
-    def _run(self, told: dict[str, Any]) -> None:
-        job = Job(told["run"], 0, told["main"], told["spared"], *told["stop"])
-        self._last = max(self._last, job.name)
-        if self._due().kill_program and not job.spared:
-            self._tell(ended=job.name, how="not started: the lease is about to end")
-            return
-        self._heeded |= job.spared
-        job.pid = self._spawn(told["argv"], told["env"], guarded=not job.spared)
-        self._jobs[job.name] = job
-        self._tell(ran=job.name, pid=job.pid)
+    def now(self) -> Reading:
+        return steady_ns()
 
-    def _spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool) -> int:
-        guardian = os.getpid()
-        # This process has one thread and no locks: it may fork, and say more than posix_spawn can.
-        pid = fork()
-        if pid:
+    def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool) -> int:
+        if pid := fork():
             return pid
         try:
             os.setsid()
-            end_with(guardian)
+            end_with(self.pid)
             if guarded:
                 self._cgroup.enter()
             forget_signals()
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             os.execvpe(argv[0], argv, {**os.environ, **env})
         except OSError as error:
-            os.write(2, f"coord-agent: cannot run {argv[0]}: {error.strerror}\n".encode())
+            log(f"cannot run {argv[0]}: {error.strerror}")
+            stderr.queue.flush()
         finally:
             os._exit(NOT_RUN)
 
-    def _stop(self, job: Job) -> None:
-        if job.kill_at_ns is None:
-            signal_group(job.pid, job.signal)
-            # One that was stopped would hear the signal only when it goes on.
-            signal_group(job.pid, signal.SIGCONT)
-            job.kill_at_ns = steady_ns()[0] + job.patience_ms * 1_000_000
+    def signal_group(self, pid: int, number: int) -> None:
+        signal_group(pid, number)
 
-    def _look_after(self) -> None:
-        """Notices who has ended, and kills whose time is up."""
-        self._reap()
-        due = self._due()
-        if due.stop_program:
-            self._abandon()
-        elif due.kill_agent:
-            self._end_hanging_agent()
-        now_ns, burnt = steady_ns()[0], due.kill_program
-        for job in self._jobs.values():
-            late = job.kill_at_ns is not None and now_ns >= job.kill_at_ns
-            if late or (burnt and not job.spared):
-                signal_group(job.pid, signal.SIGKILL)
-                if job.main:
-                    self._cgroup.kill()
-        left = self._left_behind() if burnt or self._without_main() else []
-        for pid in left:
+    def kill(self, pid: int) -> None:
+        with suppress(OSError):
+            os.kill(pid, signal.SIGKILL)
+
+    def kill_cgroup(self) -> None:
+        self._cgroup.kill()
+
+    def reap(self) -> dict[int, str]:
+        exited = {}
+        with suppress(ChildProcessError):
+            while (child := os.waitpid(-1, os.WNOHANG))[0]:
+                exited[child[0]] = ending(os.waitstatus_to_exitcode(child[1]))
+        return exited
+
+    def orphans(self, running: Container[int]) -> list[int] | None:
+        return procfs.orphans(running)
+
+    def send(self, event: dict[str, object]) -> None:
+        if self._link is not None:
+            with suppress(OSError):  # Gone, or frozen for long: the deadline decides then.
+                self._link.send(json.dumps(event).encode() + b"\n")
+
+    def arm(self, deadline: KillDeadline | None) -> None:
+        # Repeated after the deadline, which shows the parent that this process still works.
+        if self._unsent or deadline != self._armed or (deadline and deadline.passed(self.now())):
+            self._armed, self._unsent = deadline, True
+            packet = json.dumps(deadline and (deadline.at, deadline.margin_ms)).encode()
             with suppress(OSError):
-                os.kill(pid, signal.SIGKILL)
-        for job in [job for job in self._jobs.values() if job.how]:
-            if not (job.main and left):
-                del self._jobs[job.name]
-                self._how = job.how if job.main else self._how
-                self._tell(ended=job.name, how=job.how)
-        ended = not left and all(job.spared for job in self._jobs.values())
-        if ended and (burnt or self._alone):
-            self._execute_will()
-        self._tell_parent(ended)
+                self._parent.send(packet, socket.MSG_DONTWAIT)
+                self._unsent = False
 
-    def _without_main(self) -> bool:
-        """The program has ended, or will not be started any more: its orphans shall follow."""
-        mains = [job for job in self._jobs.values() if job.main]
-        return bool(mains[0].how) if mains else self._alone
-
-    def _execute_will(self) -> None:
-        if self._will is None or self._jobs or (self._link is not None and self._heeded):
-            return
-        will, self._will = self._will, None
-        told = {"run": WILL, "main": False, "spared": True, "stop": [signal.SIGKILL, 0]}
-        self._run(will | told)
-        self._jobs[WILL].kill_at_ns = steady_ns()[0] + will["patience_ms"] * 1_000_000
-
-    def _reap(self) -> None:
-        of_pid = {job.pid: job for job in self._jobs.values()}
-        while True:
-            try:
-                pid, status = os.waitpid(-1, os.WNOHANG)
-            except ChildProcessError:
-                return
-            if pid == 0:
-                return
-            if pid in of_pid:
-                code = os.waitstatus_to_exitcode(status)
-                of_pid[pid].how = ending(code)
-
-    def _left_behind(self) -> list[int]:
-        """Descendants that belong to no running job: what ended programs left running."""
-        return orphans({job.pid for job in self._jobs.values() if not job.how})
-
-    # ---- time ----
-
-    def _due(self) -> Due:
-        if self._deadline is None:
-            return Due()
-        return self._deadline.due(steady_ns(), agent_connected=self._link is not None)
-
-    def _patience_ms(self) -> int | None:
-        """How long nothing needs to be looked after."""
-        burnt = self._due().kill_program
-        if any(job.how or (burnt and not job.spared) for job in self._jobs.values()):
-            return LOOK_AGAIN_MS
-        if self._alone and not self._jobs:
-            return LOOK_AGAIN_MS
-        now = steady_ns()
-        due = [job.kill_at_ns - now[0] for job in self._jobs.values() if job.kill_at_ns is not None]
-        waits = [max(wait_ns // 1_000_000 + 1, LOOK_AGAIN_MS) for wait_ns in due]
-        if self._deadline is not None and not burnt:
-            waits.append(self._deadline.timeout_ms(now) or 0)
-        return min(waits, default=None)
+    def log(self, text: str) -> None:
+        log(text)
 
 
 def main(options: str) -> NoReturn:

@@ -5,14 +5,14 @@ its own session, program, guardian and folder.
 """
 
 import asyncio
-import hashlib
 import logging
 import os
 import sys
 from contextlib import AsyncExitStack
 
+from coord.agent import wards
 from coord.agent.agent import Agent
-from coord.agent.cgroup import left_empty
+from coord.agent.cgroup import left_empty, name_for
 from coord.agent.desk import Desk
 from coord.agent.last_word import epitaph_of
 from coord.agent.link import ParentLink
@@ -28,6 +28,7 @@ from coord.agent.wards import Ward
 from coord.agent.witness import Witness
 from coord.client.company import Company
 from coord.errors import ConfigError, CoordError
+from coord.logqueue import stderr
 from coord.system import SystemChance, SystemClock, birth_of
 
 log = logging.getLogger("coord.agent")
@@ -106,6 +107,7 @@ class Keeper:
             "watched": len(self._witness),
             "agent": os.getpid(),
             "refused": self._parent.refused,
+            "log_dropped": stderr.queue.dropped,
         }
         return {"role": "none", **top, **facts}
 
@@ -124,7 +126,7 @@ class Keeper:
     async def _serve(self, settings: Settings, stop: asyncio.Event) -> None:
         identity, clock = settings.member, self._clock
         settings.state.mkdir(mode=0o700, parents=True, exist_ok=True)
-        cgroup = f"coord-{hashlib.sha256(os.fsencode(settings.state)).hexdigest()[:16]}"
+        cgroup = name_for(settings.state)
 
         processes = Processes(
             clock,
@@ -160,8 +162,9 @@ async def keep(plan: Plan, stop: asyncio.Event, parent: ParentLink, lock: int | 
         patience_ms = max((one.program.stop_timeout_ms for one in plan.members), default=0)
         lock = await take(plan.state, patience_ms + LEFTOVER_MS, os.getppid())
         parent.keep(lock)
+        local = {f"{ward.group}/{ward.member}" for ward in wards.read(plan.state)}
         for one in plan.members:
-            if await asyncio.to_thread(left_empty, one.state):
+            if one.name in local and await asyncio.to_thread(left_empty, one.state):
                 ended.add(one.name)
     async with AsyncExitStack() as ending:
         ending.callback(os.close, lock)

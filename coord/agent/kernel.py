@@ -4,14 +4,21 @@ import ctypes
 import os
 import signal
 import socket
-from collections.abc import Container
 from contextlib import suppress
+
+from coord.agent.procfs import children_file
+from coord.logqueue import stderr
 
 PR_SET_PDEATHSIG, PR_SET_NAME, PR_SET_CHILD_SUBREAPER = 1, 15, 36
 PACKET_MAX = 1 << 17
 HEEDED = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 _libc = ctypes.CDLL(None, use_errno=True)
+
+
+def log(text: str) -> None:
+    """Never blocks, never raises."""
+    stderr.write(f"coord-agent: {text}")
 
 
 def go_by(name: str) -> None:
@@ -22,6 +29,8 @@ def go_by(name: str) -> None:
 def adopt_orphans() -> None:
     """Descendants whose parents have ended become this process's children: none gets away."""
     _libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    with suppress(OSError):
+        children_file(os.getpid())
 
 
 def end_with(parent: int) -> None:
@@ -53,9 +62,12 @@ def fork() -> int:
     """As os.fork. The child hears no signal before `forget_signals`: one that comes before it is
     what it shall be must not be taken for its parent's."""
     signal.pthread_sigmask(signal.SIG_BLOCK, HEEDED)
-    pid = os.fork()
-    if pid:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, HEEDED)
+    pid = -1
+    try:
+        pid = os.fork()
+    finally:
+        if pid:
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, HEEDED)
     return pid
 
 
@@ -88,7 +100,12 @@ def unreaped(pid: int) -> bool:
 
 def ending(code: int) -> str:
     """`code`: as of `os.waitstatus_to_exitcode`."""
-    return f"killed by {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
+    if code >= 0:
+        return f"exit code {code}"
+    try:
+        return f"killed by {signal.Signals(-code).name}"
+    except ValueError:  # Real-time signals have no names.
+        return f"killed by signal {-code}"
 
 
 def signal_group(pid: int, number: int) -> None:
@@ -97,28 +114,3 @@ def signal_group(pid: int, number: int) -> None:
         with suppress(OSError):
             send(pid, number)
             return
-
-
-def orphans(running: Container[int]) -> list[int]:
-    """This process's descendants, without `running` and theirs. Zombies count: as this one's
-    children they are reaped as soon as their last thread has ended."""
-    # One who forks and ends between two lines of a list is missed by it, but not by the next.
-    return _orphans(running) or _orphans(running)
-
-
-def _orphans(running: Container[int]) -> list[int]:
-    parents: dict[int, int] = {}
-    for name in os.listdir("/proc"):
-        if name.isdigit():
-            with suppress(OSError), open(f"/proc/{name}/stat", "rb") as stat:
-                parents[int(name)] = int(stat.read().rpartition(b")")[2].split()[1])
-    own = os.getpid()
-
-    def orphaned(pid: int) -> bool:
-        while pid in parents and pid not in running:
-            pid = parents[pid]
-            if pid == own:
-                return True
-        return False
-
-    return [pid for pid in parents if orphaned(pid)]

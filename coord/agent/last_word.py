@@ -19,6 +19,7 @@ from coord.agent.plan import Plan
 from coord.agent.reports import Reporter
 from coord.agent.wards import Ward
 from coord.client.channel import Tls
+from coord.logqueue import stderr
 
 
 def epitaph_of(ward: Ward, plan: Plan) -> dict[str, Any]:
@@ -37,5 +38,8 @@ async def tell(epitaph: dict[str, Any]) -> None:
 
 
 if __name__ == "__main__":
-    logging.basicConfig(level="INFO", format="%(asctime)s %(levelname)s %(message)s")
+    logging.basicConfig(
+        level="INFO", format="%(asctime)s %(levelname)s %(message)s", handlers=[stderr]
+    )
+    stderr.capture()
     asyncio.run(tell(json.loads(os.environ[EPITAPH])))

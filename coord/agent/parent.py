@@ -9,7 +9,7 @@ one is dead, as the kernel says. One that was asked for first shows that it can 
 
 When a guardian was killed, everything that ran under it becomes this process's, and is killed
 before another guardian begins. When this process is killed, the kernel ends the agent, and the
-guardians end all the rest.
+guardians end all the rest. A guardian that misses its deadline is killed with its program.
 
 Packets between the agent and this process, in JSON, some with a file:
 
@@ -32,12 +32,13 @@ import os
 import select
 import signal
 import socket
-import sys
+import traceback
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from coord.agent import guardian
+from coord.agent.deadline import KillDeadline
 from coord.agent.kernel import (
     adopt_orphans,
     came,
@@ -46,12 +47,14 @@ from coord.agent.kernel import (
     forget_signals,
     fork,
     go_by,
-    orphans,
+    log,
     receive,
     unreaped,
     wake_by_signals,
 )
+from coord.agent.procfs import kill_tree, orphans
 from coord.agent.watchdog import Watchdog
+from coord.logqueue import stderr
 from coord.system import steady_ns
 
 CHANNEL = "COORD_AGENT_PARENT"
@@ -59,6 +62,8 @@ CHANNEL = "COORD_AGENT_PARENT"
 LOOK_AGAIN_MS = 5
 DELAYS_MS = (0, 100, 300, 1000, 3000)
 """Before an agent that crashed is replaced; the last one for all further ones in a row."""
+RETRY_MS = 500
+"""After a process could not be started."""
 STEADY_MS = 5_000
 """An agent that lived so long starts a new row."""
 LAST_WORDS_MS = 5_000
@@ -80,6 +85,7 @@ class Guard:
     pid: int
     socket: socket.socket
     armed: tuple[tuple[int, int], int] | None = None
+    backstop: KillDeadline | None = None
     killed: bool = False
 
 
@@ -118,6 +124,7 @@ class Parent:
                     self._signalled(came(woken))
                 else:
                     self._hear(ready)
+            self._kill_late_guardians()
             self._reap()
             self._settle()
         ends_ns = steady_ns()[0] + LAST_WORDS_MS * 1_000_000
@@ -140,9 +147,17 @@ class Parent:
 
     def _start(self) -> None:
         """A new agent, beside the last one if that still lives."""
-        near, far = self._channel()
-        parent = os.getpid()
-        if pid := fork():
+        parent, self._start_ns = os.getpid(), None
+        try:
+            pid, near, far = self._fork()
+        except OSError as error:
+            log(f"cannot start an agent: {error.strerror}")
+            if self._agent is None:
+                self._start_ns = steady_ns()[0] + RETRY_MS * 1_000_000
+            else:
+                _send(self._agent.socket, {"refused": guardian.NOT_RUN}, [])
+            return
+        if pid:
             far.close()
             self._next = Agent(pid, near, steady_ns()[0])
             return
@@ -189,7 +204,7 @@ class Parent:
         if agent is self._next:
             self._next = None
             if self._agent is not None:
-                _say(f"the new agent did not start (exit code {how}); the last one goes on")
+                log(f"the new agent did not start (exit code {how}); the last one goes on")
                 _send(self._agent.socket, {"refused": how}, [])
                 return
             if not self._guards and self._code is None:
@@ -208,7 +223,7 @@ class Parent:
             delay_ms = DELAYS_MS[min(self._crashes, len(DELAYS_MS) - 1)]
             self._crashes += 1
             self._start_ns = now_ns + delay_ms * 1_000_000
-            _say(f"the agent ended ({ending(how)}); another one takes over")
+            log(f"the agent ended ({ending(how)}); another one takes over")
 
     def _hear(self, ready: int) -> bool:
         """Reads one packet; False if there was none."""
@@ -231,6 +246,9 @@ class Parent:
                 news = json.loads(packet) if packet else None
                 if packet and not isinstance(news, dict):
                     guard.armed = news and ((news[0][0], news[0][1]), news[1])
+                    guard.backstop = guard.armed and KillDeadline(*guard.armed).backstop(
+                        steady_ns()
+                    )
                     return True
                 self._poll.unregister(ready)
                 guard.socket.close()
@@ -246,8 +264,7 @@ class Parent:
         match told:
             case {"ready": _}:
                 agent.ready = True
-                self._watchdog.close()
-                self._watchdog = Watchdog(**told["watchdog"])
+                self._watchdog = self._watchdog.reconfigured(**told["watchdog"])
                 if self._agent is not None:
                     os.kill(self._agent.pid, signal.SIGKILL)
             case {"lock": _}:
@@ -269,6 +286,16 @@ class Parent:
             with suppress(OSError):
                 self._guards[name].socket.shutdown(socket.SHUT_WR)
 
+    def _kill_late_guardians(self) -> None:
+        now = steady_ns()
+        for name, guard in list(self._guards.items()):
+            if guard.killed or guard.backstop is None or not guard.backstop.passed(now):
+                continue
+            if guard.socket.fileno() not in dict(self._poll.poll(0)):  # No newer deadline waits.
+                guard.backstop = None
+                kill_tree(guard.pid)
+                log(f"the guardian of {name} missed its deadline, and was killed with its program")
+
     def _settle(self) -> None:
         """Whatever could not be done before."""
         if self._start_ns is not None and steady_ns()[0] >= self._start_ns:
@@ -284,9 +311,14 @@ class Parent:
         if any(guard.killed for guard in self._guards.values()):
             self._clean_up()
         while self._epitaphs:
-            self._speak(self._epitaphs.pop())
+            with suppress(OSError):  # Without a report, the lease decides.
+                self._speak(self._epitaphs.pop())
         for name in [name for name in self._asked if not self._killed(name)]:
-            self._bring(name, self._asked.pop(name))
+            try:
+                self._bring(name, self._asked[name])
+                del self._asked[name]
+            except OSError as error:
+                log(f"cannot start a guardian for {name}: {error.strerror}")
         armed = [guard.armed for guard in self._guards.values() if guard.armed]
         fuse, margin_ms = min(armed, key=lambda one: one[0][0] + one[1] * 10**6, default=(None, 0))
         self._watchdog.look_after(fuse, margin_ms, armed=fuse is not None)
@@ -315,10 +347,10 @@ class Parent:
         running = {one.pid for one in agents if one is not None}
         running |= {guard.pid for guard in self._guards.values() if not guard.killed}
         left = orphans(running | self._speaking)
-        for pid in left:
+        for pid in left or ():
             with suppress(OSError):
                 os.kill(pid, signal.SIGKILL)
-        if not left:
+        if left == []:
             self._guards = {name: one for name, one in self._guards.items() if not one.killed}
 
     def _bring(self, name: str, asked: dict[str, Any]) -> None:
@@ -333,8 +365,8 @@ class Parent:
             _send(self._agent.socket, {"guard": name}, [near.fileno()])
 
     def _start_guardian(self, asked: dict[str, Any]) -> Guard:
-        near, far = self._channel()
-        if pid := fork():
+        pid, near, far = self._fork()
+        if pid:
             far.close()
             return Guard(pid, near)
         try:
@@ -348,7 +380,8 @@ class Parent:
             guardian.main(json.dumps(options | {"parent": far.fileno(), "keep": self._lock}))
         except BaseException as error:
             if not isinstance(error, SystemExit):
-                _say(f"a guardian failed: {error!r}")
+                log(f"a guardian failed: {error!r}")
+            stderr.queue.flush()
         finally:
             os._exit(0)
 
@@ -360,6 +393,17 @@ class Parent:
         near.setblocking(False)
         self._poll.register(near, select.POLLIN)
         return near, far
+
+    def _fork(self) -> tuple[int, socket.socket, socket.socket]:
+        """Forks with a new channel. Raises OSError."""
+        near, far = self._channel()
+        try:
+            return fork(), near, far
+        except OSError:
+            self._poll.unregister(near)
+            near.close()
+            far.close()
+            raise
 
     def _reap(self) -> None:
         while True:
@@ -378,6 +422,11 @@ class Parent:
         if any(guard.killed for guard in self._guards.values()):
             return LOOK_AGAIN_MS
         waits = self._watchdog.patience_ms()
+        for guard in self._guards.values():
+            if guard.backstop is not None:
+                waits.append(guard.backstop.timeout_ms(steady_ns()) or 0)
+        if self._asked:
+            waits.append(RETRY_MS)
         if self._start_ns is not None:
             waits.append(max(0, (self._start_ns - steady_ns()[0]) // 1_000_000 + 1))
         return min(waits, default=None)
@@ -388,11 +437,15 @@ def _send(link: socket.socket, told: dict[str, Any], files: list[int]) -> None:
         socket.send_fds(link, [json.dumps(told).encode()], files)
 
 
-def _say(text: str) -> None:
-    os.write(2, f"coord-agent: {text}\n".encode())
-
-
 def main(command: str) -> NoReturn:
     """`command`: the agent's, as JSON."""
     go_by("coord-agent")
-    sys.exit(Parent(json.loads(command)).run())
+    code = 1
+    try:
+        code = Parent(json.loads(command)).run()
+    except Exception:
+        log(traceback.format_exc())
+    finally:
+        # Guardians act when this process is gone, so a blocked log must not keep it alive.
+        stderr.queue.flush()
+        os._exit(code)

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import logging
 import os
 import signal
 import socket
@@ -13,12 +14,17 @@ from pathlib import Path
 from typing import Any
 
 from coord.agent.deadline import KillDeadline
+from coord.agent.procfs import kill_tree
 from coord.errors import StorageError
 from coord.ports import Clock
 from coord.system import birth_of, steady_ns
 
+log = logging.getLogger("coord.agent")
+
 LOCK = "lock"
 POLL_S = 0.02
+READ_S = 0.005
+"""For reading what the guardian sent while this process was stalled."""
 LINE_MAX = 1 << 16
 
 
@@ -43,8 +49,9 @@ async def take(folder: Path, patience_ms: int, owner: int) -> int:
     for _ in range(int(patience_ms / 1000 / POLL_S) + 1):
         with suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            os.ftruncate(lock, 0)
-            os.pwrite(lock, f"{owner} {birth_of(owner)}".encode(), 0)
+            with suppress(OSError):  # Only for the message below; the disk may be full.
+                os.ftruncate(lock, 0)
+                os.pwrite(lock, f"{owner} {birth_of(owner) or 0}".encode(), 0)
             return lock
         holder = os.pread(lock, 64, 0).decode(errors="replace").split()
         if len(holder) == 2 and str(birth_of(holder[0])) == holder[1]:
@@ -67,9 +74,10 @@ async def take(folder: Path, patience_ms: int, owner: int) -> int:
 class Running:
     """A process under the guardian."""
 
-    def __init__(self, name: int) -> None:
+    def __init__(self, name: int, *, spared: bool = False) -> None:
         loop = asyncio.get_running_loop()
         self.name = name
+        self.spared = spared
         self.pid: asyncio.Future[int] = loop.create_future()
         """Cancelled if it was never started."""
         self.ended: asyncio.Future[str] = loop.create_future()
@@ -93,11 +101,21 @@ class Held:
 class Processes:
     """Everything that the agent starts for one member."""
 
-    def __init__(self, clock: Clock, connect: Callable[[], Awaitable[socket.socket]]) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        connect: Callable[[], Awaitable[socket.socket]],
+        kill_guardian: Callable[[int], None] = kill_tree,
+    ) -> None:
         """`connect`: to the guardian. If the last one was killed, nothing is left of what ran under
         it when this returns."""
         self._clock = clock
         self._connect = connect
+        self._kill_guardian = kill_guardian
+        self._backstop: asyncio.Task[None] | None = None
+        self._deadline: KillDeadline | None = None
+        self._connected = False
+        self._version = 1
         self._names = itertools.count(1)
         self._running: dict[int, Running] = {}
         self._writer: asyncio.StreamWriter | None = None
@@ -121,6 +139,7 @@ class Processes:
         until_ms = 0
         if deadline := KillDeadline.from_message(held):
             until_ms = deadline.lease_end_ms(member_ms=self._clock.member_ms(), now=steady_ns())
+            self._watch(deadline)
         return Held(held["bequest"], until_ms, main, held["how"], held["epitaph"])
 
     def run(
@@ -135,7 +154,7 @@ class Processes:
         """Starts a program. `main`: it has ended when all that it left running has, too. `spared`:
         the fuse does not hold for it. `stop`: which signal ends it, and after how many ms SIGKILL.
         """
-        running = Running(next(self._names))
+        running = Running(next(self._names), spared=spared)
         self._running[running.name] = running
         self._say(
             run=running.name, argv=list(argv), env=dict(env), main=main, spared=spared, stop=stop
@@ -161,11 +180,13 @@ class Processes:
         ends `margin_ms` later; without an agent the program is told to stop `grace_ms` earlier."""
         if at_ms is None:
             self._hold("fuse", fuse=None)
+            self._watch(None)
         else:
             deadline = KillDeadline.from_member_clock(
                 at_ms, margin_ms, grace_ms, now=steady_ns(), member_ms=self._clock.member_ms()
             )
             self._hold("fuse", **deadline.to_message())
+            self._watch(deadline)
 
     def set_will(self, argv: Sequence[str], env: Mapping[str, str], patience_ms: int) -> None:
         """What takes authority away where the agent no longer can; no words: nothing."""
@@ -175,6 +196,9 @@ class Processes:
     def bequeath(self, bequest: dict[str, Any] | None) -> None:
         """What the next agent must know to go on; None: nobody may, the program ends with this one.
         It is in the guardian's hands when this returns."""
+        if bequest is not None and self._version == 1:
+            # Given the pid, such a guardian kills a hung agent and then blocks on a stalled log.
+            bequest = {key: value for key, value in bequest.items() if key != "agent"}
         self._hold("bequest", bequest=bequest)
 
     def set_epitaph(self, epitaph: dict[str, Any] | None) -> None:
@@ -183,10 +207,29 @@ class Processes:
 
     def close(self) -> None:
         """The guardian ends whatever runs, then itself. It is not waited for."""
+        self._watch(None)
         if self._listening is not None:
             self._listening.cancel()
         if self._writer is not None:
             self._writer.close()
+
+    def _watch(self, deadline: KillDeadline | None) -> None:
+        """Enforces the deadline if the guardian does not."""
+        now = steady_ns()
+        if deadline is not None and self._deadline is not None and deadline.passed(now):
+            return  # Repeating that the lease is over must not postpone anything.
+        if self._backstop is not None:
+            self._backstop.cancel()
+        self._deadline = deadline
+        self._backstop = deadline and asyncio.create_task(self._enforce(deadline.backstop(now)))
+
+    async def _enforce(self, backstop: KillDeadline) -> None:
+        while (timeout_ms := backstop.timeout_ms(steady_ns())) is not None:  # noqa: ASYNC110
+            await asyncio.sleep(timeout_ms / 1000)
+        await asyncio.sleep(READ_S)
+        if self._connected and not all(one.spared for one in self._running.values()):
+            self._kill_guardian(self.guardian)
+            log.error("the guardian missed its deadline, and was killed with its program")
 
     def _hold(self, name: str, **told: object) -> None:
         self._standing[name] = told
@@ -194,21 +237,24 @@ class Processes:
 
     def _say(self, **told: object) -> None:
         assert self._writer is not None
-        if self._writer.is_closing():
+        if not self._connected or self._writer.is_closing():
             return  # The next guardian hears what still holds; programs have ended.
         self._writer.write(json.dumps(told).encode() + b"\n")
-        if self.guardian and self._writer.transport.get_write_buffer_size():
+        if self._writer.transport.get_write_buffer_size():
             # It has not listened for a thousand messages: it guards nothing. The next one will.
-            with suppress(OSError):
-                os.kill(self.guardian, signal.SIGKILL)
+            self._kill_guardian(self.guardian)
 
     async def _open(self) -> tuple[asyncio.StreamReader, dict[str, Any]]:
         while True:
             link = await self._connect()
             reader, self._writer = await asyncio.open_connection(sock=link, limit=LINE_MAX)
-            if line := await reader.readline():
+            line = b""
+            with suppress(ConnectionError):
+                line = await reader.readline()
+            if line:
                 held: dict[str, Any] = json.loads(line)["held"]
                 self.guardian = held["guardian"]
+                self._connected, self._version = True, held.get("version", 1)
                 self._names = itertools.count(max(next(self._names), held["last"] + 1))
                 return reader, held
             # It was about to end. There will be another one.
@@ -222,8 +268,9 @@ class Processes:
                     self._heed(json.loads(line))
             assert self._writer is not None
             self._writer.close()
-            lost, self._running = self._running, {}
+            self._connected = False
             reader, _ = await self._open()
+            lost, self._running = self._running, {}
             for told in self._standing.values():
                 self._say(**told)
             for running in lost.values():
@@ -231,6 +278,8 @@ class Processes:
 
     def _heed(self, event: dict[str, object]) -> None:
         match event:
+            case {"enforced": at} if at == self._standing.get("fuse", {"fuse": at})["fuse"]:
+                self._watch(None)
             case {"ran": int(name), "pid": int(pid)} if name in self._running:
                 self._running[name].pid.set_result(pid)
             case {"ended": int(name), "how": str(how)} if name in self._running:

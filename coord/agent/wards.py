@@ -2,17 +2,19 @@
 
 An agent that comes back must go on where the last one was: the members have named their witness for
 as long as their sessions live. A pid means something only together with its process's birth, on one
-boot of the machine, and in one pid namespace.
+boot of the machine, and in one pid namespace. A file from anywhere else proves nothing: after a
+reboot it looks the same as on a clone of a host that is still running.
 """
 
 import json
 import os
-import select
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from coord.system import birth_of
+from coord.agent import procfs
 
 FILE = "wards.json"
 
@@ -33,41 +35,41 @@ class Ward:
 
     def over(self) -> bool:
         """Whether, as the kernel says, every holder has ended."""
-        alive = any(lives(pid, birth) for pid, birth in self.holders.items())
+        alive = any(procfs.alive(*holder) is not False for holder in self.holders.items())
         return self.ended or not (alive or self.guarded)
 
 
-def lives(pid: int, birth: int) -> bool:
-    """Whether this very process runs, or a thread of it. A zombie does not, though it is listed."""
-    try:
-        pidfd = os.pidfd_open(pid)
-    except OSError:
-        return False
-    try:
-        return birth_of(pid) == birth and not select.select([pidfd], [], [], 0)[0]
-    finally:
-        os.close(pidfd)
-
-
-def place() -> dict[str, str]:
-    """Where pids mean what they mean now."""
+def place(folder: Path) -> dict[str, str]:
+    """Where a file in this folder is valid. Raises OSError."""
     boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    return {"boot": boot, "namespace": os.readlink("/proc/self/ns/pid")}
+    # Containers, and VMs restored from one memory snapshot, share a boot id.
+    stat = folder.stat()
+    origin = [os.uname().nodename, f"{stat.st_dev}:{stat.st_ino}"]
+    with suppress(OSError):
+        origin.append(Path("/etc/machine-id").read_text().strip())
+    for kind in ("time", "cgroup"):  # They change the start times and cgroup paths that are seen.
+        with suppress(OSError):
+            origin.append(os.readlink(f"/proc/self/ns/{kind}"))
+    return {"boot": boot, "namespace": os.readlink("/proc/self/ns/pid"), "origin": " ".join(origin)}
+
+
+def trusted(
+    stored: Mapping[str, Any], here: Mapping[str, str], alive: Callable[[int, int], bool | None]
+) -> list[Ward]:
+    """The wards of a file whose processes can be judged `here`."""
+    if (stored["boot"], stored["namespace"]) != (here["boot"], here["namespace"]):
+        return []
+    wards = [_ward(dict(one)) for one in stored["wards"]]
+    if "origin" in stored:
+        return wards if stored["origin"] == here["origin"] else []
+    # An older agent's file. Only a process that runs here shows that a ward belongs here.
+    return [ward for ward in wards if any(alive(*holder) for holder in ward.holders.items())]
 
 
 def read(folder: Path) -> list[Ward]:
-    """Those of the last agent. After a reboot, all have ended; from another container's namespace,
-    nothing can be said of them, and none is returned."""
+    """The last agent's wards, if it ran in this folder, on this host, since the last boot."""
     try:
-        kept = json.loads((folder / FILE).read_text())
-        here = place()
-        wards = [_ward(one) for one in kept["wards"]]
-        if kept["boot"] != here["boot"]:
-            for ward in wards:
-                ward.ended = True
-        elif kept["namespace"] != here["namespace"]:
-            return []
-        return wards
+        return trusted(json.loads((folder / FILE).read_text()), place(folder), procfs.alive)
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         return []  # Without them, leases run their full length: slower, and as safe.
 
@@ -78,7 +80,7 @@ def write(folder: Path, wards: list[Ward]) -> None:
     fresh.unlink(missing_ok=True)
     descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     with open(descriptor, "w") as file:
-        json.dump({**place(), "wards": [asdict(ward) for ward in wards]}, file)
+        json.dump({**place(folder), "wards": [asdict(ward) for ward in wards]}, file)
     fresh.replace(folder / FILE)
 
 

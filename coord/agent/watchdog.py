@@ -1,6 +1,6 @@
 """The last resort: a machine that cannot end its programs in time is reset.
 
-Linux resets the machine when nobody has written to /dev/watchdog for a while. The guardian opens it
+Linux resets the machine when nobody has written to /dev/watchdog for a while. The parent opens it
 only while something works under a lease, and writes only as long as the reset would come before the
 lease ends. So whatever keeps it from killing (a process stuck in the kernel, a machine that swaps)
 ends with the machine.
@@ -11,6 +11,7 @@ import os
 import struct
 import sys
 
+from coord.agent.kernel import log
 from coord.system import steady_ns
 
 SET_TIMEOUT = 0xC0045706
@@ -30,6 +31,14 @@ class Watchdog:
         self._file: int | None = None
         self._timeout_ms = TIMEOUT_S * 1000
         self._interval_ms = 1000
+
+    def reconfigured(self, device: str, *, required: bool) -> "Watchdog":
+        """For a new agent. The same device stays armed: reopening it would restart its timer."""
+        if device == self._device:
+            self._required = required
+            return self
+        self.close()
+        return Watchdog(device, required=required)
 
     def look_after(self, fuse: tuple[int, int] | None, margin_ms: int, *, armed: bool) -> None:
         """Writes if a reset would still come in time. `margin_ms`: from the fuse's end to the
@@ -69,8 +78,7 @@ class Watchdog:
         except OSError as error:
             why = str(error)
         self.close()
-        told = f"coord-agent: the watchdog {self._device} cannot be used: {why}\n"
-        os.write(2, told.encode())
+        log(f"the watchdog {self._device} cannot be used: {why}")
         self._device = ""
         if self._required:
             sys.exit(1)

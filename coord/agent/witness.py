@@ -9,20 +9,20 @@ import hashlib
 import logging
 import os
 from collections.abc import Callable, Container, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from coord.agent import wards
+from coord.agent.procfs import open_process
 from coord.agent.wards import Ward
-from coord.errors import Conflict, NotFound, TooMuch
+from coord.errors import Conflict, NotFound, TooMuch, Unavailable
 from coord.ports import Chance
-from coord.system import birth_of
 
 log = logging.getLogger(__name__)
 
 WARDS_MAX = 4096
 """Each holds a file descriptor and a line of the file that every new one rewrites."""
-
-SAVE_S = 0.1
 
 
 class Witness:
@@ -32,8 +32,10 @@ class Witness:
         self._chance = chance
         self._ended = ended
         self._wards: dict[str, Ward] = {}
-        self._watched: dict[int, int] = {}
-        """pid -> pidfd"""
+        self._watched: dict[tuple[int, int], int] = {}
+        """(pid, birth) -> pidfd"""
+        self._changed = False
+        self._saving: asyncio.Task[Exception | None] | None = None
 
     def resume(self, ended: Container[str] = ()) -> None:
         """Goes on with the last agent's wards; who has ended meanwhile is told now.
@@ -49,12 +51,14 @@ class Witness:
                     self._watch(pid, birth)
                 except NotFound:
                     del ward.holders[pid]
+                except Unavailable as error:
+                    log.warning("%s/%s: %s", ward.group, ward.member, error.message)
             self._look_at(ward)
         self._save()
 
     def register(self, group: str, member: str, holders: Mapping[int, int]) -> str:
         """What the member shall name as its witness. `holders`: pid -> birth, as they say
-        themselves. Raises NotFound if there is no such process, TooMuch."""
+        themselves. Raises NotFound if there is no such process, TooMuch, Unavailable."""
         for known, ward in self._wards.items():
             if (ward.group, ward.member) == (group, member) and holders.items() <= (
                 ward.holders.items()
@@ -85,13 +89,16 @@ class Witness:
         if len(self._wards) >= WARDS_MAX:
             raise TooMuch(f"this agent watches {WARDS_MAX} members, as many as it can")
         for pid, birth in ward.holders.items():
-            self._watch(pid, birth)
+            # A guardian reports the end of its program itself.
+            with suppress(*((NotFound, Unavailable) if ward.guarded else ())):
+                self._watch(pid, birth)
         self._wards[_digest(ward)] = ward
         self._save()
         return _digest(ward)
 
     def entrust(self, witness: str, by: int, pid: int, birth: int) -> None:
-        """One more process holds the authority. `by`: the one that says so, which must hold it."""
+        """One more process holds the authority. `by`: the one that says so, which must hold it.
+        Confirm only after `saved`: the next agent must wait for this process, too."""
         ward = self._wards.get(witness)
         if ward is None or by not in ward.holders:
             raise Conflict("only a process that holds a member's authority can share it")
@@ -104,39 +111,43 @@ class Witness:
         if self._wards.pop(_digest(ward), None) is not None:
             self._save()
 
+    async def saved(self) -> None:
+        """Waits until the file has all changes so far. Raises Unavailable."""
+        if self._saving is not None and (error := await asyncio.shield(self._saving)):
+            raise Unavailable(f"the agent cannot write to {self._folder}: {error}")
+
     def close(self) -> None:
-        for pid in list(self._watched):
-            self._unwatch(pid)
+        for process in list(self._watched):
+            self._unwatch(*process)
 
     def __len__(self) -> int:
         return len(self._wards)
 
     def _watch(self, pid: int, birth: int) -> None:
-        if pid in self._watched:
+        """Raises NotFound if the process is certainly gone, Unavailable if that is unknown."""
+        if (pid, birth) in self._watched:
             return
         try:
-            pidfd = os.pidfd_open(pid)
-        except OSError:
-            raise NotFound(f"there is no process {pid} on this host") from None
-        # Read after the pidfd was opened: so it is this process that it stands for.
-        if birth_of(pid) != birth:
-            os.close(pidfd)
-            raise NotFound(f"process {pid} is not the one that was meant: that one has ended")
-        self._watched[pid] = pidfd
-        asyncio.get_running_loop().add_reader(pidfd, self._gone, pid)
+            pidfd = open_process(pid, birth)
+        except ProcessLookupError:
+            raise NotFound(f"process {pid} has ended, or is not on this host") from None
+        except OSError as error:
+            raise Unavailable(f"cannot watch process {pid}: {error.strerror}") from None
+        self._watched[pid, birth] = pidfd
+        asyncio.get_running_loop().add_reader(pidfd, self._gone, pid, birth)
 
-    def _unwatch(self, pid: int) -> None:
-        pidfd = self._watched.pop(pid)
+    def _unwatch(self, pid: int, birth: int) -> None:
+        pidfd = self._watched.pop((pid, birth))
         asyncio.get_running_loop().remove_reader(pidfd)
         os.close(pidfd)
 
-    def _gone(self, pid: int) -> None:
-        self._unwatch(pid)
+    def _gone(self, pid: int, birth: int) -> None:
+        self._unwatch(pid, birth)
         for ward in list(self._wards.values()):
-            if ward.holders.pop(pid, None) is not None:
+            if ward.holders.get(pid) == birth:
+                del ward.holders[pid]
                 self._look_at(ward)
-        # After the word is out: writing a file may take as long as all the rest.
-        asyncio.get_running_loop().call_later(SAVE_S, self._save)
+        self._save()
 
     def _look_at(self, ward: Ward) -> None:
         if ward.over():
@@ -147,10 +158,22 @@ class Witness:
             del self._wards[_digest(ward)]
 
     def _save(self) -> None:
-        try:
-            wards.write(self._folder, list(self._wards.values()))
-        except OSError as error:
-            log.warning("the witness's file cannot be written: %s", error)
+        """In the background: a slow disk must not delay heartbeats."""
+        self._changed = True
+        if self._saving is None or self._saving.done():
+            self._saving = asyncio.create_task(self._write())
+
+    async def _write(self) -> Exception | None:
+        failure = None
+        while self._changed:
+            self._changed, failure = False, None
+            copies = [replace(ward, holders=dict(ward.holders)) for ward in self._wards.values()]
+            try:
+                await asyncio.to_thread(wards.write, self._folder, copies)
+            except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
+                log.warning("the witness's file cannot be written: %s", error)
+                failure = error
+        return failure
 
 
 def _digest(ward: Ward) -> str:

@@ -153,7 +153,7 @@ class Stage:
 
 
 SHORT, LONG = "2s", "60s"
-GROUPS = 24
+GROUPS = 32
 
 
 class SharedCluster:

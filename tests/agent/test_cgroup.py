@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.cgroup import NOTE, emptied, left_empty
+from coord.agent.cgroup import NOTE, emptied, left_empty, name_for
 
 
 @pytest.fixture
@@ -25,5 +25,15 @@ def test_what_is_left_is_killed_and_the_kernel_says_when_it_has_ended(group: Pat
 
 def test_a_group_that_is_gone_was_empty_but_none_at_all_says_nothing(tmp_path: Path) -> None:
     assert not left_empty(tmp_path)
-    (tmp_path / NOTE).write_text(str(tmp_path / "gone"))
+    (tmp_path / NOTE).write_text(str(tmp_path / name_for(tmp_path)))
+    assert not left_empty(tmp_path), "no hierarchy is mounted here"
+    (tmp_path / "cgroup.controllers").touch()
     assert left_empty(tmp_path)
+
+
+def test_a_copied_or_truncated_note_kills_and_proves_nothing(tmp_path, group):
+    (group / "cgroup.events").write_text("populated 0\n")
+    for note in (str(group), ""):
+        (tmp_path / NOTE).write_text(note)
+        assert not left_empty(tmp_path)
+    assert not (group / "cgroup.kill").read_text()

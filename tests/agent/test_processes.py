@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import resource
 import signal
 import socket
 import subprocess
@@ -255,6 +256,36 @@ async def test_a_program_that_no_agent_comes_for_is_told_to_stop_before_the_fuse
         assert clock.member_ms() < ends_ms
         assert lives(pid)
         await until(lambda: not lives(pid))
+
+
+async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
+    async with guarded(tmp_path) as (processes, _), asyncio.timeout(20):
+        program = processes.run(("sleep", "1000"), {}, main=True)
+        for renewal in range(1000):  # Each is forwarded to the parent.
+            processes.set_fuse(60_000 + renewal)
+            await asyncio.sleep(0.002)
+        processes.set_fuse(0)
+        assert await program.ended == "killed by SIGKILL"
+
+
+async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, until, lives):
+    note = tmp_path / "daemon"
+    async with guarded(tmp_path) as (processes, _):
+        program = processes.run((sys.executable, "-ISc", ESCAPES, str(note)), {}, main=True)
+        daemon = await daemon_of(note, until)
+        resource.prlimit(processes.guardian, resource.RLIMIT_NOFILE, (3, 3))
+        os.kill(await program.pid, signal.SIGKILL)
+        await program.ended
+        survived = lives(daemon)
+        if survived:
+            os.kill(daemon, signal.SIGKILL)
+        assert not survived
+        assert program.ended.result() == "killed by SIGKILL"
+
+
+async def test_a_signal_without_a_name_does_not_crash_the_guardian(tmp_path):
+    async with guarded(tmp_path) as (processes, _), asyncio.timeout(10):
+        assert await processes.call(("sh", "-c", "kill -40 $$"), {}) == "killed by signal 40"
 
 
 def test_a_last_packet_is_read_although_its_sender_went_without_reading_all() -> None:

@@ -67,7 +67,7 @@ main(json.dumps(sys.argv[1:]))
 
 
 async def test_an_agent_s_device_is_fed_until_a_guardian_hangs(
-    stage: Any, tmp_path: Path, until: Any
+    stage: Any, tmp_path: Path, until: Any, lives: Any
 ) -> None:
     device = tmp_path / "watchdog"
     device.touch()
@@ -88,16 +88,10 @@ async def test_an_agent_s_device_is_fed_until_a_guardian_hangs(
         await until(lambda: len(device.read_bytes()) > 20)  # Longer than one lease.
 
         os.kill(state["guardian"], signal.SIGSTOP)
-        sizes = [0]
-
-        def rests() -> bool:
-            """It got nothing for the last second."""
-            sizes.append(len(device.read_bytes()))
-            return len(sizes) > 50 and sizes[-50] == sizes[-1]
-
-        await until(rests)
-        assert b"V" not in device.read_bytes()  # Now it would bite.
-        os.kill(state["guardian"], signal.SIGCONT)
+        fed = len(device.read_bytes())
+        await until(lambda: b"V" in device.read_bytes()[fed:])
+        assert not lives(state["pid"]), "it is disarmed only when the program is dead"
+        await until(lambda: "missed its deadline" in kept.log())
         process.terminate()
         await process.wait()
         assert device.read_bytes().endswith(b"V")
@@ -112,3 +106,10 @@ async def test_a_required_device_that_is_not_there_keeps_the_program_from_starti
         assert await kept.process.wait() == 2
         assert "a watchdog is required, but /no/such/device is not there" in kept.log()
         assert not world.book.exists()
+
+
+def test_a_new_agent_does_not_disarm_it(device):
+    dog = Watchdog(str(device))
+    dog.look_after(fuse(3000), MARGIN_MS, armed=True)
+    dog.reconfigured(str(device), required=False).look_after(fuse(500), MARGIN_MS, armed=True)
+    assert device.read_bytes() == b"\0"

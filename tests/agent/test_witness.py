@@ -1,10 +1,13 @@
 """Processes of this host are seen to end: really, or not at all."""
 
+import errno
 import hashlib
 import json
 import os
+import shutil
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,12 +15,13 @@ from typing import Any
 import pytest
 
 import coord
-from coord.agent import wards
+from coord.agent import procfs, wards
+from coord.agent.desk import Desk
 from coord.agent.wards import Ward
 from coord.agent.witness import Witness
-from coord.client.witness import register
+from coord.client.witness import entrust, register
 from coord.daemon.local import spawn
-from coord.errors import Conflict, NotFound
+from coord.errors import Conflict, NotFound, Unavailable
 from coord.system import SystemChance, birth_of
 
 MEMBER = """
@@ -113,10 +117,11 @@ async def test_the_next_agent_tells_who_ended_while_there_was_none(
     dead, alive = sleepers.start(), sleepers.start()
     first.register("payments", "dead", dead)
     first.register("payments", "alive", alive)
+    await first.saved()
     first.close()
     sleepers.kill(dead)
     second = Watch(tmp_path)
-    await until(lambda: not wards.lives(*dead, *dead.values()))
+    await until(lambda: procfs.alive(*dead, *dead.values()) is False)
     second.resume()
     await until(lambda: second.ended == ["dead"])
     sleepers.kill(alive)
@@ -124,20 +129,91 @@ async def test_the_next_agent_tells_who_ended_while_there_was_none(
     second.close()
 
 
-async def test_a_reboot_ends_everybody_and_another_namespace_tells_nothing(
-    tmp_path: Path, sleepers: Sleepers
-) -> None:
-    first = Watch(tmp_path)
-    first.register("payments", "a", sleepers.start())
-    first.close()
-    file = tmp_path / wards.FILE
-    kept = json.loads(file.read_text())
-    for changed, ended in (("namespace", []), ("boot", ["a"])):
-        file.write_text(json.dumps(kept | {changed: "another"}))
-        later = Watch(tmp_path)
-        later.resume()
-        assert later.ended == ended
-        later.close()
+async def stored(folder, holder):
+    """The file of an agent that watched this process."""
+    witness = Watch(folder)
+    witness.register("payments", "a", holder)
+    await witness.saved()
+    witness.close()
+    return json.loads((folder / wards.FILE).read_text())
+
+
+def reported(folder):
+    witness = Watch(folder)
+    witness.resume()
+    witness.close()
+    return witness.ended
+
+
+@pytest.mark.parametrize("other", ["boot", "namespace", "folder", "release"])
+async def test_state_that_may_be_a_copy_proves_no_death(tmp_path, sleepers, other):
+    kept = await stored(tmp_path, sleepers.start())
+    sleepers.all[0].kill()  # On a clone, the original's processes do not exist.
+    sleepers.all[0].wait()
+    if other == "folder":
+        tmp_path = shutil.copytree(tmp_path, tmp_path / "copy")
+    elif other == "release":
+        del kept["origin"]
+    else:
+        kept[other] = "another"
+    (tmp_path / wards.FILE).write_text(json.dumps(kept))
+    assert reported(tmp_path) == []
+
+
+async def test_live_processes_in_an_older_file_stay_watched(tmp_path, sleepers, until):
+    holder = sleepers.start()
+    kept = await stored(tmp_path, holder)
+    del kept["origin"]
+    (tmp_path / wards.FILE).write_text(json.dumps(kept))
+    witness = Watch(tmp_path)
+    witness.resume()
+    sleepers.kill(holder)
+    await until(lambda: witness.ended == ["a"])
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM, errno.EPERM, errno.ENOSYS])
+async def test_a_failed_pidfd_proves_no_death(tmp_path, sleepers, monkeypatch, code):
+    def fail(pid):
+        raise OSError(code, os.strerror(code))
+
+    await stored(tmp_path, sleepers.start())
+    monkeypatch.setattr(os, "pidfd_open", fail, raising=False)
+    assert reported(tmp_path) == []
+
+
+async def test_a_process_hidden_in_proc_is_not_dead(tmp_path, sleepers, monkeypatch):
+    def hidden(path, mode):
+        raise FileNotFoundError(path)
+
+    await stored(tmp_path, sleepers.start())
+    monkeypatch.setattr("coord.system.open", hidden, raising=False)
+    assert reported(tmp_path) == []
+
+
+async def test_a_child_that_cannot_be_recorded_is_refused(tmp_path, sleepers):
+    """The next agent would read the old file, and report a death while the child works."""
+    witness, socket = Watch(tmp_path), tmp_path / "s"
+    server = Desk(socket, witness, dict, lambda: None)
+    await server.open()
+    named = await register(str(socket), "payments", "a")
+    await witness.saved()
+    (tmp_path / f"{wards.FILE}.new").mkdir()
+    with pytest.raises(Unavailable, match="cannot write"):
+        await entrust(str(socket), named, *sleepers.start())
+    await server.close()
+    witness.close()
+
+
+async def test_a_stalled_disk_does_not_stall_the_witness(tmp_path, sleepers, monkeypatch, until):
+    resumed, writes = threading.Event(), []
+    monkeypatch.setattr(wards, "write", lambda *_: writes.append(resumed.wait(10)))
+    witness, holder = Watch(tmp_path), sleepers.start()
+    witness.register("payments", "a", holder)
+    sleepers.kill(holder)
+    await until(lambda: witness.ended)
+    assert not writes
+    resumed.set()
+    await witness.saved()
 
 
 async def test_a_program_whose_guardian_said_nothing_may_be_alive(
@@ -146,6 +222,7 @@ async def test_a_program_whose_guardian_said_nothing_may_be_alive(
     agent = sleepers.start()
     first = Watch(tmp_path)
     first.guard("payments", "a", agent)
+    await first.saved()
     first.close()
     sleepers.kill(agent)
     second = Watch(tmp_path)
@@ -158,6 +235,7 @@ async def test_unless_it_is_known_to_have_ended(tmp_path: Path, sleepers: Sleepe
     agent = sleepers.start()
     first = Watch(tmp_path)
     first.guard("payments", "a", agent)
+    await first.saved()
     first.close()
     sleepers.kill(agent)
     second = Watch(tmp_path)
@@ -169,6 +247,7 @@ async def test_unless_it_is_known_to_have_ended(tmp_path: Path, sleepers: Sleepe
 async def test_the_secret_stays_with_the_witness(tmp_path: Path, sleepers: Sleepers) -> None:
     witness = Watch(tmp_path)
     named = witness.register("payments", "a", sleepers.start())
+    await witness.saved()
     (ward,) = wards.read(tmp_path)
     assert named == hashlib.sha256(bytes.fromhex(ward.secret)).hexdigest()
     assert (tmp_path / wards.FILE).stat().st_mode & 0o077 == 0

@@ -1,0 +1,247 @@
+"""What a guardian decides: which processes start, stop and are killed, and when.
+
+No I/O: everything goes through a `Host`. `guardian.py` has the real one, and lists the messages.
+"""
+
+import signal
+from collections.abc import Container, Mapping
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from coord.agent.deadline import NS_PER_MS, Due, KillDeadline, Reading
+
+VERSION = 2
+"""Guardians that send none write to their log between killing a hung agent and the program."""
+RETRY_MS = 5
+"""While processes are being killed: new ones may have been forked meanwhile."""
+SPARED_MS = 3000
+"""For a demotion hook that was running when the agent was lost."""
+CLEANUP = -1
+"""The job name of the cleanup command."""
+
+
+class Host(Protocol):
+    """No method may block, and only `spawn` may raise."""
+
+    pid: int
+
+    def now(self) -> Reading: ...
+
+    def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool) -> int:
+        """Returns the pid. Raises OSError."""
+
+    def signal_group(self, pid: int, number: int) -> None: ...
+
+    def kill(self, pid: int) -> None: ...
+
+    def kill_cgroup(self) -> None: ...
+
+    def reap(self) -> Mapping[int, str]:
+        """The children that have exited since the last call, and how."""
+
+    def orphans(self, running: Container[int]) -> list[int] | None:
+        """All descendants but `running` and theirs; None if unknown."""
+
+    def send(self, event: dict[str, object]) -> None:
+        """To the agent, if there is one."""
+
+    def arm(self, deadline: KillDeadline | None) -> None:
+        """Informs the parent of the deadline; None while nothing runs under one."""
+
+    def log(self, text: str) -> None: ...
+
+
+@dataclass(slots=True)
+class Job:
+    name: int
+    pid: int
+    main: bool
+    spared: bool
+    signal: int
+    stop_timeout_ms: int
+    kill_at_ns: int | None = None
+    how: str = ""
+    """How its first process ended."""
+
+
+class Jobs:
+    """Call `step` after every event, and after `timeout_ms` without one."""
+
+    def __init__(self, host: Host) -> None:
+        self.abandoned = False
+        """No agent may take over any more, and everything is being stopped."""
+        self.finished = False
+        """Abandoned, and certain that no process is left."""
+        self.epitaph: dict[str, Any] | None = None
+        self._host = host
+        self._connected = False
+        self._jobs: dict[int, Job] = {}
+        self._last = 0
+        self._how = ""
+        """How the last program ended."""
+        self._deadline: KillDeadline | None = None
+        self._enforced: KillDeadline | None = None
+        self._leftovers = False
+        """Processes that must be dead may still exist."""
+        self._cleanup: dict[str, Any] | None = None
+        self._demoting = False
+        """The agent has started the demotion hook itself."""
+        self._handoff: dict[str, Any] | None = None
+
+    def connect(self) -> None:
+        self._connected, self._enforced = True, None
+        deadline = self._deadline
+        held = {
+            "version": VERSION,
+            "bequest": self._handoff,
+            "fuse": deadline.at if deadline else None,
+            "margin_ms": deadline.margin_ms if deadline else 0,
+            "last": self._last,
+            "main": next(([job.name, job.pid] for job in self._jobs.values() if job.main), None),
+            "how": self._how,
+            "epitaph": self.epitaph,
+            "guardian": self._host.pid,
+        }
+        self._host.send({"held": held})
+
+    def handle(self, message: dict[str, Any]) -> None:
+        match message:
+            case {"run": _}:
+                self._run(message)
+            case {"stop": name} if (job := self._jobs.get(name)) is not None:
+                self._stop(job)
+            case {"fuse": _}:
+                self._deadline = KillDeadline.from_message(message)
+            case {"will": cleanup}:
+                self._cleanup, self._demoting = cleanup, False
+            case {"bequest": handoff}:
+                self._handoff = handoff
+            case {"epitaph": epitaph}:
+                self.epitaph = epitaph
+
+    def disconnect(self) -> None:
+        """Keeps the program for the next agent, if there can be one. That restarts all else."""
+        self._connected = False
+        if self._handoff is None:
+            self.abandon()
+            return
+        self._demoting = False
+        self._handoff.pop("agent", 0)
+        for job in self._jobs.values():
+            if not job.main:
+                job.kill_at_ns = 0
+
+    def abandon(self) -> None:
+        self.abandoned, self._connected = True, False
+        for job in self._jobs.values():
+            if not job.spared:
+                self._stop(job)
+            elif job.kill_at_ns is None:
+                job.kill_at_ns = self._after(SPARED_MS)
+
+    def step(self) -> None:
+        exited = self._host.reap()
+        for job in self._jobs.values():
+            job.how = job.how or exited.get(job.pid, "")
+        due = self._due()
+        if due.stop_program:
+            self.abandon()
+        self._kill(expired=due.kill_program)
+        if due.kill_program and self._enforced != self._deadline:
+            self._enforced = self._deadline
+            self._host.send({"enforced": self._deadline and list(self._deadline.at)})
+        if due.kill_agent and self._handoff and (agent := self._handoff.pop("agent", 0)):
+            self._host.kill(agent)  # As long as the link is open, this pid is the agent's.
+            self._host.log("the agent hung, and was killed")
+        for job in list(self._jobs.values()):
+            if job.how and not (job.main and self._leftovers):
+                del self._jobs[job.name]
+                self._how = job.how if job.main else self._how
+                self._host.send({"ended": job.name, "how": job.how})
+        ended = not self._leftovers and all(job.spared for job in self._jobs.values())
+        if ended and (due.kill_program or self.abandoned):
+            self._run_cleanup()
+        self._host.arm(None if ended else self._deadline)
+        self.finished = self.abandoned and ended and not self._jobs
+
+    def timeout_ms(self) -> int | None:
+        if self._leftovers:
+            return RETRY_MS
+        now = self._host.now()
+        waits = [
+            max((job.kill_at_ns - now[0]) // NS_PER_MS + 1, RETRY_MS)
+            for job in self._jobs.values()
+            if job.kill_at_ns is not None
+        ]
+        if self._deadline is not None and self._deadline != self._enforced:
+            waits.append(self._deadline.timeout_ms(now) or 0)
+        return min(waits, default=None)
+
+    def _kill(self, *, expired: bool) -> None:
+        """Signals come first: they need no descriptor, no memory and no /proc."""
+        host, jobs = self._host, self._jobs.values()
+        now_ns = host.now()[0]
+        overdue = [
+            job
+            for job in jobs
+            if (expired and not job.spared)
+            or (job.kill_at_ns is not None and now_ns >= job.kill_at_ns)
+        ]
+        for job in overdue:
+            host.signal_group(job.pid, signal.SIGKILL)
+        main = next((job for job in jobs if job.main), None)
+        left: list[int] | None = []
+        if expired or (main.how if main else self.abandoned):
+            left = host.orphans({job.pid for job in jobs if not job.how and job not in overdue})
+        for pid in left or ():
+            host.kill(pid)
+        if left is None and main is not None and not self._leftovers:
+            host.signal_group(main.pid, signal.SIGKILL)
+        self._leftovers = left != []
+        if main in overdue or left is None or (expired and left):
+            host.kill_cgroup()
+
+    def _run(self, message: dict[str, Any]) -> None:
+        job = Job(message["run"], 0, message["main"], message["spared"], *message["stop"])
+        self._last = max(self._last, job.name)
+        if not job.spared:
+            if self._due().kill_program:
+                how = "not started: the lease is about to end"
+                self._host.send({"ended": job.name, "how": how})
+                return
+            self._host.arm(self._deadline)
+        try:
+            job.pid = self._host.spawn(message["argv"], message["env"], guarded=not job.spared)
+        except OSError as error:
+            self._host.log(f"cannot run {message['argv'][0]}: {error.strerror}")
+            self._host.send({"ended": job.name, "how": f"not started: {error.strerror}"})
+            return
+        self._demoting |= job.spared
+        self._jobs[job.name] = job
+        self._host.send({"ran": job.name, "pid": job.pid})
+
+    def _stop(self, job: Job) -> None:
+        if job.kill_at_ns is None:
+            self._host.signal_group(job.pid, job.signal)
+            # A stopped process handles the signal only when it continues.
+            self._host.signal_group(job.pid, signal.SIGCONT)
+            job.kill_at_ns = self._after(job.stop_timeout_ms)
+
+    def _run_cleanup(self) -> None:
+        if self._cleanup is None or self._jobs or (self._connected and self._demoting):
+            return
+        cleanup, self._cleanup = self._cleanup, None
+        stop = [signal.SIGKILL, 0]
+        self._run(cleanup | {"run": CLEANUP, "main": False, "spared": True, "stop": stop})
+        if CLEANUP in self._jobs:
+            self._jobs[CLEANUP].kill_at_ns = self._after(cleanup["patience_ms"])
+        elif self.abandoned:
+            self.epitaph = None  # Not cleaned up, so the role must not move early.
+
+    def _due(self) -> Due:
+        if self._deadline is None:
+            return Due()
+        return self._deadline.due(self._host.now(), agent_connected=self._connected)
+
+    def _after(self, ms: int) -> int:
+        return self._host.now()[0] + ms * NS_PER_MS

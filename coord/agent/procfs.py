@@ -1,0 +1,149 @@
+"""Which processes exist. An error while looking means "unknown", never "gone"."""
+
+import ctypes
+import errno
+import os
+import select
+import signal
+from collections.abc import Container, Iterable
+from contextlib import suppress
+from functools import cache
+
+from coord.system import birth_of
+
+SYS_PIDFD_OPEN = 434
+
+
+def open_process(pid: int, birth: int) -> int:
+    """A pidfd, which is readable once the process has exited. `birth`: see `system.birth_of`.
+
+    Raises ProcessLookupError if that process is certainly gone, another OSError if unknown.
+    """
+    pidfd = _pidfd_open(pid)
+    try:
+        _check_namespace()
+        # Read after opening, so that it describes the process that the pidfd refers to.
+        found = birth_of(pid)
+        if found == birth:
+            return pidfd
+        if (found and birth) or _exited(pidfd):
+            raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
+        raise OSError(errno.EIO, f"cannot read /proc/{pid}/stat")
+    except OSError:
+        os.close(pidfd)
+        raise
+
+
+def alive(pid: int, birth: int) -> bool | None:
+    """Whether a thread of this process runs; None if unknown. A zombie does not run."""
+    try:
+        pidfd = open_process(pid, birth)
+        try:
+            return not _exited(pidfd)
+        finally:
+            os.close(pidfd)
+    except ProcessLookupError:
+        return False
+    except OSError:
+        return None
+
+
+def may_work_in(pid: int, user: int, folder: os.PathLike[str]) -> bool:
+    """False only if `pid` is certainly no process of this user with this working directory."""
+    with suppress(OSError):
+        return os.path.samefile(f"/proc/{pid}/cwd", folder)
+    with suppress(OSError):
+        if os.stat(f"/proc/{pid}").st_uid != user:
+            return False
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    except PermissionError:
+        return user != os.geteuid()
+    return alive(pid, birth_of(pid) or 0) is not False
+
+
+def orphans(running: Container[int]) -> list[int] | None:
+    """A subreaper's descendants, zombies included, without `running` and theirs; None if unknown.
+
+    Deeper descendants may be missed, but become children when their parents are killed. So an
+    empty list proves that there are none.
+    """
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return []
+    try:
+        children = _own_children()
+    except (OSError, MemoryError):
+        return None
+    return _with_descendants(pid for pid in children if pid not in running) if children else None
+
+
+def kill_tree(root: int) -> None:
+    """Kills a guardian that has failed to act, and whatever can be found under it."""
+    for pid in _with_descendants([root]):
+        with suppress(OSError):
+            os.kill(pid, signal.SIGKILL)
+
+
+@cache
+def children_file(pid: int) -> int:
+    """Stays open, so that it can be read when no descriptor is free. Raises OSError."""
+    _check_namespace()
+    return os.open(f"/proc/{pid}/task/{pid}/children", os.O_RDONLY)
+
+
+def _own_children() -> list[int]:
+    try:
+        file = children_file(os.getpid())
+    except FileNotFoundError:
+        # A process that forks and exits during one scan is found by the next.
+        return list(_scan_for_children() | _scan_for_children())
+    listed = b""
+    while more := os.pread(file, 1 << 16, len(listed)):
+        listed += more
+    return [int(pid) for pid in listed.split()]
+
+
+def _scan_for_children() -> set[int]:
+    """For kernels without CONFIG_PROC_CHILDREN."""
+    children = set()
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(ChildProcessError):
+            os.waitid(os.P_PID, int(name), os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            children.add(int(name))
+    return children
+
+
+def _with_descendants(roots: Iterable[int]) -> list[int]:
+    found = list(roots)
+    for pid in found:
+        with suppress(OSError):
+            _check_namespace()
+            for thread in os.listdir(f"/proc/{pid}/task"):
+                with open(f"/proc/{pid}/task/{thread}/children", "rb") as children:
+                    found.extend(int(child) for child in children.read().split())
+    return found
+
+
+def _check_namespace() -> None:
+    if os.readlink("/proc/self") != str(os.getpid()):
+        raise OSError(errno.EXDEV, "/proc belongs to another pid namespace")
+
+
+def _exited(pidfd: int) -> bool:
+    poll = select.poll()
+    poll.register(pidfd, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+def _pidfd_open(pid: int) -> int:
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    # Python lacks it when built against old kernel headers.
+    pidfd: int = ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)
+    if pidfd < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return pidfd

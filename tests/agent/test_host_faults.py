@@ -1,0 +1,92 @@
+"""Whatever blocks or freezes on the host, the program is dead before its successor starts."""
+
+import asyncio
+import os
+import shutil
+import signal
+import sys
+from contextlib import suppress
+
+import pytest
+
+from tests.agent.conftest import WRITER
+from tests.test_logqueue import fill
+
+PRIMARY_ONLY = '[process]\nrun = "primary"\n'
+IGNORES_TERM = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)" + WRITER
+
+
+async def primary_and_standby(world, until):
+    first = await world.agent(
+        "a", PRIMARY_ONLY, sys.executable, "-ISc", IGNORES_TERM, str(world.book)
+    )
+    await until(world.begun)
+    second = await world.agent("b", PRIMARY_ONLY)
+    await second.until(role="standby")
+    return first, second
+
+
+@pytest.mark.parametrize(
+    "frozen", [("agent",), ("agent", "guardian"), ("parent", "guardian")], ids="+".join
+)
+async def test_any_one_process_fences_while_the_log_is_blocked(
+    stage, until, lives, cluster, frozen
+):
+    async with stage("2s") as world:
+        log = world.folder / "a" / "log"
+        log.parent.mkdir()
+        os.mkfifo(log)
+        pipe = os.open(log, os.O_RDWR)
+        first, _ = await primary_and_standby(world, until)
+        state = await first.until(role="primary") | {"parent": first.process.pid}
+        try:
+            fill(pipe)
+            for name in frozen:
+                os.kill(state[name], signal.SIGSTOP)
+            if "agent" not in frozen:
+                cluster.stop()
+                try:
+                    async with asyncio.timeout(10):
+                        await until(lambda: not lives(state["pid"]))
+                finally:
+                    cluster.start()
+            else:
+                await until(lambda: world.entries()[-1][0] > state["term"])
+                assert not lives(state["pid"])
+        finally:
+            os.close(pipe)
+            for name in frozen:
+                with suppress(ProcessLookupError):
+                    os.kill(state[name], signal.SIGCONT)
+            first.process.kill()
+    world.check()
+
+
+async def test_a_copy_of_the_state_folder_leaves_the_primary_alone(stage, until, lives):
+    async with stage() as world:
+        first = await world.agent("a", PRIMARY_ONLY)
+        before = await first.until(role="primary")
+        shutil.copytree(first.folder, world.folder / "c", ignore=shutil.ignore_patterns("*.sock"))
+        clone = await world.agent("c", PRIMARY_ONLY)
+        await until(lambda: _joined(clone))
+        assert lives(before["pid"])
+        assert (await first.status())["term"] == before["term"]
+
+
+async def _joined(agent):
+    return (await agent.status()).get("lease_left_ms")
+
+
+async def test_an_agent_works_while_its_state_disk_is_stalled(stage, tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(
+        "import os, time\nos.replace = lambda *paths: time.sleep(1000)\n"
+    )
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    async with stage() as world:
+        agent = await world.agent("a", PRIMARY_ONLY)
+        try:
+            async with asyncio.timeout(20):
+                await agent.until(role="primary")
+            assert not (agent.folder / "state" / "wards.json").exists()
+        finally:
+            agent.process.kill()
