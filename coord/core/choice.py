@@ -1,18 +1,26 @@
-"""Who gets slots that are, or are about to be, nobody's: grants with the reasons for them."""
+"""Who gets slots that are vacant, or about to be.
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+Planning a handover, granting and explaining all go through `rank_for` (which members are eligible)
+and `why_not` (whether the group may change owners), so they cannot disagree.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from coord.core.commands import Grant
 from coord.core.ids import NOBODY, Handle, SlotIndex, WallMs
 from coord.core.placement import Seat, spread
-from coord.core.state import Cause, FailoverMode, Group, Slot, Verdict
-from coord.core.succession import Ranking, rank
+from coord.core.restoring import restore_objection
+from coord.core.state import Cause, FailoverMode, Group, Session, Slot, State, Verdict
+from coord.core.succession import Candidate, Ranking, objection_to, rank
+from coord.core.transfers import at_capacity, loads
 from coord.core.view import View
 
 FAILOVERS = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY})
 """Causes that count towards the group's bound on automatic failovers."""
-ORDERED = frozenset({Cause.SWITCHOVER, Cause.MANUAL, Cause.DRAINED, Cause.ASSERTED, Cause.DRILL})
+ORDERED = frozenset(
+    {Cause.SWITCHOVER, Cause.MANUAL, Cause.DRAINED, Cause.ASSERTED, Cause.DRILL, Cause.REMOVED}
+)
 """Causes by which an operator has asked for the move, so that manual groups and pauses allow it."""
 
 
@@ -21,121 +29,229 @@ class Choice:
     grants: tuple[Grant, ...] = ()
     verdicts: tuple[Verdict, ...] = ()
     waiting: str = ""
-    """Why nothing is granted although the slot is free; empty: everything was."""
+    """Why a slot is not granted although it is free; empty: all were."""
+
+
+def rank_for(
+    view: View,
+    group: Group,
+    places: Sequence[SlotIndex],
+    without: frozenset[Handle] = frozenset(),
+) -> Ranking:
+    """The live members, except `without`, as successors for these slots."""
+    slots = [group.slots[place] for place in places]
+    last_owners = {slot.last_member for slot in slots}
+    if all(slot.owner == NOBODY for slot in slots):
+        last_owners.update(group.heirs[:1])  # The last one that accepted writes.
+    load = loads(view.state, group, places)
+    last = view.state.members.get(group.name, {}).get(slots[0].last_member) if slots else None
+    return rank(
+        view.state,
+        group,
+        [
+            replace(c, load=load[c.session.handle], last_owner=c.session.member in last_owners)
+            for c in view.candidates(group, without)
+        ],
+        last_zone=last.zone if last else "",
+        last_region=last.region if last else "",
+        furthest=view.furthest(group),
+    )
 
 
 def choose(
     view: View,
     group: Group,
-    free: Sequence[tuple[SlotIndex, Handle]],
+    free: Mapping[SlotIndex, Cause],
     *,
+    without: frozenset[Handle] = frozenset(),
     ended: frozenset[Handle] = frozenset(),
-    cause: Cause = Cause.VACANT,
 ) -> Choice:
-    """Successors for slots: `free` gives each slot with its judged owner (NOBODY if vacant now).
+    """Successors for slots. `free` gives the cause by which each loses, or has lost, its owner.
 
-    `ended` are sessions that end in the same entry. An owner that only releases may have the slot
-    back if nobody else can.
+    `ended` are sessions that end in the same entry; `without` are not considered. An owner that
+    only releases may have the slot back if nobody else can.
     """
-    if view.state.quiet_ms:
-        return Choice(
-            waiting="restored from a backup: the lost cluster's leases must run out first"
+    if waiting := restore_objection(view, group):
+        return Choice(waiting=waiting)
+    ranking = rank_for(view, group, list(free), ended | without)
+    assignment = _Assignment(view, group, ranking, ended)
+    assignment.assign(free)
+    grants = tuple(assignment.grants[place] for place in free if place in assignment.grants)
+    forced = {view.state.sessions[grant.to].member for grant in grants if grant.forced}
+    overruled = [
+        Verdict(
+            member=member,
+            accepted=True,
+            reason=", although ".join(
+                filter(None, ("chosen by an operator", ranking.objections.get(member)))
+            ),
         )
-    slots = {slot: group.slots[slot] for slot, _ in free}
-    forced = next((s.release.to for s in slots.values() if s.release and s.release.forced), "")
-    held_back = why_not(view, group, list(slots.values()), cause)
-    last = {slot.last_member for slot in slots.values()}
-    owners = frozenset(owner for _, owner in free if owner != NOBODY)
-    ranking = _rank(view, group, slots, ended, forced)
-    if held_back:
-        # Nobody else may have it now; the one that had it last may: that is no failover.
-        allowed = tuple(s for s in ranking.accepted if s.member in last and s.handle not in owners)
-        ranking = Ranking(accepted=allowed, verdicts=ranking.verdicts)
-    resumed = _resumed(view, group, free, ended)
-    if not ranking.accepted and not resumed:
-        return Choice(verdicts=ranking.verdicts, waiting=held_back or "no member is fit")
-
-    others = [s for s in ranking.accepted if s.handle not in owners] or list(ranking.accepted)
-    # Slots that were asked for on somebody's behalf go there, if that member is still fit.
-    wanted = {slot: state.release.to for slot, state in slots.items() if state.release}
-    session_of = {s.member: s.handle for s in others}
-    owner_of = {slot: session_of[to] for slot, to in wanted.items() if to in session_of} | resumed
-    rest = [slot for slot in slots if slot not in owner_of]
-    if len(group.slots) == 1:
-        owner_of |= {slot: others[0].handle for slot in rest if others}
-    else:
-        owned: dict[Handle, int] = {}
-        for slot_now in group.slots:
-            owned[slot_now.owner] = owned.get(slot_now.owner, 0) + 1
-        for handle in owner_of.values():
-            owned[handle] = owned.get(handle, 0) + 1
-        owner_of |= spread(rest, owned, [Seat(s.handle, s.weight, s.capacity) for s in others])
+        for member in sorted(forced)
+    ]
+    if len(grants) < len(free):
+        full = "all fit members are at their capacity"
+        waiting = assignment.waiting or (full if ranking.accepted else "no member is fit")
     return Choice(
-        grants=tuple(
-            Grant(
-                group=group.name,
-                slot=slot,
-                judged_term=slots[slot].term,
-                judged_owner=owner,
-                to=owner_of[slot],
-                forced=(release := slots[slot].release) is not None and release.forced,
-            )
-            for slot, owner in free
-            if slot in owner_of
-        ),
-        verdicts=ranking.verdicts,
-        waiting="" if len(owner_of) == len(slots) else "all members are at their capacity",
+        grants=grants,
+        verdicts=(*overruled, *(v for v in ranking.verdicts if v.member not in forced)),
+        waiting=waiting,
     )
 
 
-def _rank(
-    view: View,
-    group: Group,
-    slots: dict[SlotIndex, Slot],
-    ended: frozenset[Handle],
-    forced: str,
-) -> Ranking:
-    first = next(iter(slots.values()))
-    last = view.state.members.get(group.name, {}).get(first.last_member)
-    told = view.reports.get(first.owner)
-    return rank(
-        view.state,
-        group,
-        view.candidates(group, ended),
-        last_zone=last.zone if last else "",
-        last_region=last.region if last else "",
-        best_progress=told.progress if told else -1,
-        forced=forced,
-    )
+class _Assignment:
+    """Distributes free slots over ranked members, within their capacities."""
+
+    def __init__(
+        self, view: View, group: Group, ranking: Ranking, ended: frozenset[Handle]
+    ) -> None:
+        self.grants: dict[SlotIndex, Grant] = {}
+        self.waiting = ""
+        self._view, self._group, self._ranking, self._ended = view, group, ranking, ended
+        self._fit = {candidate.session.member: candidate for candidate in ranking.fit}
+        self._load = {c.session.handle: c.load for c in ranking.candidates.values()}
+        self._queued = {
+            handle: self._queued_session(handle) for handle in ended if group.spec.resume
+        }
+
+    def assign(self, free: Mapping[SlotIndex, Cause]) -> None:
+        rest = []
+        blocked: dict[object, str] = {}  # Thousands of slots share a few answers.
+        for place, cause in free.items():
+            slot = self._group.slots[place]
+            key = (cause, slot.term == 0, slot.vacant_since_ms, slot.request)
+            if key not in blocked:
+                blocked[key] = why_not(self._view, self._group, slot, cause)
+            if self._to_target(place, slot, blocked[key]) or self._resume(place, slot):
+                continue
+            if not blocked[key]:
+                rest.append(place)
+                continue
+            # Only its last owner may have it: that is no failover.
+            self.waiting = blocked[key]
+            last = self._fit.get(slot.last_member)
+            if last is not None and not last.unheard:
+                self._give(place, last.session)
+        if rest:
+            self._distribute(rest)
+
+    def _give(self, place: SlotIndex, to: Session, *, forced: bool = False) -> bool:
+        load, slot = self._load.get(to.handle, 0), self._group.slots[place]
+        if at_capacity(to, load):
+            return False
+        self._load[to.handle] = load + 1
+        self.grants[place] = Grant(
+            group=self._group.name,
+            slot=place,
+            judged_term=slot.term,
+            judged_owner=slot.owner,
+            to=to.handle,
+            forced=forced,
+        )
+        return True
+
+    def _to_target(self, place: SlotIndex, slot: Slot, blocked: str) -> bool:
+        """Grants to the member that the release request names, if that still applies."""
+        request = slot.request
+        target = self._ranking.candidates.get(request.to) if request else None
+        if request is None or target is None:
+            return False
+        if request.cause not in ORDERED:
+            # After a failure the best member counts, not the one that was best at the request.
+            released = slot.owner != NOBODY and slot.owner not in self._ended
+            if blocked or not released or request.cause == Cause.UNHEALTHY:
+                return False
+        elif _paused_since_vacant(self._view, self._group, slot):
+            return False
+        session = target.session
+        # The operator overruled the checks for the session of that time, not for a later one.
+        if request.forced and session.opened_index < request.asked_index and not session.refused:
+            return self._give(place, session, forced=True)
+        return request.to in self._fit and self._give(place, session)
+
+    def _resume(self, place: SlotIndex, slot: Slot) -> bool:
+        """Grants to, or keeps the slot for, the session that its owner had queued."""
+        if not self._group.spec.resume:
+            return False
+        if (queued := self._queued.get(slot.owner)) is not None:
+            if self._group.spec.max_lag:
+                return self._wait_for(queued)
+            return self._give(place, queued)
+        last = self._fit.get(slot.last_member)
+        if last is None or slot.owner != NOBODY:
+            return False
+        if last.session.opened_at_ms != slot.vacant_since_ms or last.silent:
+            return False  # A queued session opens in the entry that vacates the slot.
+        return self._wait_for(last.session) if last.unheard else self._give(place, last.session)
+
+    def _queued_session(self, handle: Handle) -> Session | None:
+        """The session that opens when this one ends, if it will be eligible. It has the old handle,
+        which apply translates."""
+        state = self._view.state
+        old = state.sessions.get(handle)
+        queued = state.members[old.group][old.member].queued if old else None
+        if old is None or queued is None:
+            return None
+        new = replace(
+            old,
+            zone=queued.zone,
+            region=queued.region,
+            capacity=queued.capacity,
+            nofailover=queued.nofailover,
+            refused="",
+        )
+        return None if objection_to(state, self._group.spec, Candidate(session=new), -1) else new
+
+    def _wait_for(self, session: Session) -> bool:
+        self.waiting = f"waiting for a heartbeat of {session.member}, with its health and progress"
+        return True
+
+    def _distribute(self, places: list[SlotIndex]) -> None:
+        group = self._group
+        if group.spec.by_progress:
+            for candidate in self._ranking.candidates.values():
+                if candidate.unheard and not candidate.silent:
+                    self._wait_for(candidate.session)
+                    return
+        # Members of a worse tier get only what those of the better ones have no capacity for.
+        owners = {group.slots[place].owner for place in places}
+        tiers: dict[tuple[int, ...], list[Candidate]] = {}
+        for number, c in enumerate(self._ranking.fit):
+            standing = (c.silent, c.report.health, c.young) if group.spec.slots > 1 else (number,)
+            tiers.setdefault((c.session.handle in owners, *standing), []).append(c)
+        for _, tier in sorted(tiers.items()):
+            if unheard := next((c for c in tier if c.unheard), None):
+                self._wait_for(unheard.session)
+                return
+            sessions = {c.session.handle: c.session for c in tier}
+            seats = [Seat(s.handle, s.weight, s.capacity) for s in sessions.values()]
+            for place, handle in spread(places, self._load, seats).items():
+                self._give(place, sessions[handle])
+            places = [place for place in places if place not in self.grants]
+            if not places:
+                return
 
 
-def _resumed(
-    view: View, group: Group, free: Sequence[tuple[SlotIndex, Handle]], ended: frozenset[Handle]
-) -> dict[SlotIndex, Handle]:
-    """Slots that go back to the same member's queued session. The old handle stands for it: the
-    state machine knows its successor when it opens in this very entry."""
-    if not group.spec.resume:
-        return {}
-    members = view.state.members[group.name]
-    return {
-        slot: owner
-        for slot, owner in free
-        if owner in ended and members[group.slots[slot].last_member].queued is not None
-    }
+def must_hold(group: Group, cause: Cause) -> bool:
+    """Whether `hold` delays the next grant: nothing but time says that the last owner stopped."""
+    return bool(group.spec.hold_ms) and cause in (Cause.EXPIRED, Cause.RESTORED)
 
 
-def why_not(view: View, group: Group, slots: Sequence[Slot], cause: Cause) -> str:
-    """Why this group's slots must not go to another member by themselves now; empty: they may."""
-    if cause in ORDERED or any(slot.release and slot.release.actor for slot in slots):
+def why_not(view: View, group: Group, slot: Slot, cause: Cause) -> str:
+    """Why coord must not choose another member for this slot now; empty: it may."""
+    request = slot.request
+    # An order that names a member allows no other one.
+    ordered = (request.cause in ORDERED and not request.to) if request else cause in ORDERED
+    if (ordered or cause == Cause.ASSERTED) and not _paused_since_vacant(view, group, slot):
         return ""
     if paused(group, view.wall_ms):
         assert group.pause is not None
         return f"the group is paused ({group.pause.reason or 'no reason given'})"
-    if all(slot.term == 0 for slot in slots):
-        return ""  # Nobody had them yet: a first owner is no failover.
+    if slot.term == 0:
+        return ""  # A first owner is no failover.
     if group.spec.failover == FailoverMode.MANUAL:
         return f"the group fails over by hand only: coordctl failover {group.name} --to MEMBER"
-    if (count := recent_failovers(view, group)) and count >= group.spec.max_failovers > 0:
+    bound = group.spec.max_failovers
+    if bound and (count := recent_failovers(view.state, group, view.wall_ms)) >= bound:
         return (
             f"{count} failovers in {group.spec.flap_window_ms // 1000} s, the group's bound; see "
             f"what is wrong, then: coordctl failover {group.name} --to MEMBER"
@@ -143,16 +259,23 @@ def why_not(view: View, group: Group, slots: Sequence[Slot], cause: Cause) -> st
     return ""
 
 
+def _paused_since_vacant(view: View, group: Group, slot: Slot) -> bool:
+    """A pause overrides the earlier order that left the slot vacant."""
+    if group.pause is None or slot.owner != NOBODY:
+        return False
+    return paused(group, view.wall_ms) and group.pause.since_ms > slot.vacant_since_ms
+
+
 def paused(group: Group, wall_ms: WallMs) -> bool:
     return group.pause is not None and not 0 < group.pause.until_ms <= wall_ms
 
 
-def recent_failovers(view: View, group: Group) -> int:
-    since_ms = view.wall_ms - group.spec.flap_window_ms
+def recent_failovers(state: State, group: Group, wall_ms: int) -> int:
+    since_ms = wall_ms - group.spec.flap_window_ms
     return sum(
         1
-        for transition in view.state.history.get(group.name, ())
+        for transition in state.history.get(group.name, ())
         if transition.cause in FAILOVERS
         and transition.at_ms > since_ms
-        and any(move.new for move in transition.moves)
+        and any(move.new not in ("", move.old) for move in transition.moves)
     )

@@ -59,12 +59,22 @@ class Taken:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Progress:
+    """The new `Group.progress` of this session's group."""
+
+    handle: Handle
+    progress: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Renew:
     """The heartbeats of one window, from all nodes. `handles[i]` goes with `sequences[i]`."""
 
     handles: tuple[Handle, ...] = ()
     sequences: tuple[int, ...] = ()
     taken: tuple[Taken, ...] = ()
+    progress: tuple[Progress, ...] = ()
+    """From feature level 3."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,20 +2,19 @@
 
 from dataclasses import dataclass, field
 
-from coord.core.choice import paused, why_not
+from coord.core.choice import choose, must_hold, paused, rank_for, why_not
 from coord.core.delays import delays
-from coord.core.ids import NOBODY, GroupName, Handle, MemberId
+from coord.core.ids import NOBODY, GroupName, Handle, MemberId, SlotIndex
 from coord.core.leases import judge_wait_ms
+from coord.core.restoring import restore_objection
 from coord.core.state import (
     Cause,
     Failback,
-    FailoverMode,
     Group,
     Session,
     Slot,
     Verdict,
 )
-from coord.core.succession import rank
 from coord.core.view import View
 from coord.core.wishes import group_named, losses_by
 from coord.errors import InvalidArgument, NotFound
@@ -46,11 +45,14 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
         why = f": {group.pause.reason}" if group.pause.reason else ", who gave no reason."
         summary.append(f"Paused by {group.pause.actor or 'an operator'}{why}")
     lost = _lost(view, group, what_if)
-    hit = [slot for slot in group.slots if slot.owner in lost]
-    ranking = rank(view.state, group, view.candidates(group, lost))
-    successor = ranking.accepted[0].member if ranking.accepted else ""
+    hit = [SlotIndex(place) for place, slot in enumerate(group.slots) if slot.owner in lost]
+    ranking = rank_for(view, group, hit or _vacant(group) or [SlotIndex(0)], lost)
+    choice = choose(view, group, dict.fromkeys(hit, Cause.EXPIRED), without=lost)
+    successor = view.state.sessions[choice.grants[0].to].member if choice.grants else ""
     question = f"we {what_if}" if what_if else "its primary crashed"
-    held_back = why_not(view, group, hit, Cause.EXPIRED) if hit else ""
+    held_back = ""
+    if hit and not successor:
+        held_back = why_not(view, group, group.slots[hit[0]], Cause.EXPIRED)
     worst_ms = 0
     if not hit:
         if what_if:
@@ -58,7 +60,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
     elif held_back:
         summary.append(f"If {question}: nobody would take over by itself: {held_back}.")
     elif not successor:
-        summary.append(f"If {question}: no member is fit to take over.")
+        why = choice.waiting if ranking.fit else "no member is fit to take over"
+        summary.append(f"If {question}: {why}.")
     else:
         left_ms = max((view.leases.left_ms(h) for h in lost), default=0)
         sessions = [view.state.sessions[handle] for handle in lost]
@@ -68,10 +71,13 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
             f"If {question}: {successor} would take over within {worst_ms} ms "
             f"({left_ms + group.spec.hold_ms} ms if it happened this instant)."
         )
+        if choice.waiting:
+            left = len(hit) - len(choice.grants)
+            summary.append(f"{left} of its slots would have no owner: {choice.waiting}.")
     if not hit and what_if and (owner := view.state.owner_of(group.name)) is not None:
         successor = owner.member
     proposed = _proposal(view, group)
-    if proposed:
+    if proposed and not any(proposed in line for line in summary):
         summary.append(f"{proposed[0].upper()}{proposed[1:]}")
     summary += _seen(view, group)
     if promise := _promise(view, group):
@@ -85,15 +91,33 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
     )
 
 
+def _vacant(group: Group) -> list[SlotIndex]:
+    """Slots that have lost their owner."""
+    return [
+        SlotIndex(i) for i, slot in enumerate(group.slots) if slot.owner == NOBODY and slot.term
+    ]
+
+
 def _proposal(view: View, group: Group) -> str:
-    vacant = [slot for slot in group.slots if slot.owner == NOBODY and slot.term]
-    if not vacant or not why_not(view, group, vacant[:1], vacant[0].vacant_cause):
+    vacant = _vacant(group)[:1]
+    if not vacant:
         return ""
-    ranking = rank(view.state, group, view.candidates(group))
-    if not ranking.accepted:
+    if objection := restore_objection(view, group):
+        return objection
+    slot, ranking = group.slots[vacant[0]], rank_for(view, group, vacant)
+    if ranking.objections and not ranking.fit:
+        why = "; ".join(f"{m}: {text}" for m, text in sorted(ranking.objections.items())[:4])
+        return (
+            f"nobody can be proposed: no member passed its checks ({why}); start a fit member, or "
+            f"see what would be lost: coordctl failover {group.name} --to MEMBER --dry-run"
+        )
+    if not why_not(view, group, slot, slot.vacant_cause):
+        return ""
+    if not ranking.fit:
         return "nobody can be proposed: no member passed its checks"
     best = ranking.accepted[0]
-    losses = "; ".join(losses_by(view, group, best)) or "nothing is known that would be lost"
+    losses = "; ".join(losses_by(view, group, vacant[0], best))
+    losses = losses or "nothing is known that would be lost"
     return (
         f"proposed is {best.member} ({losses}): coordctl failover {group.name} --to {best.member}"
     )
@@ -122,7 +146,7 @@ def about_member(view: View, name: GroupName, member: str) -> Account:
         queued = " Its next session waits for the old one's end." if known.queued else ""
         return Account(summary=(f"{member} is not live ({cause}), so it owns nothing.{queued}",))
     lost = frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NOBODY)
-    ranking = rank(view.state, group, view.candidates(group, lost))
+    ranking = rank_for(view, group, _vacant(group) or [SlotIndex(0)], lost)
     verdict = next(v for v in ranking.verdicts if v.member == member)
     if not verdict.accepted:
         told = [f"{member} is not primary and could not become it: {verdict.reason}."]
@@ -201,9 +225,10 @@ def _now(view: View, group: Group, place: int) -> str:
         return f"{what}: {owner.member} is primary under term {slot.term}{why}{moving}."
     if slot.term == 0:
         return f"{what}: nobody has been primary yet."
-    held_back = why_not(view, group, [slot], slot.vacant_cause)
-    if not held_back and group.spec.failover == FailoverMode.AUTOMATIC:
-        held_back = "no member is fit"
+    held_back = choose(view, group, {SlotIndex(place): slot.vacant_cause}).waiting
+    if not held_back and must_hold(group, slot.vacant_cause):
+        held_back = f"held back for {group.spec.hold_ms} ms, as the group asks"
+    held_back = held_back or "a successor is being promoted"
     cause = slot.vacant_cause.name.lower()
     return f"{what}: no primary since {slot.last_member} ({cause}): {held_back}."
 

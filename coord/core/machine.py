@@ -45,6 +45,7 @@ from coord.core.commands import (
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
 from coord.core.ids import Handle, LogIndex
+from coord.core.progress import record_progress
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
 from coord.core.working import Working, rejected
 
@@ -108,6 +109,8 @@ def _renew(state: State, index: LogIndex, command: Renew) -> list[Event]:
         sequences.append(sequence)
     renewed.update(zip(handles, zip(repeat(index), sequences), strict=True))
     events: list[Event] = [Renewed(index, tuple(handles), tuple(sequences), tuple(unheeded))]
+    for reported in command.progress:
+        record_progress(state, reported)
     for taken in command.taken:
         told = _taken_over(state, taken.handle, taken.slot, taken.term, taken.delay_ms)
         if told is not None:

@@ -2,49 +2,98 @@
 
 In order: the group is deleted or has fewer slots, the member is removed or drained, the owner is
 not well while a healthy member stands by, a better member is back (failback), the load is uneven.
+Except for a removal, an owner is asked only if another member would be granted the slot now.
 """
 
-from collections.abc import MutableMapping, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass
 
-from coord.core.choice import paused
+from coord.core.choice import choose, paused, rank_for, why_not
 from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
-from coord.core.ids import NOBODY, GroupName, Handle, MemberId, MonoMs, SlotIndex
+from coord.core.ids import NOBODY, Handle, MemberId, MonoMs, SlotIndex, Term
 from coord.core.placement import Seat, spread, surplus
-from coord.core.state import Cause, Failback, FailoverMode, Group, Session
-from coord.core.succession import HEALTHY, UNHEARD, rank
+from coord.core.state import Cause, Failback, FailoverMode, Group
+from coord.core.succession import HEALTHY, UNHEARD, Candidate, rank
+from coord.core.transfers import closed_place, eligible
 from coord.core.turns import AGAIN_MS, Turns
 from coord.core.view import View
 
 MOVES_AT_ONCE = 100
 """Slots of a group that live members are asked for in one round. Each is work that somebody has to
 stop; asked for thousands at a time, a member would have no time left for its heartbeats."""
+BACKOFF_MS, BACKOFF_MAX_MS = 2_000, 60_000
+"""The wait after a handover that ended with the same owner. It doubles with each one in a row."""
+RECHECK_MS = 250
+"""For what changes without an event: a silent member is heard again, a starting grace ends."""
 
 Wanted = tuple[Command, str]
+Plan = tuple[Wanted | None, int | None]
+"""The next move, and in how many ms to look again although nothing happens."""
 
 
-def wanted(
-    view: View, group: Group, better_ms: MutableMapping[GroupName, MonoMs], turns: Turns
-) -> tuple[Wanted | None, int | None]:
-    """The next move that this group's owners should be asked for, and in how many ms to look again
-    although nothing happens."""
+@dataclass(slots=True)
+class Timers:
+    """What a leader remembers about one group's automatic handovers."""
+
+    failback: tuple[Handle, MonoMs] | None = None
+    """The session to fail back to, and since when it has been fit."""
+    requested: tuple[SlotIndex, Term, MemberId] | None = None
+    """The last request, until its outcome is known: slot, term and owner."""
+    backoff_ms: int = 0
+    retry_at_ms: int = 0
+
+
+def wanted(view: View, group: Group, timers: Timers, turns: Turns) -> Plan:
+    """What this group's owners should be asked for."""
+    better, timers.failback = timers.failback, None  # It counts on only if `_failback` confirms it.
     if len(group.slots) > 1 and any(slot.release for slot in group.slots):
         return None, None  # One round at a time: the next one sees where this one led.
     if (found := _taken_away(view, group)) is not None:
         return found, None
-    if group.slots and group.slots[0].release:
+    if group.slots[0].release:
         return None, None
-    drained = _drained(view, group, turns)
-    if isinstance(drained, tuple):
-        return drained, None
-    waiting_ms = AGAIN_MS if drained else None
-    if paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
-        return None, waiting_ms
-    if len(group.slots) > 1:
-        return None if drained else _rebalance(view, group), waiting_ms
-    if (found := _unwell(view, group)) is not None:
-        return found, None
-    found, again_ms = _failback(view, group, better_ms)
-    return found, again_ms if waiting_ms is None else waiting_ms
+    found, drain_ms = _drained(view, group, turns)
+    if found or paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
+        return found, drain_ms
+    if any(slot.owner == NOBODY for slot in group.slots):
+        return None, drain_ms
+    if why_not(view, group, group.slots[0], Cause.NONE):
+        return None, AGAIN_MS
+    again_ms: int | None = _backoff_ms(view, group, timers)
+    if not again_ms and len(group.slots) == 1:
+        found, again_ms = _unwell(view, group)
+        if not found and not again_ms:
+            found, again_ms = _failback(view, group, timers, better)
+    elif not again_ms and not drain_ms:
+        found, again_ms = _rebalance(view, group)
+    if found and isinstance(found[0], AskRelease):
+        asked = found[0].asked[0]
+        timers.requested = (asked.slot, asked.term, group.slots[asked.slot].last_member)
+    return found, min(filter(None, (drain_ms, again_ms)), default=None)
+
+
+def _backoff_ms(view: View, group: Group, timers: Timers) -> int:
+    """A successor may stop being eligible while the owner releases, for example with a lag close
+    to `max_lag`. That must not demote the owner again and again."""
+    now_ms = view.leases.now_ms
+    if timers.requested is not None:
+        place, term, owner = timers.requested
+        if place >= len(group.slots) or group.slots[place].last_member != owner:
+            timers.requested, timers.backoff_ms = None, 0
+        elif group.slots[place].term != term:
+            timers.requested = None
+            timers.backoff_ms = min(2 * timers.backoff_ms or BACKOFF_MS, BACKOFF_MAX_MS)
+            timers.retry_at_ms = now_ms + timers.backoff_ms
+    return max(0, timers.retry_at_ms - now_ms)
+
+
+def _round_size(group: Group) -> int:
+    return min(group.spec.max_moves or MOVES_AT_ONCE, MOVES_AT_ONCE)
+
+
+def _doubtful(candidate: Candidate) -> bool:
+    """It may be dead or unfit. Better than no owner, but no reason to demote a live one."""
+    return candidate.silent or candidate.unheard
 
 
 def _ask(
@@ -94,7 +143,7 @@ def _taken_away(view: View, group: Group) -> Wanted | None:
         owned = _owned(group, session.handle)
         waiting = [slot for slot in owned if group.slots[slot].release is None]
         if waiting:
-            some = waiting[:MOVES_AT_ONCE]
+            some = waiting[: _round_size(group)]
             return _ask(view, group, some, Cause.REMOVED, "the member is removed")
         if not owned:
             what = "group was deleted" if group.deleting else "member was removed by an operator"
@@ -103,102 +152,101 @@ def _taken_away(view: View, group: Group) -> Wanted | None:
     return None
 
 
-def _drained(view: View, group: Group, turns: Turns) -> Wanted | bool:
-    """Slots leave drained members as soon as somebody else can have them. True: it is another
-    group's turn to leave the place."""
+def _drained(view: View, group: Group, turns: Turns) -> Plan:
+    """Slots leave drained members as soon as somebody else can have them."""
     state = view.state
     for handle in {slot.owner: None for slot in group.slots if slot.owner != NOBODY}:
         session = state.sessions[handle]
         member = state.members[group.name][session.member]
-        place = next(
-            (
-                p
-                for p in (f"zone:{session.zone}", f"region:{session.region}")
-                if p in state.closed_places
-            ),
-            "",
-        )
+        place = closed_place(state, session)
         if not member.drained and not place:
             continue
-        slots = [slot for slot in _owned(group, handle) if group.slots[slot].release is None]
-        slots = slots[:MOVES_AT_ONCE]
-        if slots and _successor(view, group, session) is not None:
-            if place and not member.drained and not turns.may_leave(view, group.name):
-                return True
-            why = f"{place.replace(':', ' ')} is drained" if place else "the member is drained"
-            return _ask(view, group, slots, Cause.DRAINED, why)
-    return False
+        doubtful = frozenset(c.session.handle for c in view.candidates(group) if _doubtful(c))
+        free = dict.fromkeys(_owned(group, handle)[: _round_size(group)], Cause.DRAINED)
+        grants = choose(view, group, free, without=doubtful | {handle}).grants
+        if not grants:
+            return None, RECHECK_MS if doubtful else None
+        if not member.drained and not turns.may_leave(view, group.name):
+            return None, AGAIN_MS
+        why = f"{place.replace(':', ' ')} is drained" if place else "the member is drained"
+        return _ask(view, group, [grant.slot for grant in grants], Cause.DRAINED, why), None
+    return None, None
 
 
-def _successor(view: View, group: Group, owner: Session) -> Session | None:
-    """Who would be first if this owner were not there."""
-    ranking = rank(view.state, group, view.candidates(group, frozenset({owner.handle})))
-    return ranking.accepted[0] if ranking.accepted else None
+def _standbys(view: View, group: Group) -> tuple[Candidate, ...]:
+    """The eligible successors of the only slot's owner, best first."""
+    return rank_for(view, group, [SlotIndex(0)], frozenset({group.slots[0].owner})).fit
 
 
-def _unwell(view: View, group: Group) -> Wanted | None:
-    """A failed or degraded primary is moved only if a healthy member stands by."""
-    slot = group.slots[0]
-    owner = view.state.sessions.get(slot.owner)
-    if owner is None or slot.release is not None:
-        return None
+def _unwell(view: View, group: Group) -> Plan:
+    """A failed or degraded primary is moved only if a healthier member stands by."""
+    owner = view.state.sessions[group.slots[0].owner]
     report = view.reports.get(owner.handle, UNHEARD)
     if report.health == HEALTHY:
-        return None
-    next_one = _successor(view, group, owner)
-    if next_one is None or view.reports.get(next_one.handle, UNHEARD).health >= report.health:
-        return None
-    word = "failed" if report.health > 1 else "degraded"
+        return None, None
+    healthier = [c for c in _standbys(view, group) if c.report.health < report.health]
+    if not healthier:
+        return None, None
+    if _doubtful(healthier[0]):
+        return None, RECHECK_MS
+    health = "failed" if report.health > 1 else "degraded"
     detail = f": {report.detail}" if report.detail else ""
-    reason = f"{owner.member} reports itself {word}{detail}"
-    return _ask(view, group, [SlotIndex(0)], Cause.UNHEALTHY, reason, [next_one.member])
+    reason = f"{owner.member} reports itself {health}{detail}"
+    to = healthier[0].session.member
+    return _ask(view, group, [SlotIndex(0)], Cause.UNHEALTHY, reason, [to]), None
 
 
 def _failback(
-    view: View, group: Group, better_ms: MutableMapping[GroupName, MonoMs]
-) -> tuple[Wanted | None, int | None]:
+    view: View, group: Group, timers: Timers, known: tuple[Handle, MonoMs] | None
+) -> Plan:
     """Back to a member of higher priority, once it has been fit for the hold time."""
-    slot = group.slots[0]
-    owner = view.state.sessions.get(slot.owner)
-    if group.spec.failback != Failback.WHEN_HEALTHY or owner is None or slot.release is not None:
+    if group.spec.failback != Failback.WHEN_HEALTHY:
         return None, None
-    best = _successor(view, group, owner)
-    if (
-        best is None
-        or best.priority <= owner.priority
-        or view.reports.get(best.handle, UNHEARD).health != HEALTHY
-    ):
-        better_ms.pop(group.name, None)
+    owner = view.state.sessions[group.slots[0].owner]
+    healthy = [c for c in _standbys(view, group) if c.report.health == HEALTHY]
+    best = max(healthy, key=lambda c: (c.session.priority, -c.session.handle), default=None)
+    if best is None or best.session.priority <= owner.priority:
         return None, None
-    now_ms = view.leases.now_ms
-    left_ms = better_ms.setdefault(group.name, now_ms) + group.spec.failback_hold_ms - now_ms
+    now_ms, to = view.leases.now_ms, best.session
+    since_ms = known[1] if known and known[0] == to.handle else now_ms
+    timers.failback = (to.handle, since_ms)
+    left_ms = since_ms + group.spec.failback_hold_ms - now_ms
     if left_ms > 0:
         return None, left_ms
-    del better_ms[group.name]
-    reason = f"{best.member} has priority {best.priority} and is fit again"
-    return _ask(view, group, [SlotIndex(0)], Cause.FAILBACK, reason, [best.member]), None
+    behind = group.spec.by_progress and best.report.progress < healthy[0].report.progress
+    if behind or best.young or _doubtful(best):
+        return None, RECHECK_MS
+    reason = f"{to.member} has priority {to.priority} and is fit again"
+    return _ask(view, group, [SlotIndex(0)], Cause.FAILBACK, reason, [to.member]), None
 
 
-def _rebalance(view: View, group: Group) -> Wanted | None:
+def _rebalance(view: View, group: Group) -> Plan:
     """Active-active: members above their share give to those below theirs."""
-    if any(slot.owner == NOBODY for slot in group.slots):
-        return None
-    room = min(group.spec.max_moves or MOVES_AT_ONCE, MOVES_AT_ONCE)
-    ranking = rank(view.state, group, view.candidates(group))
-    healthy = [s for s in ranking.accepted if view.reports.get(s.handle, UNHEARD).health == HEALTHY]
+    # Ranked without their loads: a member at its capacity has a share, too.
+    candidates = view.candidates(group)
+    ranking = rank(view.state, group, candidates, furthest=view.furthest(group))
+    healthy = [c for c in ranking.fit if c.report.health == HEALTHY]
+    if any(c.unheard for c in healthy):
+        return None, RECHECK_MS
+    ready = [c for c in [c for c in healthy if not c.young] or healthy if not c.silent]
     slots_of: dict[Handle, list[SlotIndex]] = {}
     for place, slot in enumerate(group.slots):
         slots_of.setdefault(slot.owner, []).append(SlotIndex(place))
-    seats = [Seat(s.handle, s.weight, s.capacity) for s in healthy]
-    fit = {seat.handle for seat in seats}
-    stranded = [slot for owner, slots in slots_of.items() if owner not in fit for slot in slots]
+    seats = [Seat(c.session.handle, c.session.weight, c.session.capacity) for c in ready]
+    # An owner that only lags, is silent or is young gets no more slots, but keeps its own.
+    stranded = [
+        slot
+        for c in candidates
+        if c.report.health != HEALTHY or not eligible(view.state, c.session)
+        for slot in slots_of.get(c.session.handle, ())
+    ]
     if stranded and seats:
         counts = {handle: len(slots) for handle, slots in slots_of.items()}
-        moves = list(spread(stranded, counts, seats).items())[:room]
+        moves = list(spread(stranded, counts, seats).items())[: _round_size(group)]
     else:
-        moves = surplus(slots_of, seats)[:room]
+        moves = surplus(slots_of, seats)[: _round_size(group)]
     if not moves:
-        return None
+        return None, RECHECK_MS if len(ready) < len(healthy) else None
     return _ask(
         view,
         group,
@@ -206,4 +254,4 @@ def _rebalance(view: View, group: Group) -> Wanted | None:
         Cause.REBALANCED,
         "slots are shared out by weight",
         [view.state.sessions[to].member for _, to in moves],
-    )
+    ), None

@@ -110,6 +110,7 @@ def surplus(
     ]
     off_by = max((abs(owned[s.handle] - wanted[s.handle]) for s in seats), default=0)
     idle = any(owned[s.handle] == 0 and wanted[s.handle] > 0 for s in seats)
-    if off_by <= 1 and not idle:
+    overloaded = any(0 < s.capacity < owned[s.handle] for s in seats)
+    if off_by <= 1 and not idle and not overloaded:
         return []
     return list(zip(givers, takers, strict=False))

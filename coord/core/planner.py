@@ -11,12 +11,13 @@ what changed, not what exists.
 """
 
 import heapq
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
 from coord.core import moves
-from coord.core.choice import Choice, choose, paused
+from coord.core.choice import ORDERED, Choice, choose, must_hold, paused
 from coord.core.commands import Command, Ending, EndQuiet, Reasoning, SetPause, Transfer
 from coord.core.events import (
     Ended,
@@ -36,6 +37,8 @@ from coord.core.view import View
 
 RETRY_MS = 500
 """A decision that was neither applied nor refused by then is made again."""
+REPORT_DELAY_MS = 50
+"""New progress is looked at after this long, so that busy members cause few passes."""
 GROUPS_AT_ONCE = 50
 """Looked at in one pass: some ms of work. Then heartbeats get their turn, and what was decided goes
 its way, before the next fifty."""
@@ -65,8 +68,7 @@ class Planner:
         self._vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
         self._more_expired = False
         """The last pass left some for the next one."""
-        self._better_ms: dict[GroupName, MonoMs] = {}
-        """Since when a group has had a member to fail back to."""
+        self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
         self._quiet_until_ms: MonoMs | None = None
 
     # ---- what happened ----
@@ -105,6 +107,10 @@ class Planner:
         self._dirty[group] = None
         self._decided_ms.pop(group, None)
 
+    def progressed(self, group: GroupName, now_ms: MonoMs) -> None:
+        """A member's progress has changed, and with it perhaps who is eligible."""
+        self._alarm(MonoMs(now_ms + REPORT_DELAY_MS), group)
+
     def _note_slots(self, view: View, group: Group, slots: Iterable[int]) -> None:
         now_ms = view.leases.now_ms
         for place in slots:
@@ -112,7 +118,7 @@ class Planner:
             if place >= len(group.slots):
                 continue
             state = group.slots[place]
-            if state.owner == NOBODY:
+            if state.owner == NOBODY and not view.state.quiet_ms:
                 self._vacant_ms.setdefault((group.name, slot), now_ms)
             else:
                 self._vacant_ms.pop((group.name, slot), None)
@@ -140,6 +146,7 @@ class Planner:
             group = view.state.groups.get(name)
             if group is None:
                 self._decided_ms.pop(name, None)
+                self._timers.pop(name, None)
                 continue
             if (decided_ms := self._decided_ms.get(name)) is not None:
                 if now_ms < decided_ms + RETRY_MS:
@@ -225,17 +232,12 @@ class Planner:
         """Adds successors to endings and releases: the old owner's end and the new one's grant are
         one entry."""
         state = view.state
-        ended = frozenset(ending.handle for ending in command.endings)
-        free: dict[GroupName, list[tuple[SlotIndex, Handle]]] = {}
-        causes: dict[GroupName, Cause] = {}
-        for ending in command.endings:
-            session = state.sessions.get(ending.handle)
-            if session is None:
-                continue
-            for place, slot in enumerate(state.groups[session.group].slots):
-                if slot.owner == ending.handle:
-                    free.setdefault(session.group, []).append((SlotIndex(place), slot.owner))
-                    causes[session.group] = slot.release.cause if slot.release else ending.cause
+        ended = {ending.handle: ending.cause for ending in command.endings}
+        free: dict[GroupName, dict[SlotIndex, Cause]] = {}
+        for name in {state.sessions[h].group: None for h in ended if h in state.sessions}:
+            for place, slot in enumerate(state.groups[name].slots):
+                if slot.owner in ended:
+                    free.setdefault(name, {})[SlotIndex(place)] = ended[slot.owner]
         for release in command.releases:
             session = state.sessions.get(release.handle)
             slots = state.groups[session.group].slots if session else ()
@@ -243,17 +245,17 @@ class Planner:
                 continue
             slot = slots[release.slot]
             if (slot.owner, slot.term) == (release.handle, release.term):
-                free.setdefault(session.group, []).append((release.slot, slot.owner))
-                causes[session.group] = slot.release.cause if slot.release else Cause.RELEASED
+                free.setdefault(session.group, {})[release.slot] = Cause.RELEASED
         grants, reasons = list(command.grants), list(command.reasons)
-        for name, slots_free in free.items():
-            group, cause = state.groups[name], causes[name]
-            choice = self._choose(view, group, slots_free, ended, cause)
+        for name, causes in free.items():
+            group = state.groups[name]
+            choice = self._choose(view, group, causes, frozenset(ended))
             grants += choice.grants
-            released = next((group.slots[s].release for s, _ in slots_free), None)
-            waited_ms = self._releases.waited_ms(
-                group, [slot for slot, _ in slots_free], view.leases.now_ms
-            )
+            # If any slot was lost without a request, the transition is a failover.
+            first = min(causes, key=lambda place: group.slots[place].release is not None)
+            released = group.slots[first].release
+            cause = released.cause if released else causes[first]
+            waited_ms = self._releases.waited_ms(group, causes, view.leases.now_ms)
             reasons.append(
                 Reasoning(
                     group=name,
@@ -262,7 +264,7 @@ class Planner:
                     decide_ms=waited_ms,
                     evidence=_evidence(
                         cause,
-                        _silence_told(view, slots_free, detect_ms),
+                        _silence_told(view, ended, detect_ms),
                         choice,
                         released.reason if released else "",
                     ),
@@ -273,19 +275,14 @@ class Planner:
         return replace(command, grants=tuple(grants), reasons=tuple(reasons), at_ms=view.wall_ms)
 
     def _choose(
-        self,
-        view: View,
-        group: Group,
-        free: list[tuple[SlotIndex, Handle]],
-        ended: frozenset[Handle],
-        cause: Cause,
+        self, view: View, group: Group, free: dict[SlotIndex, Cause], ended: frozenset[Handle]
     ) -> Choice:
-        if group.spec.hold_ms and cause == Cause.EXPIRED:
+        if any(must_hold(group, cause) for cause in free.values()):
             return Choice(waiting=f"held back for {group.spec.hold_ms} ms, as the group asks")
-        wanted = [(slot, owner) for slot, owner in free if slot < group.spec.slots]
+        wanted = {slot: cause for slot, cause in free.items() if slot < group.spec.slots}
         if group.deleting or not wanted:
             return Choice(waiting="the slot is being taken away")
-        return choose(view, group, wanted, ended=ended, cause=cause)
+        return choose(view, group, wanted, ended=ended)
 
     # ---- one group ----
 
@@ -306,45 +303,55 @@ class Planner:
         vacant = self._vacant(view, group)
         if vacant:
             return vacant
-        decision, again_ms = moves.wanted(view, group, self._better_ms, self._turns)
+        decision, again_ms = moves.wanted(view, group, self._timers[group.name], self._turns)
         if again_ms is not None:
             self._alarm(MonoMs(now_ms + again_ms), group.name)
         return [Decision(*decision)] if decision else []
 
     def _vacant(self, view: View, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms
-        free: list[tuple[SlotIndex, Handle]] = []
+        if group.deleting or view.state.quiet_ms:
+            return []
+        free: dict[SlotIndex, Cause] = {}
         since_ms = now_ms
         for place, slot in enumerate(group.slots[: group.spec.slots]):
-            if slot.owner != NOBODY or group.deleting:
+            if slot.owner != NOBODY:
                 continue
             vacant_ms = self._vacant_ms.setdefault((group.name, SlotIndex(place)), now_ms)
-            if slot.vacant_cause == Cause.EXPIRED and now_ms < vacant_ms + group.spec.hold_ms:
+            if must_hold(group, slot.vacant_cause) and now_ms < vacant_ms + group.spec.hold_ms:
                 self._alarm(MonoMs(vacant_ms + group.spec.hold_ms), group.name)
                 continue
-            free.append((SlotIndex(place), NOBODY))
+            free[SlotIndex(place)] = slot.vacant_cause or Cause.VACANT
             since_ms = min(since_ms, vacant_ms)
         if not free:
             return []
-        first = group.slots[free[0][0]]
-        cause = first.vacant_cause or Cause.VACANT
-        choice = choose(view, group, free, cause=cause)
+        choice = choose(view, group, free)
         if not choice.grants:
-            if group.spec.max_failovers and choice.waiting:
+            if any(candidate.unheard for candidate in view.candidates(group)):
+                self._alarm(MonoMs(now_ms + REPORT_DELAY_MS), group.name)
+            elif group.spec.max_failovers:
                 self._alarm(MonoMs(now_ms + 1000), group.name)
             return []
-        to = view.state.sessions[choice.grants[0].to]
-        evidence = "a member became fit for a slot that nobody had"
-        if first.term == 0:
-            evidence = "the first owner"
-        elif to.member == first.last_member:
-            cause, evidence = Cause.VACANT, "the last owner came back"
+        moved = [
+            grant.slot
+            for grant in choice.grants
+            if group.slots[grant.slot].last_member not in ("", view.state.sessions[grant.to].member)
+        ]
+        first = group.slots[moved[0] if moved else choice.grants[0].slot]
+        cause, actor = Cause.VACANT, ""
+        if not moved:
+            evidence = "the last owner came back" if first.term else "the first owner"
+        elif first.request and first.request.cause in ORDERED:
+            cause, evidence, actor = first.request.cause, first.request.reason, first.request.actor
+        else:
+            cause, evidence = free[moved[0]], "a member became fit for a slot that nobody had"
         reason = Reasoning(
             group=group.name,
             cause=cause,
             detect_ms=first.vacant_detect_ms,
             decide_ms=now_ms - since_ms,
             evidence=evidence,
+            actor=actor,
             verdicts=choice.verdicts[:VERDICTS_TOLD],
         )
         command = Transfer(grants=choice.grants, reasons=(reason,), at_ms=view.wall_ms)
@@ -355,9 +362,9 @@ VERDICTS_TOLD = 16
 """Candidates named in a transition: the history holds two hundred of them a group."""
 
 
-def _silence_told(view: View, free: Sequence[tuple[SlotIndex, Handle]], detect_ms: int) -> str:
+def _silence_told(view: View, owners: Iterable[Handle], detect_ms: int) -> str:
     """With what was seen at the silent owners' addresses, if anybody looked."""
-    seen = {view.probes[owner].told: None for _, owner in free if owner in view.probes}
+    seen = {view.probes[owner].told: None for owner in owners if owner in view.probes}
     return "; ".join([f"no heartbeat for {detect_ms} ms", *list(seen)[:4]])
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from coord.core.commands import Command, Refuse
-from coord.core.ids import NOBODY, GroupName, MonoMs, SlotIndex
+from coord.core.ids import NOBODY, GroupName, Handle, MonoMs, SlotIndex
 from coord.core.state import Group, Slot
 from coord.core.view import View
 
@@ -30,7 +30,7 @@ class Releases:
     def overdue(self, view: View, group: Group) -> tuple[Sequence[tuple[Command, str]], int | None]:
         """Owners that did not release in time: their sessions are refused, and end. Also tells when
         the next one's time is up."""
-        found: list[tuple[Command, str]] = []
+        found: dict[Handle, tuple[Command, str]] = {}
         now_ms, next_ms = view.leases.now_ms, None
         for place, slot in enumerate(group.slots):
             if slot.release is None or slot.owner == NOBODY:
@@ -38,7 +38,7 @@ class Releases:
             asked_ms = self.note(group.name, SlotIndex(place), slot, now_ms)
             due_ms = MonoMs(asked_ms + group.spec.release_timeout_ms)
             session = view.state.sessions[slot.owner]
-            if session.refused:
+            if session.refused or slot.owner in found:
                 continue
             if now_ms < due_ms:
                 next_ms = due_ms if next_ms is None else min(next_ms, due_ms)
@@ -48,10 +48,10 @@ class Releases:
                 f"{group.spec.release_timeout_ms} ms of being asked"
             )
             command = Refuse(handle=slot.owner, reason=reason, at_ms=view.wall_ms)
-            found.append((command, f"{group.name}/{session.member} {reason}: refused"))
+            found[slot.owner] = (command, f"{group.name}/{session.member} {reason}: refused")
         if len(self._asked_ms) > self._most:
             self._forget_answered(view)
-        return found, next_ms
+        return list(found.values()), next_ms
 
     def _forget_answered(self, view: View) -> None:
         groups = view.state.groups

@@ -10,16 +10,19 @@ over, and two things keep the new cluster's apart from it:
   acknowledged has run out. It counts from when the new cluster has a leader, and from the beginning
   again with each further one: too long is safe.
 
+What the backup says about the members' data is stale as well: see `restore_objection`.
+
 It presumes that the lost cluster is stopped, or it would go on granting.
 """
 
 from dataclasses import replace
 
 from coord.core.commands import EndQuiet
-from coord.core.ids import TERM_COUNTER_BITS, LogIndex, WallMs
+from coord.core.ids import NOBODY, TERM_COUNTER_BITS, LogIndex, WallMs
 from coord.core.leases import judge_wait_ms
 from coord.core.nodes import Roster
-from coord.core.state import Cause, Outcome, State
+from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, State
+from coord.core.view import View
 from coord.core.working import Working
 
 EPOCH_START_MS = 1_735_689_600_000
@@ -72,9 +75,51 @@ def restored(state: State, cluster_id: str, epoch: int, *, cluster_name: str = "
         work.end(session, Cause.RESTORED)
     work.audit("", "restore", cluster_id, f"from a backup of '{former.cluster_id}'")
     work.finish()
+    new.groups = {group.name: _without_stale_facts(group) for group in new.groups.values()}
     # A retry must not be told of a session that has ended here.
     new.requests = {wish: told for wish, told in new.requests.items() if not told.handle}
     return new
+
+
+def _without_stale_facts(group: Group) -> Group:
+    """Any slot may have had another owner since the backup, and any standby may have fallen
+    behind."""
+    slots = tuple(
+        replace(slot, vacant_cause=Cause.RESTORED, vacant_request=None) if slot.term else slot
+        for slot in group.slots
+    )
+    return replace(group, slots=slots, heirs=UNKNOWN_HEIRS if group.heirs or group.data else ())
+
+
+def restore_objection(view: View, group: Group) -> str:
+    """Why, because of a restore, this group gets no primary by itself; empty: it may."""
+    state = view.state
+    if state.quiet_ms:
+        return "restored from a backup: the lost cluster's leases must run out first"
+    if not state.settings.epoch or any(slot.owner != NOBODY for slot in group.slots):
+        return ""
+    first_term = state.settings.epoch << TERM_COUNTER_BITS
+    stale = 0 < max(slot.term for slot in group.slots) < first_term
+    command = f"coordctl failover {group.name} --to MEMBER"
+    if group.heirs == UNKNOWN_HEIRS or (stale and (group.heirs or group.data)):
+        # Progress cannot decide this: positions on histories that diverged are not comparable.
+        return (
+            f"restored from a backup, which cannot say who has every commit; find the member that "
+            f"was primary last, then: {command}"
+        )
+    if stale and group.spec.max_lag:
+        unused = view.furthest(group) < 0
+        compared = {
+            c.session.member
+            for c in view.candidates(group)
+            if c.report.progress >= 0 or c.session.nofailover or (unused and not c.unheard)
+        }
+        if missing := sorted(state.members[group.name].keys() - compared):
+            return (
+                f"restored from a backup, and max_lag cannot be checked without the progress of "
+                f"{', '.join(missing[:8])}; start what is missing, or: {command}"
+            )
+    return ""
 
 
 def end_quiet(work: Working, command: EndQuiet) -> Outcome:

@@ -103,6 +103,13 @@ class Slot:
     vacant_detect_ms: int = 0
     """If the last owner left without a successor: how long its end took to detect."""
     release: ReleaseRequest | None = None
+    vacant_request: ReleaseRequest | None = None
+    """The last owner's `release`, kept until the next grant. From feature level 3."""
+
+    @property
+    def request(self) -> ReleaseRequest | None:
+        """The handover that the next grant completes."""
+        return self.release or self.vacant_request
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -252,7 +259,9 @@ class Group:
     """Which data the members share (a database's own identifier), as the first primary said."""
     heirs: tuple[MemberId, ...] = ()
     """Who has all that the primary promised to keep, the one who says so first: nobody else may
-    follow it. Empty: anybody may."""
+    follow it. Empty: anybody may. After a restore: UNKNOWN_HEIRS."""
+    progress: int = 0
+    """With `max_lag`: the last progress that its owners reported; 0: none. From feature level 3."""
     created_at_ms: WallMs = WallMs(0)
 
 
@@ -283,6 +292,11 @@ class Audit:
     """Digest of the entry before (see `core.audit`): none can be changed or left out unseen."""
 
 
+GRANT_RULES_LEVEL = 3
+"""From this feature level, apply checks capacities and handover targets, and records progress."""
+UNKNOWN_HEIRS = (MemberId("(unknown)"),)
+"""No member can have this name, so none is promotable until an owner sets the list again. Nodes
+and agents of every version read it that way."""
 MOVES_TOLD = 64
 """A transition of a ten-thousand-slot group is recorded by its first moves and their number."""
 HISTORY_PER_GROUP = 200

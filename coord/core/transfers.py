@@ -1,15 +1,28 @@
 """Commands by which authority begins, ends and moves."""
 
+from collections import Counter
+from collections.abc import Iterable
 from dataclasses import replace
 
-from coord.core.commands import AskRelease, Grant, Open, SetHeirs, Transfer
+from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning, SetHeirs, Transfer
 from coord.core.events import ReleaseAsked
-from coord.core.ids import NOBODY, GroupName, SlotIndex, Term
-from coord.core.state import Cause, Outcome, ReleaseRequest, Session, State
+from coord.core.ids import NOBODY, GroupName, Handle, SlotIndex, Term
+from coord.core.state import (
+    GRANT_RULES_LEVEL,
+    UNKNOWN_HEIRS,
+    Cause,
+    Group,
+    Outcome,
+    ReleaseRequest,
+    Session,
+    State,
+)
 from coord.core.working import Working, rejected
 
 SESSIONS_MAX = 200_000
 """Live sessions in one cluster: at 1 KB each the state stays in memory and snapshots in seconds."""
+GRANTS_PER_ENTRY = 3_000
+"""With the longest group name, and a release of every slot beside them, these fit into 1 MiB."""
 
 
 def open_session(work: Working, command: Open) -> Outcome:
@@ -49,6 +62,22 @@ def open_session(work: Working, command: Open) -> Outcome:
     )
 
 
+def split(command: Transfer) -> list[Transfer]:
+    """The command as log entries of bounded size. The first has all endings and releases; the
+    others grant slots that it has vacated, and do nothing if it has not."""
+    grants = command.grants
+    parts = [replace(command, grants=grants[:GRANTS_PER_ENTRY])]
+    # Not the original cause: one failover must count once.
+    reasons = tuple(
+        Reasoning(group=reason.group, cause=Cause.VACANT, evidence="continues the last transition")
+        for reason in command.reasons
+    )
+    for start in range(GRANTS_PER_ENTRY, len(grants), GRANTS_PER_ENTRY):
+        some = [replace(g, judged_owner=NOBODY) for g in grants[start : start + GRANTS_PER_ENTRY]]
+        parts.append(Transfer(grants=tuple(some), reasons=reasons, at_ms=command.at_ms))
+    return parts
+
+
 def transfer(work: Working, command: Transfer) -> Outcome:
     """Releases, then endings, then grants. Each checks for itself that all is as it was judged."""
     state = work.state
@@ -75,9 +104,10 @@ def transfer(work: Working, command: Transfer) -> Outcome:
         work.end(session, ending.cause)
 
     granted = Term(0)
+    owned: dict[GroupName, Counter[Handle]] = {}
     for grant in command.grants:
         if judged[grant.group, grant.slot] == (grant.judged_term, grant.judged_owner):
-            granted = _grant(work, grant) or granted
+            granted = _grant(work, grant, owned) or granted
     _audit_order(work, command)
     return Outcome(term=granted)
 
@@ -93,8 +123,9 @@ def _audit_order(work: Working, command: Transfer) -> None:
                 work.audit(reason.actor, what, reason.group, reason.evidence)
 
 
-def _grant(work: Working, grant: Grant) -> Term | None:
-    """Grants if the slot is free by now and the successor may have it."""
+def _grant(work: Working, grant: Grant, owned: dict[GroupName, Counter[Handle]]) -> Term | None:
+    """Grants if the slot is free by now and the successor may have it. `owned` caches, for one
+    entry, how many slots the sessions with a capacity own."""
     slot = work.slot(grant.group, grant.slot)
     group = work.state.groups.get(grant.group)
     to = work.state.sessions.get(work.successors.get(grant.to, grant.to))
@@ -106,20 +137,62 @@ def _grant(work: Working, grant: Grant) -> Term | None:
         return None
     if not grant.forced and not eligible(work.state, to):
         return None
+    if to.capacity and work.state.feature_level >= GRANT_RULES_LEVEL:
+        # Two decisions that were in flight together may each have counted on the same room.
+        if group.name not in owned:
+            owned[group.name] = Counter(one.owner for one in work.slots(group.name))
+        if at_capacity(to, owned[group.name][to.handle]):
+            return None
+        owned[group.name][to.handle] += 1
     return work.grant(grant.group, grant.slot, to)
 
 
 def eligible(state: State, session: Session) -> bool:
-    """By replicated facts alone: may slots be given to this session without an operator's word?"""
+    """By replicated facts alone: may this session get slots without being forced?"""
+    return not replicated_objection(state, session)
+
+
+def replicated_objection(
+    state: State, session: Session, load: int = 0, *, forced: bool = False
+) -> str:
+    """The part of `succession.objection_to` that apply can check, for a session that has `load`
+    slots. `forced`: only what an operator cannot overrule."""
     member = state.members[session.group][session.member]
-    return not (
-        session.nofailover
-        or session.refused
-        or disinherited(state, session)
-        or member.drained
-        or member.removing
-        or closed_place(state, session)
-    )
+    if session.refused:
+        return f"its session is refused ({session.refused})"
+    if member.removing:
+        return "it is being removed"
+    if at_capacity(session, load):
+        return f"it is at its capacity of {session.capacity}"
+    if forced:
+        return ""
+    if member.drained:
+        return f"it is drained ({member.drained})"
+    if place := closed_place(state, session):
+        return f"{place.replace(':', ' ')} is drained ({state.closed_places[place]})"
+    if disinherited(state, session):
+        if state.groups[session.group].heirs == UNKNOWN_HEIRS:
+            return "it may lack commits made after the backup that coord was restored from"
+        return "it may lack what the last primary promised to keep"
+    if session.nofailover:
+        return "it asked never to become primary (nofailover)"
+    return ""
+
+
+def at_capacity(session: Session, load: int) -> bool:
+    return 0 < session.capacity <= load
+
+
+def loads(state: State, group: Group, free: Iterable[SlotIndex] = ()) -> Counter[Handle]:
+    """How many slots each session owns or is being handed, not counting the `free` ones."""
+    slots = list(group.slots)
+    for place in sorted(set(free), reverse=True):
+        del slots[place]
+    found = Counter([slot.owner for slot in slots])
+    for member in [slot.release.to for slot in slots if slot.release]:
+        if (target := state.session_of(group.name, member)) is not None:
+            found[target.handle] += 1
+    return found
 
 
 def disinherited(state: State, session: Session) -> bool:
@@ -161,6 +234,7 @@ def ask_release(work: Working, command: AskRelease) -> Outcome:
     refusal: Outcome | None = None
     done = 0
     room = _room(work.state, command)
+    load: dict[GroupName, Counter[Handle]] = {}
     for asked in command.asked:
         slot = work.slot(asked.group, asked.slot)
         group = work.state.groups.get(asked.group)
@@ -189,6 +263,10 @@ def ask_release(work: Working, command: AskRelease) -> Outcome:
                 f"group '{asked.group}' moves no more than {group.spec.max_moves} slots at a time",
             )
             continue
+        if objection := _reserve_target(work.state, asked, load, forced=command.forced):
+            message = f"'{asked.to}' cannot take over '{asked.group}': {objection}"
+            refusal = rejected("Conflict", message)
+            continue
         if asked.group in room:
             room[asked.group] -= 1
         request = ReleaseRequest(
@@ -211,9 +289,27 @@ def ask_release(work: Working, command: AskRelease) -> Outcome:
     return Outcome()
 
 
+def _reserve_target(
+    state: State, asked: AskedRelease, load: dict[GroupName, Counter[Handle]], *, forced: bool
+) -> str:
+    """Counts the slot for its target in `load`, or returns why the target would be refused: that
+    may have changed since the leader checked it."""
+    if not asked.to or state.feature_level < GRANT_RULES_LEVEL:
+        return ""
+    target = state.session_of(asked.group, asked.to)
+    if target is None:
+        return "it is not live"
+    if asked.group not in load:
+        load[asked.group] = loads(state, state.groups[asked.group])
+    objection = replicated_objection(state, target, load[asked.group][target.handle], forced=forced)
+    if not objection:
+        load[asked.group][target.handle] += 1
+    return objection
+
+
 def _room(state: State, command: AskRelease) -> dict[GroupName, int]:
-    """How many more slots each group with a bound may have on the move. Only sharing out anew is
-    bound: a drain or an operator does not wait."""
+    """How many more slots each group with a bound may have on the move. Apply checks this for
+    rebalancing; the planner also bounds drains and removals."""
     if command.cause != Cause.REBALANCED or command.cancel:
         return {}
     groups = {asked.group: state.groups.get(asked.group) for asked in command.asked}

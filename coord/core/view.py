@@ -1,12 +1,12 @@
 """What a leader judges by: the replicated state, its own lease clock, and what members reported."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
-from coord.core.ids import GroupName, Handle, MonoMs, WallMs
+from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, WallMs
 from coord.core.leases import LeaseClock
-from coord.core.state import Group, State
-from coord.core.succession import Candidate, Probe, Report, candidates_of
+from coord.core.state import Group, Session, State
+from coord.core.succession import UNHEARD, Candidate, Probe, Report
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -18,20 +18,50 @@ class View:
     reports: Mapping[Handle, Report] = field(default_factory=dict)
     probes: Mapping[Handle, Probe] = field(default_factory=dict)
     """Where a group asks for it: what was seen last at each member's address."""
-    left_progress: Mapping[GroupName, int] = field(default_factory=dict)
-    """How far each group's last primary had come when its session ended, if it said so."""
+    owner_progress: Mapping[GroupName, int] = field(default_factory=dict)
+    """The last progress that each group's owners reported to this leader."""
+    reported: Container[Handle] | None = None
+    """Sessions whose report this leader has received, even an empty one. None: all."""
+    led_index: LogIndex = LogIndex(0)
+    """This leader's first log entry."""
     opened_ms: Mapping[Handle, MonoMs] = field(default_factory=dict)
     """When this leader saw each session begin, given a start grace; older ones are missing."""
     wall_ms: WallMs = WallMs(0)
 
     def candidates(self, group: Group, without: frozenset[Handle] = frozenset()) -> list[Candidate]:
-        now_ms = self.leases.now_ms
-        handles = [m.session for m in self.state.members.get(group.name, {}).values() if m.session]
-        return candidates_of(
-            self.state,
-            group,
-            self.reports,
-            {handle: self.leases.silent_ms(handle) for handle in handles},
-            {h: now_ms - self.opened_ms[h] for h in handles if h in self.opened_ms},
-            without,
-        )
+        """Every live session of the group except `without`."""
+        grace_ms = group.spec.start_grace_ms
+        return [
+            Candidate(
+                session=session,
+                report=self.reports.get(session.handle, UNHEARD),
+                silent_ms=self.leases.silent_ms(session.handle),
+                young=bool(grace_ms) and self._age_ms(session) < grace_ms,
+                unheard=self._unheard(group, session),
+            )
+            for member in self.state.members.get(group.name, {}).values()
+            if (session := self.state.sessions.get(member.session)) is not None
+            and session.handle not in without
+        ]
+
+    def furthest(self, group: Group) -> int:
+        """The highest progress among the live members and the last owner; -1: none is known."""
+        members = self.state.members.get(group.name, {}).values()
+        live = [self.reports.get(member.session, UNHEARD).progress for member in members]
+        recorded = group.progress if group.spec.max_lag and group.progress else -1
+        return max([self.owner_progress.get(group.name, recorded), *live])
+
+    def _age_ms(self, session: Session) -> int:
+        if session.handle in self.opened_ms:
+            return self.leases.now_ms - self.opened_ms[session.handle]
+        return self.wall_ms - session.opened_at_ms
+
+    def _unheard(self, group: Group, session: Session) -> bool:
+        """True for one lease at most: by then the session is renewed, or has expired."""
+        if self.reported is None or session.handle in self.reported:
+            return False
+        renewed_index, _ = self.state.renewed[session.handle]
+        if renewed_index > session.opened_index:
+            return renewed_index < self.led_index
+        # It has not sent any heartbeat. That matters only where progress decides a succession.
+        return bool(group.spec.max_lag or group.spec.by_progress) and group.slots[0].term != 0

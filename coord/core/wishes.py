@@ -1,11 +1,13 @@
 """What operators may ask for, checked against what is known: each raises a `Rejected` that says
 what stands against it, or returns the command that does it."""
 
-from coord.core.choice import choose
+from dataclasses import replace
+
+from coord.core.choice import choose, must_hold, rank_for
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex
 from coord.core.state import Cause, Group, Session, Slot
-from coord.core.succession import objection_to, rank
+from coord.core.transfers import loads, replicated_objection
 from coord.core.view import View
 from coord.errors import Conflict, NotFound
 
@@ -53,12 +55,33 @@ def _demand_authority(view: View, name: GroupName) -> None:
         )
 
 
-def objections(view: View, group: Group, session: Session) -> str:
-    """What stands against this member as owner; empty: nothing."""
-    candidates = view.candidates(group)
-    candidate = next(c for c in candidates if c.session.handle == session.handle)
-    furthest = max((c.report.progress for c in candidates), default=-1)
-    return objection_to(view.state, group.spec, candidate, furthest)
+def objections(view: View, group: Group, slot: SlotIndex, session: Session) -> str:
+    """What stands against this member as the slot's owner; empty: nothing."""
+    return rank_for(view, group, [slot]).objections.get(session.member, "")
+
+
+def _check_grantable(view: View, group: Group, slot: SlotIndex, target: Session) -> None:
+    """Raises Conflict for what an operator cannot overrule."""
+    load = loads(view.state, group, [slot])[target.handle]
+    objection = replicated_objection(view.state, target, load, forced=True)
+    if group.deleting:
+        raise Conflict(f"group '{group.name}' is being deleted", group=group.name)
+    if objection:
+        raise Conflict(
+            f"'{target.member}' cannot take over '{group.name}': {objection}; name another member",
+            group=group.name,
+            member=target.member,
+        )
+
+
+def _check_hold(view: View, group: Group, slot: Slot) -> None:
+    left_ms = group.spec.hold_ms - abs(view.wall_ms - slot.vacant_since_ms)
+    if must_hold(group, slot.vacant_cause) and left_ms > 0:
+        raise Conflict(
+            f"the hold of group '{group.name}' lasts another {left_ms} ms; try again then, or add "
+            f"--now if {slot.last_member} has certainly stopped",
+            group=group.name,
+        )
 
 
 def switchover(
@@ -86,7 +109,8 @@ def switchover(
         raise Conflict(f"'{to}' is primary of '{name}' already", group=name, member=to)
     if to:
         target = _live(view, group, to)
-        if objection := objections(view, group, target):
+        _check_grantable(view, group, slot, target)
+        if objection := objections(view, group, slot, target):
             raise Conflict(
                 f"'{to}' cannot take over '{name}': {objection}; if it must: "
                 f"coordctl failover {name} --to {to}",
@@ -94,7 +118,7 @@ def switchover(
                 member=to,
             )
     else:
-        ranking = rank(view.state, group, view.candidates(group, frozenset({owner.handle})))
+        ranking = rank_for(view, group, [slot], frozenset({owner.handle}))
         if not ranking.accepted:
             why = "; ".join(f"{v.member}: {v.reason}" for v in ranking.verdicts)
             raise Conflict(
@@ -134,7 +158,10 @@ def failover(
     owner = view.state.sessions.get(state.owner)
     if owner is not None and owner.handle == target.handle:
         raise Conflict(f"'{to}' is primary of '{name}' already", group=name, member=to)
-    losses = losses_by(view, group, target, owner, now)
+    _check_grantable(view, group, slot, target)
+    if not now:
+        _check_hold(view, group, state)
+    losses = losses_by(view, group, slot, target, owner, now)
     if owner is not None and not now:
         asked = AskedRelease(group=name, slot=slot, term=state.term, to=target.member)
         return AskRelease(
@@ -159,14 +186,16 @@ def failover(
     ]
     if owner is not None:
         # Its other slots, if any, are shared out as after any other end.
-        others = [
-            (SlotIndex(place), other.owner)
-            for place, other in enumerate(group.slots)
-            if other.owner == owner.handle and place != slot
-        ]
+        slots = list(group.slots)
+        slots[slot] = Slot(term=state.term, owner=target.handle)  # It counts towards its capacity.
+        others = {
+            SlotIndex(place): Cause.ASSERTED
+            for place, other in enumerate(slots[: group.spec.slots])
+            if other.owner == owner.handle
+        }
         if others:
-            ended = frozenset({owner.handle})
-            grants += choose(view, group, others, ended=ended, cause=Cause.ASSERTED).grants
+            after = replace(group, slots=tuple(slots))
+            grants += choose(view, after, others, ended=frozenset({owner.handle})).grants
     reasoning = Reasoning(
         group=name,
         cause=Cause.ASSERTED if owner else Cause.MANUAL,
@@ -183,17 +212,21 @@ def failover(
 
 
 def losses_by(
-    view: View, group: Group, target: Session, owner: Session | None = None, now: bool = False
+    view: View,
+    group: Group,
+    slot: SlotIndex,
+    target: Session,
+    owner: Session | None = None,
+    now: bool = False,
 ) -> list[str]:
     """What may be lost if `target` became primary, as far as anybody knows."""
     losses = []
-    if objection := objections(view, group, target):
+    if objection := objections(view, group, slot, target):
         losses.append(f"{target.member}: {objection}")
-    progress = [c.report.progress for c in view.candidates(group)]
-    progress.append(view.left_progress.get(group.name, -1))
+    furthest = view.furthest(group)
     own = view.reports[target.handle].progress if target.handle in view.reports else -1
-    if own >= 0 and max(progress) > own:
-        losses.append(f"{target.member} is {max(progress) - own} behind the furthest member")
+    if own >= 0 and furthest > own:
+        losses.append(f"{target.member} is {furthest - own} behind the furthest member")
     if owner is not None and now:
         silent_ms = view.leases.silent_ms(owner.handle)
         losses.append(

@@ -5,6 +5,7 @@ hundred of ten thousand slots must not copy the tuple a hundred times. So slots 
 here, and written back once, with one transition a group.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from coord.core import history
@@ -24,6 +25,7 @@ from coord.core.ids import (
 )
 from coord.core.state import (
     DEPARTED_KEPT,
+    GRANT_RULES_LEVEL,
     MOVES_TOLD,
     Audit,
     Cause,
@@ -66,6 +68,9 @@ class Working:
         slots = self._slots.get(group) or (found.slots if found else ())
         return slots[slot] if 0 <= slot < len(slots) else None
 
+    def slots(self, group: GroupName) -> Sequence[Slot]:
+        return self._slots.get(group) or self.state.groups[group].slots
+
     def put_slot(self, group: GroupName, slot: SlotIndex, new: Slot) -> None:
         if group not in self._slots:
             self._slots[group] = list(self.state.groups[group].slots)
@@ -78,6 +83,7 @@ class Working:
         if old is None:
             return
         self._causes.setdefault(group, cause)
+        keep_request = self.state.feature_level >= GRANT_RULES_LEVEL
         self.put_slot(
             group,
             slot,
@@ -88,6 +94,7 @@ class Working:
                 vacant_cause=cause,
                 vacant_detect_ms=self.reasons[group].detect_ms if group in self.reasons else 0,
                 release=None,
+                vacant_request=old.release if keep_request else None,
             ),
         )
 
@@ -162,8 +169,7 @@ class Working:
         state.handles.pop(session.id, None)
         state.renewed.pop(session.handle, None)
         group = state.groups[session.group]
-        slots = self._slots.get(session.group) or group.slots
-        for place, slot in enumerate(slots):
+        for place, slot in enumerate(self.slots(session.group)):
             if slot.owner == session.handle:
                 self.vacate(session.group, SlotIndex(place), cause)
         self.events.append(Ended(session, cause, session.refused))

@@ -53,8 +53,10 @@ class Gathering:
         """What that one said, if anything."""
         self._news: dict[Handle, None] = {}
         """Whose report the leader has not been told."""
+        self._unconfirmed: set[Handle] = set()
+        """Whose report was forwarded with a heartbeat that has not been applied since."""
         self._reminders: list[Handle] = []
-        """The same, where there is no hurry."""
+        """Like `_news`, where there is no hurry."""
 
     @property
     def waiting(self) -> bool:
@@ -84,7 +86,8 @@ class Gathering:
             raise _too_large()
         self._check(sequence)
         # Heartbeats that went to another node meanwhile may have said something else.
-        if self._heard.get(handle) != sequence - 1:
+        # And if the last heartbeat was lost on its way to the leader, so was its report.
+        if self._heard.get(handle) != sequence - 1 or handle in self._unconfirmed:
             self._news[handle] = None
         self.pending[handle] = self._heard[handle] = sequence
         known = self._reports.get(handle, UNHEARD)
@@ -134,6 +137,7 @@ class Gathering:
             beats.taken.add(handle=handle, slot=slot, term=term)
         for handle, sequence in self.pending.items():
             self._flight[handle] = (sequence, now_ms)
+        self._unconfirmed |= self._news.keys() & self.pending.keys()
         self.pending = {}
         self.strange = {}
         self.taken = []
@@ -148,12 +152,14 @@ class Gathering:
             for handles in sessions:
                 for handle in flight.keys() & handles:
                     del flight[handle]
+                    self._unconfirmed.discard(handle)
 
     def ended(self, handle: Handle) -> None:
         self._flight.pop(handle, None)
         self._heard.pop(handle, None)
         self._reports.pop(handle, None)
         self._news.pop(handle, None)
+        self._unconfirmed.discard(handle)
         self.pending.pop(handle, None)
 
     def recall(

@@ -7,17 +7,29 @@ no primary, and needs no second lease to be waited for either.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
 
-from coord.core.commands import Barrier, Command, Found, RaiseLevel, Taken, Transfer
-from coord.core.events import Ended, Event, GroupChanged, Moved, Opened, Passed
-from coord.core.ids import GroupName, Handle, MonoMs, NodeName, SessionId, SlotIndex, Term, WallMs
+from coord.core.commands import Barrier, Command, Found, RaiseLevel, Renew, Taken, Transfer
+from coord.core.events import Ended, Event, GroupChanged, Moved, NodesChanged, Opened, Passed
+from coord.core.ids import (
+    GroupName,
+    Handle,
+    LogIndex,
+    MonoMs,
+    NodeName,
+    SessionId,
+    SlotIndex,
+    Term,
+    WallMs,
+)
 from coord.core.leases import LeaseClock
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.planner import Planner
-from coord.core.state import Group, Session, Settings, State
+from coord.core.progress import OwnerProgress
+from coord.core.state import Group, Settings, State
 from coord.core.succession import UNHEARD, Probe, Report
+from coord.core.transfers import split
 from coord.core.view import View
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
@@ -68,7 +80,8 @@ class Judge:
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
         self._probes: dict[Handle, Probe] = {}
-        self._left_progress: dict[GroupName, int] = {}
+        self._progress = OwnerProgress()
+        self._led_index = LogIndex(0)
         self.sentences: list[str] = []
         """What was decided, for the log."""
         self.declined: list[tuple[Origin, str, CoordError]] = []
@@ -121,6 +134,7 @@ class Judge:
             if self._found_cluster(state, now_ms):
                 return []
             self.phase = Phase.ASKING
+            self._led_index = LogIndex(found.led_index)
             self._deadline_ms = now_ms + ASK_MS
             while self._early:
                 origin, beats = self._early.popleft()
@@ -143,7 +157,7 @@ class Judge:
         self._barriers.clear()
         self.reports.clear()
         self._probes.clear()
-        self._left_progress.clear()
+        self._progress = OwnerProgress()
         self._report_sequence.clear()
         self._opened_ms.clear()
         self._decided_ms.clear()
@@ -203,6 +217,10 @@ class Judge:
         self.reports[session.handle] = report
         if known is None or known.health != report.health:
             self.planner.touch(session.group)
+        if report.progress != (known or UNHEARD).progress:
+            self._progress.changed(session.group)
+            if state.groups[session.group].spec.max_lag:
+                self.planner.progressed(session.group, self._leases.now_ms)
 
     def note_probe(self, state: State, session: Handle, probe: Probe) -> None:
         if self.phase is Phase.JUDGING and session in state.sessions:
@@ -260,18 +278,24 @@ class Judge:
         for event in events:
             match event:
                 case Opened(session) if group := state.groups.get(session.group):
-                    if group.spec.start_grace_ms:
+                    if group.spec.start_grace_ms and self.phase is Phase.JUDGING:
                         self._opened_ms[session.handle] = self._leases.now_ms
                 case Ended(session, _, _):
-                    report = self.reports.pop(session.handle, UNHEARD)
-                    if session.handle in self._report_sequence and _was_primary(state, session):
-                        self._left_progress[session.group] = report.progress
+                    self.reports.pop(session.handle, None)
                     self._probes.pop(session.handle, None)
                     self._report_sequence.pop(session.handle, None)
                     self._opened_ms.pop(session.handle, None)
-                case GroupChanged(name) if name not in state.groups:
-                    self._left_progress.pop(name, None)
+                case GroupChanged(name) if name in self._progress.latest:
+                    if name in state.groups:
+                        self._progress.changed(name)
+                    else:
+                        del self._progress.latest[name]
+                case NodesChanged():  # The feature level may have been raised.
+                    for name in self._progress.latest:
+                        self._progress.changed(name)
                 case Moved(transition):
+                    if self.reports:
+                        self._progress.changed(transition.group)
                     since_ms = self._decided_ms.pop(transition.group, now_ms)
                     for move in transition.moves:
                         if move.new:
@@ -295,7 +319,9 @@ class Judge:
             leases=self._leases,
             reports=self.reports,
             probes=self._probes,
-            left_progress=self._left_progress,
+            owner_progress=self._progress.latest,
+            reported=self._report_sequence,
+            led_index=self._led_index,
             opened_ms=self._opened_ms,
             wall_ms=WallMs(self._wall_ms()),
         )
@@ -312,22 +338,26 @@ class Judge:
             self._raise_level(now_ms)
         asking = self.phase is Phase.ASKING
         if asking and (not self._silent or now_ms >= self._deadline_ms):
-            self._renew()
+            self._renew(state)
             self.phase = Phase.SETTLING
             self._repeat_ms = 0
         if self.phase is Phase.SETTLING:
             self._insist(Barrier(tokens=(self._raft_term,)), now_ms)
         if self._pool and (now_ms >= self._pool_due_ms or self._leases.due()):
-            self._renew()
+            self._renew(state)
         if self.phase is not Phase.JUDGING:
             return
+        # A request or an expiry may end an owner: its last progress must be in the log before.
+        if self._progress.pending and (self._requests or self._leases.due()):
+            self._record_progress(state)
         view = self.view(state)
         self._looked_ms = self._leases.now_ms
         self._complete_requests(view, now_ms)
         for decision in self.planner.plan(view):
             self.sentences.append(decision.sentence)
             self._note_decision(decision.command, now_ms)
-            self._propose(decision.command)
+            for part in _entries(decision.command):
+                self._propose(part)
 
     def _raise_level(self, now_ms: int) -> None:
         """Enables this version's rules once all nodes, voting or not, are known to support them."""
@@ -338,15 +368,22 @@ class Judge:
             self._raise_level_ms = now_ms + REPEAT_MS
             self._propose(RaiseLevel(level=FEATURE_LEVEL))
 
-    def _renew(self) -> None:
+    def _record_progress(self, state: State) -> None:
+        if progress := self._progress.take(state, self.reports):
+            self._propose(Renew(progress=progress))
+
+    def _renew(self, state: State) -> None:
         renew = self._pool.command()
         for start in range(0, max(1, len(renew.handles)), RENEW_MAX):
             end = start + RENEW_MAX
             taken = renew.taken if start == 0 else ()
-            part = type(renew)(
-                handles=renew.handles[start:end], sequences=renew.sequences[start:end], taken=taken
+            part = Renew(
+                handles=renew.handles[start:end],
+                sequences=renew.sequences[start:end],
+                taken=taken,
+                progress=self._progress.take(state, self.reports),
             )
-            if part.handles or part.taken:
+            if part.handles or part.taken or part.progress:
                 self._propose(part)
 
     def _complete_requests(self, view: View, now_ms: int) -> None:
@@ -357,8 +394,10 @@ class Judge:
                 if isinstance(command, Transfer) and not command.grants:
                     command = self.planner.complete(view, command)
                     self._note_decision(command, now_ms)
-                    data = encode_command(command)
-                self._engine.propose(data)
+                first, *rest = _entries(command)
+                self._engine.propose(encode_command(first) if isinstance(first, Transfer) else data)
+                for part in rest:
+                    self._propose(part)
             except ValueError as error:
                 wrong = InvalidArgument(f"not a command that this cluster knows: {error}")
                 self.declined.append((origin, request_id, wrong))
@@ -411,6 +450,5 @@ class Judge:
         return max(0, min(found)) if found else None
 
 
-def _was_primary(state: State, session: Session) -> bool:
-    group = state.groups.get(session.group)
-    return group is not None and group.slots[0].last_member == session.member
+def _entries(command: Command) -> Sequence[Command]:
+    return split(command) if isinstance(command, Transfer) else [command]

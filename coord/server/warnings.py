@@ -8,9 +8,10 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from coord.api.v1 import types_pb2
-from coord.core.choice import FAILOVERS
-from coord.core.ids import NOBODY
-from coord.core.state import FailoverMode, Group, State
+from coord.core.choice import FAILOVERS, recent_failovers
+from coord.core.ids import NOBODY, MemberId
+from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
+from coord.core.succession import FAILED, HEALTHY, Candidate, Report, objection_to
 from coord.server.drills import drills_noted
 from coord.wire.api import milliseconds
 
@@ -32,7 +33,7 @@ def group_warnings(
     should get what coord must not give away by itself."""
     if group.deleting:
         return ["being deleted: its owners were asked to release"]
-    found = [*_vacancy(state, group, wall_ms, proposal), *_standbys(group, members)]
+    found = [*_vacancy(state, group, wall_ms, proposal), *_standbys(state, group, members)]
     if group.pause is not None:
         until = "" if group.pause.until_ms else ", until an operator resumes it"
         why = f" ({group.pause.reason})" if group.pause.reason else ""
@@ -53,6 +54,11 @@ def _vacancy(state: State, group: Group, wall_ms: int, proposal: str) -> list[st
             f"no primary yet: restored from a backup, and the lost cluster's leases must run out "
             f"first ({wait_s} s from when the present leader began)"
         )
+        if group.heirs == UNKNOWN_HEIRS:
+            found.append(
+                f"after that, name the member that was primary last: "
+                f"coordctl failover {group.name} --to MEMBER"
+            )
     elif vacant:
         what = "no primary"
         if len(group.slots) > 1:
@@ -71,11 +77,7 @@ def _vacancy(state: State, group: Group, wall_ms: int, proposal: str) -> list[st
             )
     bound, window_ms = group.spec.max_failovers, group.spec.flap_window_ms
     if bound:
-        recent = sum(
-            1
-            for transition in state.history.get(group.name, ())
-            if transition.cause in FAILOVERS and transition.at_ms > wall_ms - window_ms
-        )
+        recent = recent_failovers(state, group, wall_ms)
         if recent >= bound:
             found.append(
                 f"{recent} failover{'s' * (recent > 1)} in {window_ms // 1000} s, the group's "
@@ -84,14 +86,14 @@ def _vacancy(state: State, group: Group, wall_ms: int, proposal: str) -> list[st
     return found
 
 
-def _standbys(group: Group, members: Sequence[types_pb2.Member]) -> list[str]:
+def _standbys(state: State, group: Group, members: Sequence[types_pb2.Member]) -> list[str]:
     """Would anybody take over? And would they survive what took the owner?"""
     owners = [member for member in members if member.slots]
-    fit = [m for m in members if m.role and fitness(m)]
-    standbys = [member for member in fit if not member.slots or len(group.slots) > 1]
     if not owners:
         return []
-    if len(standbys) < (1 if len(group.slots) == 1 else 2):
+    furthest = max((m.progress for m in members if m.HasField("progress")), default=-1)
+    standbys = [member for member in members if _eligible(state, group, member, furthest)]
+    if any(all(standby.id == owner.id for standby in standbys) for owner in owners):
         return ["no standby is fit: if the primary fails, nobody takes over"]
     zones = {member.zone for member in [*owners, *standbys]}
     if len(zones) == 1 and "" not in zones:
@@ -99,14 +101,17 @@ def _standbys(group: Group, members: Sequence[types_pb2.Member]) -> list[str]:
     return []
 
 
-def fitness(member: types_pb2.Member) -> bool:
-    """Could become primary, by what is known of it alone."""
-    return not (
-        member.drained
-        or member.nofailover
-        or member.state == "refused"
-        or member.health == types_pb2.HEALTH_FAILED
+def _eligible(state: State, group: Group, member: types_pb2.Member, furthest: int) -> bool:
+    """Whether it could be granted one more slot."""
+    session = state.session_of(group.name, MemberId(member.id))
+    if session is None:
+        return False
+    report = Report(
+        health=FAILED if member.health == types_pb2.HEALTH_FAILED else HEALTHY,
+        progress=member.progress if member.HasField("progress") else -1,
     )
+    candidate = Candidate(session=session, report=report, load=len(member.slots))
+    return not objection_to(state, group.spec, candidate, furthest)
 
 
 def _members_unwell(members: Iterable[types_pb2.Member]) -> list[str]:

@@ -70,6 +70,7 @@ def _may_wait(view: View, group: Group) -> bool:
         or spec.hold_ms
         or spec.max_failovers
         or spec.max_lag
+        or any(c.unheard or c.session.capacity for c in view.candidates(group))
     )
 
 

@@ -170,16 +170,16 @@ def asking_is_enough(patches: Patches) -> None:
 def drained_are_eligible(patches: Patches) -> None:
     """Neither the leader nor the entry itself asks whether somebody is drained."""
 
-    def blind(original: Callable[..., Any], state: State, *args: Any) -> Any:
+    def blind(original: Callable[..., Any], state: State, *args: Any, **named: Any) -> Any:
         members = {
             group: {name: replace(member, drained="") for name, member in known.items()}
             for group, known in state.members.items()
         }
         seen = state.copy()
         seen.members, seen.closed_places = dict(members), {}
-        return original(seen, *args)
+        return original(seen, *args, **named)
 
-    patches.around(transfers, "eligible", blind)
+    patches.around(transfers, "replicated_objection", blind)
     patches.around(succession, "objection_to", blind)
 
 

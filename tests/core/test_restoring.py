@@ -7,12 +7,14 @@ import pytest
 from coord.core import invariants, wishes
 from coord.core.audit import broken_at
 from coord.core.commands import Grant, Note, SetPause, Transfer
+from coord.core.explain import explain
 from coord.core.ids import NOBODY, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
 from coord.core.restoring import EPOCH_MAX, EPOCH_START_MS, epoch_at, restored
 from coord.core.state import Cause, State
 from coord.errors import Conflict
 from coord.wire.states import encode_state
 from tests.core.conftest import Rules
+from tests.core.test_transfers import name_heirs
 
 EPOCH = 1_000_000
 LONGEST_MS = 60_600
@@ -140,3 +142,67 @@ def test_who_declares_an_owner_dead_is_written_down(pair: Rules) -> None:
     assert pair.primary() == "b"
     last = pair.state.audit[-1]
     assert (last.actor, last.action) == ("ada", "failover, owner declared dead")
+
+
+def after_the_quiet_time(state: State, *members: str) -> Rules:
+    new = in_a_new_cluster(state)
+    for member in members:
+        new.join(member)
+    new.pass_ms(LONGEST_MS + 100, beating=members)
+    return new
+
+
+@pytest.mark.parametrize("heirs", [("a", "b"), ("a",), ()])
+@pytest.mark.parametrize("vacant", [False, True])
+def test_a_database_group_waits_for_an_operator(pair: Rules, heirs, vacant) -> None:
+    name_heirs(pair, *heirs)
+    if vacant:
+        pair.pass_ms(2000)
+    new = after_the_quiet_time(pair.state, "b", "a")
+    assert new.primary() == ""
+    account = explain(new.view, new.group)
+    assert "coordctl failover payments --to MEMBER" in account.proposal
+    assert "restored from a backup" in account.summary[0]
+    command, losses = wishes.failover(new.view, new.group, SlotIndex(0), "a", now=False)
+    assert "after the backup" in losses[0]
+    new.do(command)
+    assert new.primary() == "a"
+
+
+@pytest.mark.parametrize(("confirmed", "successor"), [(False, ""), (True, "b")])
+def test_a_standby_follows_only_once_the_new_primary_lists_it(pair, confirmed, successor) -> None:
+    name_heirs(pair, "a", "b")
+    new = after_the_quiet_time(pair.state, "a", "b")
+    new.do(wishes.failover(new.view, new.group, SlotIndex(0), "a", now=False)[0])
+    assert "b" not in new.state.groups[new.group].heirs, "the agent would take the list over"
+    if confirmed:
+        name_heirs(new, "a", "b")
+    new.pass_ms(1200, beating=["b"])
+    assert new.primary() == successor
+
+
+def test_max_lag_waits_for_the_progress_of_every_member(rules: Rules) -> None:
+    rules.create(max_lag=10)
+    rules.join("a")
+    rules.join("b")
+    rules.act()
+    new = after_the_quiet_time(rules.state, "a")
+    new.report("a", progress=5)
+    new.act()
+    assert new.primary() == ""
+    assert "the progress of b" in explain(new.view, new.group).proposal
+    new.join("b")
+    new.report("b", progress=1000)
+    new.act()
+    assert new.primary() == "b"
+
+
+def test_hold_counts_from_the_end_of_the_old_leases(rules: Rules) -> None:
+    rules.create(hold_ms=2000)
+    rules.join("a")
+    rules.act()
+    new = after_the_quiet_time(rules.state, "b")
+    new.pass_ms(1500, beating=["b"])
+    assert new.primary() == ""
+    new.pass_ms(600, beating=["b"])
+    assert new.primary() == "b"

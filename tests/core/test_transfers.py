@@ -1,9 +1,11 @@
-"""Who may follow an owner that promised to keep data."""
+"""Which sessions apply grants slots to."""
 
 from typing import Any
 
-from coord.core.commands import SetHeirs
-from coord.core.ids import MemberId, SlotIndex, Term
+import pytest
+
+from coord.core.commands import Grant, Refuse, SetHeirs, Transfer
+from coord.core.ids import NOBODY, MemberId, SlotIndex, Term
 from coord.core.state import Outcome
 
 
@@ -67,3 +69,17 @@ def test_a_group_keeps_the_data_that_its_first_owner_named(rules: Any) -> None:
     assert refused.error == "Conflict"
     assert "db-1" in refused.message
     assert rules.state.groups[rules.group].data == "db-1"
+
+
+@pytest.mark.parametrize("forced", [False, True])
+@pytest.mark.parametrize(("refused", "owner"), [(False, "a"), (True, "")])
+def test_a_session_refused_after_the_decision_gets_no_slot(rules, forced, refused, owner) -> None:
+    rules.create()
+    to = rules.join("a").handle
+    grant = Grant(
+        group=rules.group, slot=0, judged_term=0, judged_owner=NOBODY, to=to, forced=forced
+    )
+    if refused:
+        rules.do(Refuse(handle=to, reason="release timed out"))
+    rules.do(Transfer(grants=(grant,)))
+    assert rules.primary() == owner

@@ -42,3 +42,11 @@ def test_a_member_that_comes_back_from_another_node_is_reported_again() -> None:
     for sequence, news in ((1, {MEMBER: HEALTHY}), (2, {}), (4, {MEMBER: HEALTHY})):
         gathering.add(MEMBER, sequence, PLAIN, ())
         assert told(gathering) == news
+        gathering.written(0, [MEMBER])
+
+
+def test_a_report_is_repeated_until_its_heartbeat_is_applied() -> None:
+    gathering = Gathering()
+    for sequence in (1, 2):
+        gathering.add(MEMBER, sequence, ILL, ())
+        assert told(gathering) == {MEMBER: FAILED}

@@ -392,4 +392,4 @@ def test_a_leader_knows_how_young_members_are_where_there_is_a_start_grace(repli
     replicas.join(leader, "a")
     state = leader.replica.state
     (young,) = leader.replica.judge.view(state).candidates(state.groups["payments"])
-    assert young.age_ms < spec.start_grace_ms
+    assert young.young

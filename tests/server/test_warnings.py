@@ -148,3 +148,11 @@ def test_after_a_restore_it_is_told_what_is_waited_for(node: Any) -> None:
     node.create("g")
     node.state.quiet_ms = 60_600
     assert "restored from a backup" in warnings(node)[0]
+
+
+def test_a_standby_that_lags_too_much_does_not_count(node: Any) -> None:
+    node.create("g", max_lag=10)
+    for name, progress in (("a", 1000), ("b", 5)):
+        join(node, name)
+        node.said[node.state.session_of("g", name).handle] = Report(progress=progress)
+    assert warnings(node) == ["no standby is fit: if the primary fails, nobody takes over"]

@@ -111,15 +111,25 @@ class Taken(_message.Message):
     delay_ms: int
     def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ..., delay_ms: _Optional[int] = ...) -> None: ...
 
+class Progress(_message.Message):
+    __slots__ = ("handle", "progress")
+    HANDLE_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    handle: int
+    progress: int
+    def __init__(self, handle: _Optional[int] = ..., progress: _Optional[int] = ...) -> None: ...
+
 class Renew(_message.Message):
-    __slots__ = ("handles", "sequences", "taken")
+    __slots__ = ("handles", "sequences", "taken", "progress")
     HANDLES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCES_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     handles: _containers.RepeatedScalarFieldContainer[int]
     sequences: _containers.RepeatedScalarFieldContainer[int]
     taken: _containers.RepeatedCompositeFieldContainer[Taken]
-    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ...) -> None: ...
+    progress: _containers.RepeatedCompositeFieldContainer[Progress]
+    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ..., progress: _Optional[_Iterable[_Union[Progress, _Mapping]]] = ...) -> None: ...
 
 class Ending(_message.Message):
     __slots__ = ("handle", "cause", "renewed_index")

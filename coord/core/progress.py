@@ -1,0 +1,60 @@
+"""The last progress that each group's owners reported: what `max_lag` is measured against.
+
+It is needed when the owner is dead, perhaps together with the leader. So for groups with `max_lag`
+it is replicated (`Group.progress`), in the same log entry as the heartbeat that carried it.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from coord.core.commands import Progress
+from coord.core.ids import NOBODY, GroupName, Handle
+from coord.core.state import GRANT_RULES_LEVEL, State
+from coord.core.succession import UNHEARD, Report
+
+
+class OwnerProgress:
+    """A leader's record, which is ahead of the replicated one and covers all groups."""
+
+    def __init__(self) -> None:
+        self.latest: dict[GroupName, int] = {}
+        self._changed: dict[GroupName, None] = {}
+
+    @property
+    def pending(self) -> bool:
+        return bool(self._changed)
+
+    def changed(self, name: GroupName) -> None:
+        """The group's reports, owners or settings have changed."""
+        self._changed[name] = None
+
+    def take(self, state: State, reports: Mapping[Handle, Report]) -> tuple[Progress, ...]:
+        """Updates `latest`, and returns what has to be written to the log."""
+        found = []
+        changed, self._changed = self._changed, {}
+        for name in changed:
+            group = state.groups.get(name)
+            if group is None:
+                continue
+            owners = {slot.owner for slot in group.slots if slot.term}
+            reported = [(reports.get(owner, UNHEARD).progress, owner) for owner in owners]
+            progress, owner = max(reported, default=(-1, NOBODY))
+            if progress < 0:
+                continue
+            before = self.latest.get(name, group.progress)
+            if min(reported)[0] < 0:
+                # The owner that is gone, or has not reported, may have been the furthest.
+                progress = max(progress, before)
+            self.latest[name] = progress
+            replicated = group.spec.max_lag and state.feature_level >= GRANT_RULES_LEVEL
+            if replicated and not progress == before == group.progress:
+                found.append(Progress(handle=owner, progress=progress))
+        return tuple(found)
+
+
+def record_progress(state: State, reported: Progress) -> None:
+    """Applies one element of `Renew.progress`."""
+    session = state.sessions.get(reported.handle)
+    if session is not None:
+        group = state.groups[session.group]
+        state.groups[group.name] = replace(group, progress=reported.progress)
