@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import sys
+import time
 from contextlib import suppress
 
 import pytest
@@ -90,3 +91,34 @@ async def test_an_agent_works_while_its_state_disk_is_stalled(stage, tmp_path, m
             assert not (agent.folder / "state" / "wards.json").exists()
         finally:
             agent.process.kill()
+
+
+SLOW_HANDOFF = """
+import time
+from coord.agent.witness import Witness
+guard = Witness.guard
+def slow(self, group, member, holders, secret):
+    time.sleep(3 if secret else 0)
+    return guard(self, group, member, holders, secret)
+Witness.guard = slow
+"""
+
+
+async def test_a_slow_handoff_does_not_extend_the_lease(stage, cluster, until, monkeypatch):
+    async def lease_end_s():
+        asked_s = time.monotonic()
+        state = await agent.status()
+        return state.get("role") == "primary" and asked_s + state["lease_left_ms"] / 1000
+
+    async with stage() as world:
+        (world.folder / "sitecustomize.py").write_text(SLOW_HANDOFF)
+        monkeypatch.setenv("PYTHONPATH", str(world.folder), prepend=os.pathsep)
+        agent = await world.agent("a", PRIMARY_ONLY)
+        state = await agent.until(role="primary")
+        cluster.stop()
+        try:
+            before_s = await until(lease_end_s)
+            os.kill(state["agent"], signal.SIGKILL)
+            assert await until(lease_end_s) < before_s + 1.5
+        finally:
+            cluster.start()

@@ -270,7 +270,7 @@ async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
 
 async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, until, lives):
     note = tmp_path / "daemon"
-    async with guarded(tmp_path) as (processes, _):
+    async with guarded(tmp_path) as (processes, _), asyncio.timeout(20):
         program = processes.run((sys.executable, "-ISc", ESCAPES, str(note)), {}, main=True)
         daemon = await daemon_of(note, until)
         resource.prlimit(processes.guardian, resource.RLIMIT_NOFILE, (3, 3))

@@ -1,0 +1,53 @@
+"""The guardian's decisions when the host fails it."""
+
+import errno
+import signal
+from unittest.mock import Mock
+
+import pytest
+
+from coord.agent.deadline import NS_PER_MS, KillDeadline
+from coord.agent.jobs import Jobs
+
+PID = 7
+DEADLINE_NS = 1000 * NS_PER_MS
+RUN = {"argv": ["program"], "env": {}, "spared": False, "stop": [signal.SIGTERM, 5000]}
+
+
+@pytest.fixture
+def host():
+    answers = {"now": (0, 0), "spawn": PID, "reap": {}, "orphans": []}
+    return Mock(**{f"{name}.return_value": value for name, value in answers.items()})
+
+
+@pytest.fixture
+def jobs(host):
+    jobs = Jobs(host)
+    jobs.connect()
+    jobs.handle(KillDeadline((DEADLINE_NS, DEADLINE_NS)).to_message())
+    jobs.handle(RUN | {"run": 1, "main": True})
+    return jobs
+
+
+@pytest.mark.parametrize("now", [(DEADLINE_NS, 0), (0, DEADLINE_NS)])
+def test_the_deadline_is_enforced_after_a_failed_fork(host, jobs, now):
+    host.spawn.side_effect = OSError(errno.ENOMEM, "no memory")
+    jobs.handle(RUN | {"run": 2, "main": False})
+    jobs.step()
+    host.send.assert_called_with({"ended": 2, "how": "not started: no memory"})
+    host.signal_group.assert_not_called()
+    host.now.return_value = now
+    jobs.step()
+    host.signal_group.assert_called_with(PID, signal.SIGKILL)
+
+
+def test_a_program_has_not_ended_while_its_descendants_are_unknown(host, jobs):
+    host.reap.return_value, host.orphans.return_value = {PID: "exit code 0"}, None
+    jobs.step()
+    jobs.abandon()
+    jobs.step()
+    host.send.assert_called_with({"ran": 1, "pid": PID})
+    assert not jobs.finished
+    host.orphans.return_value = []
+    jobs.step()
+    assert jobs.finished

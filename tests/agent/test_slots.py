@@ -1,0 +1,38 @@
+"""An agent serves one slot, whatever it is granted."""
+
+import asyncio
+
+from coord.agent.agent import Agent
+from coord.agent.keep import role_of
+from coord.agent.plan import load
+from coord.client.company import Company
+from coord.system import SystemClock
+from tests.agent.test_processes import guarded
+
+
+async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path, cluster, until):
+    config = tmp_path / "agent.toml"
+    config.write_text(
+        f'[member]\ngroup = "{cluster.group("60s")}"\nid = "a"\nendpoints = {cluster.endpoints}\n'
+        f'[agent]\nstate = "."\n[process]\nrun = "primary"\n'
+    )
+    (settings,) = load(config, ("sleep", "1000")).members
+    clock, stop = SystemClock(), asyncio.Event()
+    company = Company(endpoints=cluster.endpoints, clock=clock)
+    async with guarded(tmp_path) as (processes, _):
+        role = role_of(settings, processes)
+        agent = Agent(settings, role, processes, None, company=company, clock=clock)
+        running = asyncio.create_task(agent.run(stop))
+        try:
+            await until(lambda: agent.status()["role"] == "primary")
+            before, driver = agent.status(), agent._member._driver
+            # As a node of the previous release does in a switchover.
+            keeper, owned = driver._keeper, {0: before["term"], 1: 99}
+            driver._do(keeper.roles(clock.member_ms(), keeper.session, 1 << 40, owned))
+            assert agent.status()["role"] == "primary"
+            await until(lambda: 1 in keeper._releases)
+            after = agent.status()
+            assert (after["role"], after["slot"], after["pid"]) == ("primary", 0, before["pid"])
+        finally:
+            stop.set()
+            await running
