@@ -1,10 +1,15 @@
 """A lease counts from when this node received the entry that was committed."""
 
+import pytest
+
 from coord.core.commands import Note
 from coord.wire.commands import encode_command
 
 
-def test_an_overwritten_entry_does_not_pass_its_receive_time_on(replicas):
+@pytest.mark.parametrize("reported", [True, False])
+def test_an_overwritten_entry_does_not_pass_its_receive_time_on(replicas, reported):
+    """There are two safeguards: the new entry's time replaces the old one; and if the engine does
+    not report the new entry, the time of another Raft term is ignored."""
     old = replicas.settle()
     replicas.run(500)
     replicas.cut = {frozenset((old.name, peer.name)) for peer in replicas.others(old.name)}
@@ -17,10 +22,27 @@ def test_an_overwritten_entry_does_not_pass_its_receive_time_on(replicas):
 
     sent_ms = replicas.clock.ms
     session = replicas.join(replicas.settle(), "a")
+    step, delayed = old.engine.step, []
+
+    def step_without_commits():
+        ready = step()
+        delayed.extend(ready.committed)
+        ready.committed = []
+        if not reported:
+            ready.held = []
+        return ready
+
+    old.engine.step = step_without_commits
     replicas.cut.clear()
-    replicas.until(lambda: session in old.replica.state.handles)
+    replicas.until(lambda: any(session in entry.command for entry in delayed))
+    replicas.run(200)
+    ready = old.replica.step()
+    ready.committed = delayed
+    old.replica.finish(ready)
 
     handle = old.replica.state.handles[session]
     assert old.replica.state.sessions[handle].opened_index in uncommitted
     assert old.replica.snapshot_index == 0, "a snapshot would restart every lease"
-    assert old.replica.leases.silent_ms(handle) <= replicas.clock.ms - sent_ms
+    silent_ms = old.replica.leases.silent_ms(handle)
+    assert silent_ms <= replicas.clock.ms - sent_ms
+    assert silent_ms == pytest.approx(200 if reported else 0, abs=2)
