@@ -13,7 +13,7 @@ from typing import Final
 from coord.core.agenda import LATE_MS, Act, Appointment, due_at_ms, next_due_ms
 from coord.core.commands import KeepAppointment
 from coord.core.ids import LogIndex, WallMs
-from coord.errors import OutcomeUnknown, Rejected, Unavailable
+from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
 from coord.server.drills import Drills, outcome_noted
@@ -125,7 +125,9 @@ class Keeper:
                 return f"given up: {refusal}"
         try:
             return f"done, log index {await switch(dry_run=False)}"
-        except Rejected as error:
+        except (Unavailable, OutcomeUnknown):
+            raise
+        except CoordError as error:
             return f"failed: {error.message}"
 
     async def _drill(self, one: Appointment) -> str:
