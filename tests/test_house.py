@@ -27,7 +27,8 @@ FOREIGN = re.compile(
 
 def files(*suffixes: str) -> Iterator[Path]:
     """The project's own files with one of these suffixes ("" for any)."""
-    yield from (path for path in HOUSE.iterdir() if path.is_file() and path.suffix in suffixes)
+    top = (path for path in HOUSE.iterdir() if path.name != ".git")  # A file in a git worktree.
+    yield from (path for path in top if path.is_file() and path.suffix in suffixes)
     for room in ROOMS:
         for path in sorted((HOUSE / room).rglob("*")):
             if path.is_file() and "__pycache__" not in path.parts and path.suffix in suffixes:
