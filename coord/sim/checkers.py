@@ -273,9 +273,11 @@ class Checkers:
         """Never two members that truthfully call themselves primary (I3). Beliefs end by themselves
         as time goes by, so a second one can only begin when somebody's belief changes."""
         claims = member.claims()
-        if not claims:
-            return
         ended_us, before = self._believed.get(member.host, (0, {}))
+        if not claims:
+            if ended_us > self.world.now_us:  # An agent renews while it restarts its program.
+                self._believed[member.host] = (member.believes_until_us(), before)
+            return
         self._believed[member.host] = (member.believes_until_us(), claims)
         if ended_us <= self.world.now_us and (back := before.items() & claims.items()):
             self.found(f"{member.name} took {sorted(back)} up again after its lease had run out")

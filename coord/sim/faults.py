@@ -4,6 +4,8 @@ from collections.abc import Mapping, Sequence
 
 from coord.core.succession import Report
 from coord.sim.damages import DAMAGES
+from coord.sim.host_faults import HOST_FAULTS
+from coord.sim.kernel import TOKEN
 from coord.sim.members import SimMember
 from coord.sim.newcomers import NODE_CHANGES
 from coord.sim.nodes import SYNC_MS, SimNode
@@ -294,7 +296,7 @@ def somebody_starts_a_twin(sim: Trouble) -> str:
         return ""
     member = sim.chance.one_of(living)
     twin = sim.add_member(member.name, member.group, sim.request(f"{member.name}'s twin"))
-    twin._last_session = member._last_session
+    twin.kernel.files[TOKEN] = member.kernel.files.get(TOKEN)
     twin.start()
     sim.later(0.5, 10, lambda: end_twin(sim, twin))
     return f"somebody starts {member.key} a second time, elsewhere"
@@ -333,6 +335,7 @@ ACCIDENTS: dict[Fault, float] = {
     work_hangs: 1,
     somebody_starts_a_twin: 1,
     step_wall_clock: 1,
+    **HOST_FAULTS,
 }
 
 

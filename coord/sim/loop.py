@@ -5,9 +5,17 @@ import warnings
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from traceback import format_exc
+from typing import TYPE_CHECKING, Any
 
 from coord.sim.world import SECOND, MachineClock, World
+
+if TYPE_CHECKING:
+    from coord.sim.kernel import SimKernel
+
+
+class Killed(BaseException):
+    """Unwinds the stack of a process that has been killed."""
 
 
 class Handle:
@@ -31,14 +39,21 @@ class SimLoop(asyncio.BaseEventLoop):
     """
 
     def __init__(
-        self, world: World, clock: MachineClock, owner: Any, on_error: Callable[[str], None]
+        self,
+        world: World,
+        clock: MachineClock,
+        kernel: "SimKernel",
+        pid: int,
+        on_error: Callable[[str], None],
     ) -> None:
-        """`owner` serves the process's system calls (see `bindings`)."""
         super().__init__()
         self.set_debug(False)
         self.clock = clock
-        self.owner = owner
-        self.pid = 0
+        self.kernel = kernel
+        self.pid = pid
+        self.witness_id = ""
+        """What it is registered as with its host's witness."""
+        self.on_exit: list[Callable[[], object]] = []
         self.alive = True
         self.frozen = False
         self.on_idle: Callable[[], None] = lambda: None
@@ -49,7 +64,6 @@ class SimLoop(asyncio.BaseEventLoop):
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._busy = False
         self._woken = False
-        world.on_close(self.close)
 
     def __del__(self) -> None:
         """It holds no system resources."""
@@ -93,6 +107,22 @@ class SimLoop(asyncio.BaseEventLoop):
         task.add_done_callback(self._tasks.pop)
         return task
 
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
+        """The product uses threads only for the state disk."""
+
+        async def run() -> Any:
+            await asyncio.sleep(self.kernel.disk_ms / 1000)
+            return func(*args)
+
+        return self.create_task(run())
+
+    def add_reader(self, fd: Any, callback: Any, *args: Any) -> None:  # type: ignore[override]
+        """Only for pidfds."""
+        self.kernel.processes[fd].on_exit.append(lambda: self.call_soon(callback, *args))
+
+    def remove_reader(self, fd: Any) -> bool:
+        return True  # A reader is called only once.
+
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """Only the garbage collector calls this, at times that differ from run to run."""
 
@@ -100,6 +130,7 @@ class SimLoop(asyncio.BaseEventLoop):
 
     def spawn(self, main: Any) -> None:
         """Runs a coroutine. An exception from it is a finding."""
+        self._world.on_close(self.close)
         self.create_task(main).add_done_callback(lambda done: done.cancelled() or done.result())
 
     def freeze(self) -> None:
@@ -107,7 +138,8 @@ class SimLoop(asyncio.BaseEventLoop):
 
     def thaw(self) -> None:
         self.frozen = False
-        self._wake()
+        if self._queue:
+            self._wake()
 
     def block(self, until_us: int) -> None:
         """A blocking call in the running callback: the rest of the world runs meanwhile."""
@@ -120,10 +152,15 @@ class SimLoop(asyncio.BaseEventLoop):
         self._world.run_nested(until_us)
         if task is not None:
             asyncio.tasks._enter_task(self, task)
+        if not self.alive:
+            raise Killed
 
     def kill(self) -> None:
-        self.alive = False
-        self._wake()
+        if self.alive:
+            self.alive = False
+            self._wake()
+            for call in self.on_exit:
+                call()
 
     def close(self) -> None:
         self.alive = False
@@ -142,13 +179,13 @@ class SimLoop(asyncio.BaseEventLoop):
         asyncio._set_running_loop(self)
         self._busy = True
         try:
-            while queue and self.alive and not self.frozen:
+            while queue and self.alive and not (self.frozen or self.clock.suspended):
                 handle = queue.popleft()
                 if handle.call is not None:
                     handle.call(*handle.args)
-        except Exception as error:
+        except (Exception, Killed):
             if self.alive:
-                self._on_error(f"{type(error).__name__}: {error}")
+                self._on_error(format_exc())
         finally:
             if self.alive:
                 self.on_idle()
@@ -164,7 +201,7 @@ class SimLoop(asyncio.BaseEventLoop):
             coroutine: Any = self._tasks.popitem()[0].get_coro()
             while getattr(coroutine, "cr_frame", None) is not None:
                 with warnings.catch_warnings(action="ignore"), suppress(BaseException):
-                    coroutine.throw(SystemExit())
+                    coroutine.throw(Killed())
 
 
 def current() -> SimLoop:

@@ -9,7 +9,7 @@ from coord.client.session import LeaseKeeper
 from coord.core import leases
 from coord.sim.members import SimMember
 from coord.sim.patches import Patches
-from coord.sim.witnesses import SimWitness
+from coord.sim.witnesses import SimReporter
 from coord.sim.world import MS, SECOND, MachineClock
 
 
@@ -91,8 +91,8 @@ def lost_link_is_death(patches: Patches) -> None:
 
     def lost(original: Callable[..., Any], self: SimMember, **named: bool) -> None:
         original(self, **named)
-        if self.witness is not None:
-            self.witness.ended(self.process)
+        if self._loop.witness_id:
+            self.reporter.ended(self._loop.witness_id)
 
     patches.around(SimMember, "freeze", lost)
 
@@ -139,7 +139,7 @@ def sleeps_with_its_machine(patches: Patches) -> None:
 def any_process_will_do(patches: Patches) -> None:
     """What a witness reports, perhaps late, ends whatever session the member has by then."""
 
-    def tell(original: Callable[..., Any], self: SimWitness, _: str) -> None:
+    def tell(original: Callable[..., Any], self: SimReporter, _: str) -> None:
         sessions = [
             session
             for node in self._nodes
@@ -148,9 +148,9 @@ def any_process_will_do(patches: Patches) -> None:
         ]
         original(self, sessions[0].witness if sessions else "")
 
-    def ended(original: Callable[..., Any], self: SimWitness, process: str) -> None:
+    def ended(original: Callable[..., Any], self: SimReporter, process: str) -> None:
         original(self, process)
         self._world.after(5 * SECOND, lambda: self._tell(process))
 
-    patches.around(SimWitness, "_tell", tell)
-    patches.around(SimWitness, "ended", ended)
+    patches.around(SimReporter, "_tell", tell)
+    patches.around(SimReporter, "ended", ended)

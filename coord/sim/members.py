@@ -7,16 +7,17 @@ from typing import Any
 from coord.client.aio import Member
 from coord.client.records import Tenure
 from coord.client.session import Authority, LeaseKeeper
-from coord.core.ids import GroupName
+from coord.core.ids import GroupName, MemberId
 from coord.core.succession import Report
 from coord.errors import CoordError
 from coord.sim.chance import SimChance
-from coord.sim.loop import SimLoop, current
+from coord.sim.kernel import SimKernel
+from coord.sim.loop import Killed, current
 from coord.sim.network import Network
 from coord.sim.nodes import SimNode
 from coord.sim.streams import SimNodes
 from coord.sim.watched import MemberWatcher
-from coord.sim.witnesses import SimWitness
+from coord.sim.witnesses import SimReporter, resume_witness
 from coord.sim.world import MachineClock, World
 
 OPEN_RETRY_S = 0.45
@@ -69,29 +70,26 @@ class SimMember:
         self.region = ""
         self.capacity = 0
         self.nofailover = False
-        self.witness: SimWitness | None = None
-        """Who sees on its host that its process has ended; None: nobody does."""
+        self.witnessed = False
+        """An agent on its host reports the end of its process."""
+        self.reporter = SimReporter(host, group, MemberId(name), world, network, nodes)
+        self.kernel = SimKernel(host, world, clock, lambda why: watcher.found(f"{self.key}: {why}"))
         self.keeper = LeaseKeeper()
         self._nodes = nodes
         self._report = Report()
         self._begun: dict[int, int] = {}
         """Writes that had been checked, and not sent, when the process froze: slot -> term."""
         self._life = 0
-        self._last_session = b""
         self._seen: Authority | None = None
         self._thawed_ms = 0
         self._member: Member | None = None
         self._stop = asyncio.Event()
-        self._loop = self.new_process()
+        self._loop = self._agent = self.kernel.fork()
+        self._loop.kill()
 
     @property
     def key(self) -> str:
         return f"{self.group}/{self.name}"
-
-    @property
-    def process(self) -> str:
-        """What its witness knows it by: the next process has another name."""
-        return f"{self.host} life {self._life}"
 
     @property
     def report(self) -> Report:
@@ -107,15 +105,21 @@ class SimMember:
 
     def start(self) -> None:
         if not (self.alive or self.retired):
-            self.clock.resume()
+            self.kernel.thaw()
+            if self.witnessed and not self._agent.alive:
+                self._start_witness()
             self.alive, self.frozen, self.left = True, False, False
             self._start_process()
 
     def crash(self) -> None:
-        if self.alive and self.witness is not None:
-            self.witness.ended(self.witness_id)
         self.alive = self.frozen = False
-        self._kill_process()
+        self._loop.kill()
+        self._forget_process()
+
+    def kill_agent(self) -> None:
+        """Replaces the agent that is its witness."""
+        self._agent.kill()
+        self._start_witness()
 
     def freeze(self, *, machine: bool) -> None:
         if self.alive and not self.frozen:
@@ -126,33 +130,33 @@ class SimMember:
                 self.clock.suspend()
 
     def thaw(self) -> None:
-        self.clock.resume()
+        self.kernel.thaw()
         if self.frozen:
             self.frozen = False
             self._thawed_ms = self.clock.member_ms()
             for slot, term in self._begun.items():
                 self.watcher.wrote(self, slot, term)
-            self._loop.thaw()
 
     def leave(self) -> None:
         if self.alive and not self.frozen:
             self.left = True
             self._loop.call_soon(self._stop.set)
 
-    def new_process(self) -> SimLoop:
-        return SimLoop(
-            self.world, self.clock, self, lambda why: self.watcher.found(f"{self.key}: {why}")
-        )
+    def _start_witness(self) -> None:
+        async def main() -> None:
+            self.kernel.witness = current(), resume_witness(self.chance, self.reporter)
+
+        self._agent = self.kernel.fork()
+        self._agent.spawn(main())
 
     def _start_process(self) -> None:
         self._life += 1
         self._stop = asyncio.Event()
-        self._loop = self.new_process()
+        self._loop = self.kernel.fork()
         self._loop.on_idle = self._check_claims
         self._loop.spawn(self._main())
 
-    def _kill_process(self) -> None:
-        self._loop.kill()
+    def _forget_process(self) -> None:
         self._member = None
         self.keeper = LeaseKeeper()  # What it believed died with it.
 
@@ -172,21 +176,6 @@ class SimMember:
             self._seen = self.keeper.authority
             self.watcher.claim_changed(self)
 
-    # ---- system calls; see `bindings` ----
-
-    @property
-    def witness_id(self) -> str:
-        return self.process if self.witness else ""
-
-    def load_token(self) -> bytes:
-        return self._last_session if self.keeps_token else b""
-
-    def store_token(self, token: bytes) -> None:
-        self._last_session = token
-
-    def write_log(self) -> None:
-        """Its log never blocks."""
-
     # ---- the service ----
 
     def member(self, group: str, member: str, **options: Any) -> Member:
@@ -201,7 +190,7 @@ class SimMember:
             **options,
         )
         made.nodes = lambda: SimNodes(self, self._nodes)
-        made._wish.incarnation = self.process
+        made._wish.incarnation = f"{self.host} life {self._life}"
         self._member, self.keeper = made, options["keeper"]
         self._send_report()
         return made
@@ -225,6 +214,7 @@ class SimMember:
                     nofailover=self.nofailover,
                     on_promote=self._promoted,
                     on_demote=self._demoted,
+                    state_file="simulated" if self.keeps_token else None,
                     keeper=LeaseKeeper(),
                 ):
                     await self._stop.wait()
@@ -236,7 +226,7 @@ class SimMember:
 
     def _demoted(self, tenure: Tenure) -> "asyncio.Future[None]":
         if not current().alive:
-            raise SystemExit
+            raise Killed
         now_ms = self.clock.member_ms()
         late_ms = now_ms - self.keeper.authority.until_ms
         if late_ms > DEMOTE_LATE_MS and now_ms - self._thawed_ms > self.keeper.lease_ms:

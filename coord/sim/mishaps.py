@@ -18,7 +18,7 @@ class Mishaps:
         pass
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
-        if error is None or isinstance(error, KeyboardInterrupt | AssertionError):
+        if error is None or isinstance(error, KeyboardInterrupt | SystemExit | AssertionError):
             return False
         self._node.broken(error)
         return True

@@ -36,6 +36,8 @@ class Mutant:
     """In groups that give a slot back to whoever restarts."""
     witnessed: bool = False
     """With a witness on every member's host."""
+    agents: bool = False
+    """With groups of one slot whose members all run under agents; otherwise none does."""
     nodes: int = 0
     """How many found the cluster; 0: whatever the seed says."""
     forgetful: bool = False
@@ -57,6 +59,9 @@ class Mutant:
             found = replace(found, faults=self.faults)
         if self.witnessed:
             found = replace(found, witnessed=1)
+        if self.agents:
+            plans = [replace(plan, spec=replace(plan.spec, slots=1)) for plan in found.groups]
+            found = replace(found, groups=tuple(plans))
         if self.resumes:
             plans = [replace(plan, spec=replace(plan.spec, resume=True)) for plan in found.groups]
             found = replace(found, groups=tuple(plans))
@@ -68,6 +73,7 @@ class Mutant:
             found = replace(found, settings=replace(found.settings, drift_ppm=self.drift_ppm))
         return replace(
             found,
+            agents=float(self.agents),
             gentle=False,
             wild_clocks=False,
             unruly=self.unruly,

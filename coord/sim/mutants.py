@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from coord.sim import member_mutations, mutations, node_mutations
+from coord.sim.host_mutants import HOSTS
 from coord.sim.mutant import Mutant
 from coord.sim.patches import Patches
 from coord.sim.raft_mutants import RAFT
@@ -26,6 +27,7 @@ HANDOVERS = ("operator_moves_a_slot", "operator_drains", "member_falls_ill", "sl
 RESTORED = ("all_is_lost_but_a_backup", "operator_moves_a_slot", "isolate_member")
 
 MUTANTS = (
+    *HOSTS,
     Mutant(
         name="lease-from-ack",
         without="a lease runs from when the heartbeat was SENT",

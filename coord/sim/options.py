@@ -56,6 +56,8 @@ class Options:
     """Kinds of faults that may happen; none: all of them."""
     witnessed: float = 0
     """The share of members on whose host a witness sees processes end."""
+    agents: float = 0
+    """The share of members that are programs under an agent, in groups of one slot."""
     spares: tuple[NodeName, ...] = ()
     """Machines on which operators may start further nodes."""
     unruly: float = 0
@@ -146,6 +148,7 @@ def drawn(chance: SimChance, kinds: tuple[str, ...], pace: float = 0) -> Options
         fault_every_s=fault_every_s,
         lasting=min(pace * 1.5, at_once * fault_every_s / FAULT_S),
         faults=chosen,
+        agents=chance.child("agents").one_of([0, 0.5, 1, 1]),
         witnessed=chance.child("witnesses").one_of([0, 0.5, 1]),
     )
 
@@ -193,6 +196,7 @@ def of_config(config: Config, chance: SimChance, kinds: tuple[str, ...]) -> Opti
         ),
         delay_ms=chance.between(0.1, timing.assumed.round_trip_ms),
         jitter_ms=chance.between(0, timing.assumed.round_trip_ms),
+        agents=0.5,
         duration_s=chance.between(30, 120),
         fault_every_s=chance.between(0.1, 2),
         faults=tuple(kind for kind in kinds if chance.happens(0.6)),

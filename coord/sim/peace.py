@@ -1,5 +1,7 @@
 """After the faults: everything is mended, and then everything has to come to order by itself."""
 
+from coord.agent.supervisor import LONGEST_DELAY_MS
+from coord.client.driver import RESUME_PATIENCE_MS
 from coord.core.state import FailoverMode
 from coord.core.succession import Report
 from coord.sim.members import SimMember
@@ -22,12 +24,18 @@ def quiet_ms(sim: Trouble) -> float:
     allowed_ms = 20 * sim.options.engine.election_max_ms + 4 * lease_ms + 2 * release_ms
     if any(node.settings.epoch for node in sim.nodes):
         allowed_ms += 1.5 * sim.options.settings.lease_max_ms  # See `State.quiet_ms`.
+    allowed_ms += RESUME_PATIENCE_MS * sim.options.pace
+    if sim.options.agents:
+        allowed_ms += LONGEST_DELAY_MS  # Before a program that crashed often is started again.
     return allowed_ms * (1.5 if sim.options.wild_clocks else 1)
 
 
 def make_peace(sim: Trouble) -> None:
     sim.network.heal()
     sim.network.delay_ms, sim.network.jitter_ms = sim.options.delay_ms, sim.options.jitter_ms
+    for member in sim.members:
+        member.thaw()
+        member.kernel.recover()
     for clock in sim.machines.values():
         clock.resume()
     for node in sim.nodes:
@@ -44,7 +52,6 @@ def make_peace(sim: Trouble) -> None:
             member.stop_ms = STOP_MS
             member.crash()
         member.report = Report()
-        member.thaw()
         if member.left:
             member.crash()
         member.start()

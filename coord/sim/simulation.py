@@ -4,8 +4,9 @@ settle."""
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
-from coord.core.ids import GroupName, MemberId
+from coord.core.ids import GroupName
 from coord.node.judge import Phase
+from coord.sim.agents import SimAgent
 from coord.sim.bindings import bound
 from coord.sim.chance import SimChance
 from coord.sim.checkers import Checkers
@@ -17,7 +18,6 @@ from coord.sim.nodes import SimNode
 from coord.sim.operators import tidy_up
 from coord.sim.options import Options, drawn
 from coord.sim.peace import disorder, make_peace, quiet_ms
-from coord.sim.witnesses import SimWitness
 from coord.sim.world import MS, SECOND, MachineClock, World
 
 FIRST_FAULT_S = 2
@@ -110,7 +110,9 @@ class Simulation:
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:
         """On a machine of its own."""
         host = host or name
-        member = SimMember(
+        one_slot = any(plan.name == group and plan.spec.slots == 1 for plan in self.options.groups)
+        agent = one_slot and self._root.child(f"agent of {name}").happens(self.options.agents)
+        member = (SimAgent if agent else SimMember)(
             name,
             group,
             self.world,
@@ -122,10 +124,8 @@ class Simulation:
             self.options.pace,
             host,
         )
-        if self._root.child(f"witness of {host}").happens(self.options.witnessed):
-            member.witness = SimWitness(
-                host, group, MemberId(name), self.world, self.network, self.nodes
-            )
+        witnessed = self._root.child(f"witness of {host}").happens(self.options.witnessed)
+        member.witnessed = witnessed and not agent
         self.members.append(member)
         return member
 

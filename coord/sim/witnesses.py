@@ -4,18 +4,29 @@ The coordinator then need not wait for the lease. A process that is frozen or cu
 however long nobody hears of it: its witness says nothing.
 """
 
+import hashlib
 from collections.abc import Sequence
+from pathlib import Path
 
+from coord.agent.witness import Witness
 from coord.core.commands import Ending, Transfer
 from coord.core.ids import GroupName, MemberId
 from coord.core.state import Cause
+from coord.sim.chance import SimChance
 from coord.sim.network import Network
 from coord.sim.nodes import SimNode
 from coord.sim.world import SECOND, World
 
 
-class SimWitness:
-    """Of one member, over all its lives."""
+def resume_witness(chance: SimChance, reporter: "SimReporter") -> Witness:
+    """The real witness, in the calling process, with what the state directory holds."""
+    witness = Witness(Path(), chance, lambda ward: reporter.report(ward.secret))
+    witness.resume()
+    return witness
+
+
+class SimReporter:
+    """Models `agent.reports` and the server's Witness handler for one member."""
 
     def __init__(
         self,
@@ -32,6 +43,9 @@ class SimWitness:
         self._world = world
         self._network = network
         self._nodes = nodes
+
+    def report(self, secret: str) -> None:
+        self.ended(hashlib.sha256(bytes.fromhex(secret)).hexdigest())
 
     def ended(self, process: str) -> None:
         """Tells all nodes, and once more for those that could not hear it."""

@@ -96,6 +96,10 @@ class MachineClock:
             self._read_at_us = self._world.now_us
         return self._read_us
 
+    @property
+    def suspended(self) -> bool:
+        return self._suspended_at_us is not None
+
     def suspend(self) -> None:
         if self._suspended_at_us is None:
             self._suspended_at_us = self._boot_us()

@@ -2,10 +2,12 @@
 
 import pytest
 
+from coord.sim.host_mutants import HOSTS
 from coord.sim.mutants import hunt, named, taken_out
 from coord.sim.simulation import Simulation
 
 QUICK = (
+    *(mutant.name for mutant in HOSTS),
     "lease-from-ack",
     "no-drift-margins",
     "released-taken-up-again",
