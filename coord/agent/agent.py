@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Coroutine
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, assert_never
 
@@ -232,6 +233,9 @@ class Agent:
 
     def _resume(self, held: Held) -> None:
         memo, lease_ms = Memo.of(held.bequest["program"]), held.bequest["session"]["lease_ms"]
+        if held.main is not None:
+            # The last agent may have died before it learned that the guardian had started it.
+            memo = replace(memo, began=True)
         now = self._now()
         self._supervisor.resume(now, memo, left_ms=held.until_ms - now, lease_ms=lease_ms)
         self._program, self._accepted = held.main, memo.working

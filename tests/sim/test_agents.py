@@ -1,0 +1,55 @@
+"""Programs under the real agent, in virtual time."""
+
+import pytest
+
+from coord.sim.options import Options
+from coord.sim.simulation import Simulation
+from coord.sim.world import MS
+
+
+@pytest.fixture
+def sim():
+    simulation = Simulation("1", Options(agents=1), only=())
+    simulation.begin()
+    wait(simulation, 5000)
+    yield simulation
+    simulation.world.close()
+
+
+def wait(sim, ms):
+    sim.world.run_until(sim.world.now_us + ms * MS)
+    assert sim.checkers.findings == []
+
+
+def primary(sim):
+    (member,) = [member for member in sim.members if member.claims()]
+    return member
+
+
+def test_the_program_and_its_term_survive_a_killed_agent(sim):
+    member = primary(sim)
+    before = member.claims(), list(member.programs.children)
+    member.kill_agent()
+    wait(sim, 5000)
+    assert (member.claims(), list(member.programs.children)) == before
+
+
+def test_the_guardian_kills_the_program_of_an_isolated_frozen_agent(sim):
+    member = primary(sim)
+    member.ignores_sigterm = True
+    member.freeze(machine=False)
+    for node in sim.nodes:
+        sim.network.block(member.host, node.name)
+    wait(sim, 5000)
+    assert primary(sim) is not member
+
+
+def test_an_agent_killed_while_starting_the_program_does_not_cause_a_second_copy(sim):
+    member = primary(sim)
+    member.kernel.link_delay_ms = 50
+    member.programs.crash()
+    wait(sim, 25)
+    assert not member.programs.children
+    member.kill_agent()
+    wait(sim, 5000)
+    assert primary(sim) is member
