@@ -126,9 +126,9 @@ class Driver:
         if not opened:
             wish, tried = self._wish, ", ".join(self._nodes.endpoints)
             raise Unavailable(
-                f"no node opened a session for member '{wish.member}' of group '{wish.group}' "
+                f"no node confirmed a session for member '{wish.member}' of group '{wish.group}' "
                 f"within {timeout_ms} ms (tried {tried}; last: {self._trouble}); are more than "
-                f"half of the nodes running?"
+                f"half of the nodes running? If a session was opened, it ends with its lease"
             )
 
     async def leave(self) -> None:

@@ -1,12 +1,15 @@
 """The simulator: a whole cluster in one process, and everything that can go wrong.
 
-It runs the real replica, the real PySyncObj adapter, the real journal and snapshots, the real
-planner and the real lease keeper of the SDK. Only clocks, links and disks are made up (`world`,
-`network`, `disk`), and so are the people: members that crash and freeze (`members`), those who see
-them die (`witnesses`), operators (`operators`, and `newcomers` for the nodes), and the accidents
-(`faults`, and `damages` for disks that come back with other contents). `checkers` know the true
-time, which nobody in the cluster does, and look at every entry that is applied and at every change
-of a member's belief; `judgements` looks over the leader's shoulder when it decides.
+Nodes run the real replica, PySyncObj adapter, journal, snapshots and planner. Members run the real
+`coord.Member` with its driver, reconnection and lease keeper (`members`), or are programs under the
+real agent, supervisor, witness and guardian logic (`agents`), on event loops in virtual time
+(`loop`). `bindings` lists what is replaced beneath them.
+
+Simulated are clocks, links, disks and processes (`world`, `network`, `disk`, `kernel`), operators
+(`operators`, `newcomers`) and faults (`faults`, `host_faults`, `damages`). The node's I/O loop, the
+server's handlers, gRPC and the agent's parent are models, not the real code. `checkers` know the
+true time, and look at every applied entry and at who works as primary; `judgements` checks the
+leader's decisions.
 
 One seed decides everything, options included; the same seed gives the same run on any machine,
 byte for byte. `python -m coord.sim --seeds 100` runs a hundred; what fails prints the command that

@@ -131,7 +131,9 @@ class SimGuardian:
     def now(self) -> Reading:
         return self._member.clock.steady_ns()
 
-    def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool) -> int:
+    def spawn(
+        self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool = True
+    ) -> int:
         return self._programs.spawn(argv[0], env, guarded, self._child_exited)
 
     def signal_group(self, pid: int, number: int) -> None:
