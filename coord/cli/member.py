@@ -100,7 +100,7 @@ def unfit_because(one: types_pb2.Member, group: types_pb2.Group) -> str:
     furthest = max((other.progress for other in group.members), default=0)
     if group.spec.max_lag and furthest - one.progress > group.spec.max_lag:
         return "lags behind"
-    return ""
+    return one.ineligible  # Empty from older nodes, for which the checks above remain.
 
 
 @member.command()

@@ -37,6 +37,8 @@ OPTIONS = (
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 300),
     ("grpc.max_reconnect_backoff_ms", 500),
+    # The slots of the largest group, with long names and addresses, exceed the default of 4 MiB.
+    ("grpc.max_receive_message_length", 64 << 20),
 )
 MEMBER_OPTIONS = tuple(
     (

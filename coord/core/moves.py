@@ -23,7 +23,7 @@ MOVES_AT_ONCE = 100
 stop; asked for thousands at a time, a member would have no time left for its heartbeats."""
 BACKOFF_MS, BACKOFF_MAX_MS = 2_000, 60_000
 """The wait after a handover that ended with the same owner. It doubles with each one in a row."""
-RECHECK_MS = 250
+RECHECK_MS = 200
 """For what changes without an event: a silent member is heard again, a starting grace ends."""
 
 Wanted = tuple[Command, str]
@@ -91,9 +91,9 @@ def _round_size(group: Group) -> int:
     return min(group.spec.max_moves or MOVES_AT_ONCE, MOVES_AT_ONCE)
 
 
-def _doubtful(candidate: Candidate) -> bool:
+def _doubtful(view: View, candidate: Candidate) -> bool:
     """It may be dead or unfit. Better than no owner, but no reason to demote a live one."""
-    return candidate.silent or candidate.unheard
+    return candidate.silent or candidate.unheard or view.just_opened(candidate.session)
 
 
 def _ask(
@@ -161,7 +161,7 @@ def _drained(view: View, group: Group, turns: Turns) -> Plan:
         place = closed_place(state, session)
         if not member.drained and not place:
             continue
-        doubtful = frozenset(c.session.handle for c in view.candidates(group) if _doubtful(c))
+        doubtful = frozenset(c.session.handle for c in view.candidates(group) if _doubtful(view, c))
         free = dict.fromkeys(_owned(group, handle)[: _round_size(group)], Cause.DRAINED)
         grants = choose(view, group, free, without=doubtful | {handle}).grants
         if not grants:
@@ -187,7 +187,7 @@ def _unwell(view: View, group: Group) -> Plan:
     healthier = [c for c in _standbys(view, group) if c.report.health < report.health]
     if not healthier:
         return None, None
-    if _doubtful(healthier[0]):
+    if _doubtful(view, healthier[0]):
         return None, RECHECK_MS
     health = "failed" if report.health > 1 else "degraded"
     detail = f": {report.detail}" if report.detail else ""
@@ -214,7 +214,7 @@ def _failback(
     if left_ms > 0:
         return None, left_ms
     behind = group.spec.by_progress and best.report.progress < healthy[0].report.progress
-    if behind or best.young or _doubtful(best):
+    if behind or best.young or _doubtful(view, best):
         return None, RECHECK_MS
     reason = f"{to.member} has priority {to.priority} and is fit again"
     return _ask(view, group, [SlotIndex(0)], Cause.FAILBACK, reason, [to.member]), None
@@ -228,7 +228,8 @@ def _rebalance(view: View, group: Group) -> Plan:
     healthy = [c for c in ranking.fit if c.report.health == HEALTHY]
     if any(c.unheard for c in healthy):
         return None, RECHECK_MS
-    ready = [c for c in [c for c in healthy if not c.young] or healthy if not c.silent]
+    mature = [c for c in healthy if not c.young] or healthy
+    ready = [c for c in mature if not _doubtful(view, c)]
     slots_of: dict[Handle, list[SlotIndex]] = {}
     for place, slot in enumerate(group.slots):
         slots_of.setdefault(slot.owner, []).append(SlotIndex(place))

@@ -51,6 +51,12 @@ class View:
         recorded = group.progress if group.spec.max_lag and group.progress else -1
         return max([self.owner_progress.get(group.name, recorded), *live])
 
+    def just_opened(self, session: Session) -> bool:
+        """It has not sent a heartbeat yet, so its health is unknown."""
+        if self.reported is None or session.handle in self.reported:
+            return False
+        return self.state.renewed[session.handle][0] == session.opened_index
+
     def _age_ms(self, session: Session) -> int:
         if session.handle in self.opened_ms:
             return self.leases.now_ms - self.opened_ms[session.handle]
@@ -60,8 +66,7 @@ class View:
         """True for one lease at most: by then the session is renewed, or has expired."""
         if self.reported is None or session.handle in self.reported:
             return False
-        renewed_index, _ = self.state.renewed[session.handle]
-        if renewed_index > session.opened_index:
-            return renewed_index < self.led_index
-        # It has not sent any heartbeat. That matters only where progress decides a succession.
+        if not self.just_opened(session):
+            return self.state.renewed[session.handle][0] < self.led_index
+        # A vacant slot waits for a first heartbeat only where progress decides the succession.
         return bool(group.spec.max_lag or group.spec.by_progress) and group.slots[0].term != 0

@@ -7,6 +7,7 @@ from typing import Final
 from coord.api.v1 import types_pb2
 from coord.core.ids import Handle
 from coord.core.state import Group, State
+from coord.core.succession import UNHEARD, Candidate, objection_to
 from coord.node.port import MemberFacts
 from coord.wire.api import departed_told, length, member_told
 
@@ -24,16 +25,22 @@ def members_told(state: State, group: Group, facts: Facts) -> list[types_pb2.Mem
     owned: dict[Handle, list[int]] = defaultdict(list)
     for place, slot in enumerate(group.slots):
         owned[slot.owner].append(place)
+    members = state.members.get(group.name, {}).values()
+    facts_of = {member.session: facts(member.session) for member in members if member.session}
+    furthest = max([group.progress or -1, *(f.report.progress for f in facts_of.values() if f)])
     told = []
-    for member in state.members.get(group.name, {}).values():
+    for member in members:
         session = state.sessions.get(member.session)
         if session is None:
             told.append(departed_told(member))
             continue
         live = member_told(member, session, owned.get(session.handle, []))
-        known = facts(session.handle)
+        known = facts_of[session.handle]
         if known is not None:
             _add(live, known)
+        report = known.report if known else UNHEARD
+        candidate = Candidate(session=session, report=report, load=len(live.slots))
+        live.ineligible = objection_to(state, group.spec, candidate, furthest)
         told.append(live)
     told.sort(key=lambda member: (not member.slots, not member.role, member.id))
     return told

@@ -9,9 +9,8 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.choice import FAILOVERS, recent_failovers
-from coord.core.ids import NOBODY, MemberId
+from coord.core.ids import NOBODY
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
-from coord.core.succession import FAILED, HEALTHY, Candidate, Report, objection_to
 from coord.server.drills import drills_noted
 from coord.wire.api import milliseconds
 
@@ -33,7 +32,7 @@ def group_warnings(
     should get what coord must not give away by itself."""
     if group.deleting:
         return ["being deleted: its owners were asked to release"]
-    found = [*_vacancy(state, group, wall_ms, proposal), *_standbys(state, group, members)]
+    found = [*_vacancy(state, group, wall_ms, proposal), *_standbys(members)]
     if group.pause is not None:
         until = "" if group.pause.until_ms else ", until an operator resumes it"
         why = f" ({group.pause.reason})" if group.pause.reason else ""
@@ -86,32 +85,18 @@ def _vacancy(state: State, group: Group, wall_ms: int, proposal: str) -> list[st
     return found
 
 
-def _standbys(state: State, group: Group, members: Sequence[types_pb2.Member]) -> list[str]:
+def _standbys(members: Sequence[types_pb2.Member]) -> list[str]:
     """Would anybody take over? And would they survive what took the owner?"""
     owners = [member for member in members if member.slots]
     if not owners:
         return []
-    furthest = max((m.progress for m in members if m.HasField("progress")), default=-1)
-    standbys = [member for member in members if _eligible(state, group, member, furthest)]
+    standbys = [member for member in members if member.role and not member.ineligible]
     if any(all(standby.id == owner.id for standby in standbys) for owner in owners):
         return ["no standby is fit: if the primary fails, nobody takes over"]
     zones = {member.zone for member in [*owners, *standbys]}
     if len(zones) == 1 and "" not in zones:
         return [f"all fit members are in zone {zones.pop()}: its loss takes the group down"]
     return []
-
-
-def _eligible(state: State, group: Group, member: types_pb2.Member, furthest: int) -> bool:
-    """Whether it could be granted one more slot."""
-    session = state.session_of(group.name, MemberId(member.id))
-    if session is None:
-        return False
-    report = Report(
-        health=FAILED if member.health == types_pb2.HEALTH_FAILED else HEALTHY,
-        progress=member.progress if member.HasField("progress") else -1,
-    )
-    candidate = Candidate(session=session, report=report, load=len(member.slots))
-    return not objection_to(state, group.spec, candidate, furthest)
 
 
 def _members_unwell(members: Iterable[types_pb2.Member]) -> list[str]:

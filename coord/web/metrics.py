@@ -23,6 +23,7 @@ from prometheus_client.registry import Collector
 from coord.core.events import Event, Moved, Renewed, TakenOver
 from coord.core.ids import GroupName
 from coord.core.state import Cause, Group, Transition
+from coord.core.transfers import eligible
 from coord.engine.port import RaftRole
 from coord.errors import CoordError
 from coord.logqueue import stderr
@@ -245,7 +246,7 @@ def _of_group(coordinator: Coordinator, group: Group) -> Iterator[Reading]:
     owners = {slot.owner for slot in group.slots}
     members = state.members.get(group.name, {}).values()
     live = [(m, state.sessions[m.session]) for m in members if m.session in state.sessions]
-    fit = [s for m, s in live if not (s.refused or s.nofailover or m.drained)]
+    fit = [s for _, s in live if eligible(state, s)]
     yield "coord_sessions", labels, len(live)
     yield "coord_standbys", labels, sum(s.handle not in owners for s in fit)
     yield "coord_slots", labels, len(group.slots)

@@ -366,6 +366,20 @@ def test_a_primary_is_not_demoted_for_a_silent_standby(replicas, path):
     assert s.owners == ["b"]
 
 
+@pytest.mark.parametrize(("path", "slots"), [(unhealthy, 1), (drain, 1), (unhealthy, 4)])
+def test_a_primary_is_not_demoted_before_a_new_standby_has_reported(replicas, path, slots):
+    s = Service(replicas, slots=slots)
+    s.join("a")
+    path(s)
+    s.run(250)
+    before = s.group.slots
+    s.do(Open, opening=Opening(id=b"b", group="g", member="b"))
+    replicas.run(50)
+    s.reports["b"] = Report(health=FAILED)
+    s.run(500)
+    assert s.group.slots == before
+
+
 # ---- hold, resume, failback_hold, manual mode ----
 
 
