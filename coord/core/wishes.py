@@ -185,17 +185,7 @@ def failover(
         )
     ]
     if owner is not None:
-        # Its other slots, if any, are shared out as after any other end.
-        slots = list(group.slots)
-        slots[slot] = Slot(term=state.term, owner=target.handle)  # It counts towards its capacity.
-        others = {
-            SlotIndex(place): Cause.ASSERTED
-            for place, other in enumerate(slots[: group.spec.slots])
-            if other.owner == owner.handle
-        }
-        if others:
-            after = replace(group, slots=tuple(slots))
-            grants += choose(view, after, others, ended=frozenset({owner.handle})).grants
+        grants += _other_slots(view, group, slot, target)
     reasoning = Reasoning(
         group=name,
         cause=Cause.ASSERTED if owner else Cause.MANUAL,
@@ -209,6 +199,19 @@ def failover(
         reasons=(reasoning,),
         at_ms=view.wall_ms,
     ), losses
+
+
+def _other_slots(view: View, group: Group, slot: SlotIndex, target: Session) -> tuple[Grant, ...]:
+    """Successors for the other slots of an owner that is declared dead."""
+    slots = list(group.slots)
+    dead = slots[slot].owner
+    slots[slot] = Slot(term=slots[slot].term, owner=target.handle)  # Counts towards its capacity.
+    others = {
+        SlotIndex(place): Cause.ASSERTED
+        for place, other in enumerate(slots[: group.spec.slots])
+        if other.owner == dead
+    }
+    return choose(view, replace(group, slots=tuple(slots)), others, ended=frozenset({dead})).grants
 
 
 def losses_by(
