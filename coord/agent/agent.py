@@ -319,7 +319,8 @@ class Agent:
         def prepared(done: asyncio.Future[None]) -> None:
             self._preparing = None
             why = _failure(done)
-            if why:
+            # A Stop that came after the task was done could not cancel it.
+            if why or self._supervisor.phase == Phase.STOPPING:
                 self._do(self._supervisor.exited(self._now(), why))
             else:
                 self._launch(station)

@@ -22,6 +22,13 @@ from coord.sim.programs import DEMOTE, KILL_MAX_S, PROGRAM, PROMOTE, Programs
 from coord.sim.witnesses import resume_witness
 from coord.sim.world import MS, SECOND
 
+SETUPS: tuple[tuple[Run, tuple[str, ...], tuple[str, ...]], ...] = (
+    (Run.PRIMARY, (), ()),
+    (Run.PRIMARY, (PROMOTE,), (DEMOTE,)),
+    (Run.ALWAYS, (PROMOTE,), ()),
+    (Run.ALWAYS, (PROMOTE,), (DEMOTE,)),
+)
+"""When the program runs, on_promote and on_demote. Each host draws one."""
 RESTART_MAX_S = 1.0
 """Until the next agent runs. Mostly it is much sooner."""
 
@@ -43,6 +50,7 @@ class SimAgent(SimMember):
     under_agent = True
     guardian: SimGuardian | None = None
     ignores_sigterm = False
+    setups = SETUPS
     _until_ms = 0
     _highest_term = 0
     _unchecked_until_us = 0
@@ -148,14 +156,7 @@ class SimAgent(SimMember):
 
     def _settings(self) -> Settings:
         chance = self.chance.child("settings")
-        run, on_promote, on_demote = chance.one_of(
-            [
-                (Run.PRIMARY, (), ()),
-                (Run.PRIMARY, (PROMOTE,), (DEMOTE,)),
-                (Run.ALWAYS, (PROMOTE,), ()),
-                (Run.ALWAYS, (PROMOTE,), (DEMOTE,)),
-            ]
-        )
+        run, on_promote, on_demote = chance.one_of(self.setups)
         timeout_ms = int(chance.one_of([100, 1000, 5000]) * self.pace)
         return Settings(
             member=Identity(

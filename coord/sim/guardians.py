@@ -80,7 +80,9 @@ class SimGuardian:
     def _accept(self) -> None:
         self._read()
         self._link = self._pending.popleft()
-        if not self.jobs.abandoned:
+        if self.jobs.abandoned:
+            self._hang_up()
+        else:
             self.jobs.connect()
         self._readable()
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from traceback import format_exc
 from typing import TYPE_CHECKING, Any
 
+from coord.errors import CoordError
 from coord.sim.world import SECOND, MachineClock, World
 
 if TYPE_CHECKING:
@@ -104,8 +105,15 @@ class SimLoop(asyncio.BaseEventLoop):
     def create_task(self, coro: Any, **options: Any) -> "asyncio.Task[Any]":
         task = asyncio.Task(coro, loop=self)
         self._tasks[task] = None
-        task.add_done_callback(self._tasks.pop)
+        task.add_done_callback(self._task_done)
         return task
+
+    def _task_done(self, task: "asyncio.Task[Any]") -> None:
+        """A background task that fails unexpectedly is a finding."""
+        del self._tasks[task]
+        with suppress(CoordError, OSError):
+            if not task.cancelled():
+                task.result()
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
         """The product uses threads only for the state disk."""

@@ -2,14 +2,18 @@
 
 import pytest
 
+from coord.core.wishes import switchover
+from coord.sim.agents import SETUPS
 from coord.sim.options import Options
 from coord.sim.simulation import Simulation
 from coord.sim.world import MS
 
 
-@pytest.fixture
-def sim():
+@pytest.fixture(params=SETUPS, ids=["plain", "hooks", "always", "always-hooks"])
+def sim(request):
     simulation = Simulation("1", Options(agents=1), only=())
+    for member in simulation.members:
+        member.setups = (request.param,)
     simulation.begin()
     wait(simulation, 5000)
     yield simulation
@@ -53,3 +57,19 @@ def test_an_agent_killed_while_starting_the_program_does_not_cause_a_second_copy
     member.kill_agent()
     wait(sim, 5000)
     assert primary(sim) is member
+
+
+def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
+    """Both messages are read in one turn of the agent's event loop."""
+    old = primary(sim)
+    new = next(m for m in sim.members if m is not old)
+    new.freeze(machine=False)
+    for target in (new, old):
+        judge, request_id = sim.judge, sim.request("switch")
+        view = judge.replica.judge.view(judge.replica.state)
+        command = switchover(view, "a", 0, target.name, request_id=request_id)
+        judge.ask(request_id, command, lambda _: None)
+        wait(sim, 300)
+    new.thaw()
+    wait(sim, 1000)
+    assert primary(sim) is old
