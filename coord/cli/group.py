@@ -207,7 +207,7 @@ def set_group(settings: Settings, /, group: str, change: Change, **given: Any) -
     \b
     Examples:
       coordctl group set payments --failover manual
-      coordctl group set payments --objective 2s --drill-every 30d --dry-run
+      coordctl group set payments --objective 5s --drill-every 30d --dry-run
     """
     if not fill(types_pb2.GroupSpec(), given):
         raise click.UsageError("Name at least one setting, for example --lease 3s.")

@@ -1,0 +1,279 @@
+"""Every example in the help texts runs, against a real cluster.
+
+Only host names, ids and dates are replaced. New examples are picked up automatically.
+"""
+
+import asyncio
+import inspect
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import sqlite3
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import click
+import psycopg
+import pytest
+from click.testing import CliRunner
+
+from coord.cli.main import cli
+from coord.daemon.local import LocalCluster
+from tests.fencing.test_postgres import server as postgres  # noqa: F401
+from tests.fencing.test_redis import client as redis_client  # noqa: F401
+
+TIMEOUT_S = 60
+GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
+MEMBER = """
+import sys, coord
+group, name, zone = sys.argv[1:]
+with coord.sync.Member(group, name, zone=zone, address="127.0.0.1:1", drillable=True):
+    sys.stdin.read()
+"""
+
+
+def examples(command=cli):
+    for line in inspect.cleandoc(command.help or "").splitlines():
+        if re.match(r"  +(\S.*)?\bcoordctl ", line):
+            yield re.sub(r"^(bash|zsh|fish) +", "", line.strip())
+    if isinstance(command, click.Group):
+        for child in command.commands.values():
+            yield from examples(child)
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def invoke(line):
+    """A plain command runs in this process, which saves starting an interpreter."""
+    if re.search(r"[|$&;>]", line) or not line.startswith("coordctl"):
+        command = ["bash", "-o", "pipefail", "-c", line]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S)
+        return done.returncode, done.stdout + done.stderr
+    result = CliRunner().invoke(cli, shlex.split(line, comments=True)[1:], input="y\n")
+    return result.exit_code, result.output
+
+
+def run(line):
+    code, output = invoke(line)
+    assert code == 0, f"{line}\n{output}"
+    return output
+
+
+def role(member, group="payments"):
+    return invoke(f"coordctl role {group} --member {member}")[1].strip()
+
+
+class Site:
+    """A cluster with three gateways, and the examples that have not run yet."""
+
+    def __init__(self, cluster, runner, cleanup):
+        self.cluster, self.runner, self.cleanup = cluster, runner, cleanup
+        self.pending = list(dict.fromkeys(examples()))
+
+    def take(self, pattern):
+        taken = [line for line in self.pending if re.search(pattern, line)]
+        assert taken, f"no example matches {pattern}"
+        self.pending = [line for line in self.pending if line not in taken]
+        return taken
+
+    def spawn(self, *command, **options):
+        process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, start_new_session=True, **options
+        )
+        self.cleanup.enter_context(process)
+        self.cleanup.callback(kill, process)
+        return process
+
+    def join(self, group, name, zone):
+        self.spawn(sys.executable, "-c", MEMBER, group, name, zone)
+        wait_until(lambda: role(name, group) in ("primary", "standby"))
+
+    def reset(self):
+        for undo in (
+            "resume payments",
+            "undrain --zone b",
+            "member undrain payments gateway-1",
+            "group set payments --failover automatic --objective 1m",
+        ):
+            invoke(f"coordctl {undo}")
+        back = "coordctl switchover payments --to gateway-1"
+        wait_until(lambda: role("gateway-1") == "primary" or invoke(back)[0] == 0)
+
+
+def kill(process):
+    if process.poll() is None:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    for program in ("jq", "watch"):
+        if not shutil.which(program):
+            pytest.skip(f"the examples use {program}, which is not installed")
+    for name in [name for name in os.environ if name.startswith("COORD_")]:
+        monkeypatch.delenv(name)
+    cluster = LocalCluster(tmp_path, settings=GROUPS)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("COORD_ENDPOINTS", ",".join(cluster.endpoints))
+    monkeypatch.setenv("PATH", f"{tmp_path}:{Path(sys.executable).parent}", prepend=":")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("TERM", "vt100")
+    with asyncio.Runner() as runner, ExitStack() as cleanup:
+        runner.run(cluster.__aenter__())
+        cleanup.callback(lambda: runner.run(cluster.close()))
+        yield Site(cluster, runner, cleanup)
+
+
+def check_roles(site):
+    for program in ("nightly-job", "psql"):
+        Path(program).write_text('#!/bin/sh\necho "RAN $*"\n')
+        Path(program).chmod(0o755)
+    (cron,), (psql,) = site.take("nightly-job"), site.take("psql")
+    assert "RAN" in run(cron)
+    for other in ("gateway-2", "nobody"):
+        assert "RAN" not in invoke(cron.replace("gateway-1", other))[1]
+    assert "RAN" not in invoke(psql)[1]  # Without hosts it would connect to a local database.
+    site.join("orders", "db-1", "a")
+    assert "RAN host=127.0.0.1 port=1 " in run(psql)
+
+
+def check_files(site):
+    for line in site.take("backup save"):
+        run(line)
+    for name in ("last.backup", "coord-2026-03-02.backup"):
+        run(f"coordctl backup save {name}")
+    for number, line in enumerate(site.take("backup restore")):
+        text = site.cluster.config.read_text().replace("[cluster]", '[cluster]\nid = "new"')
+        Path("new.toml").write_text(re.sub("(?m)^dir = .*", f'dir = "new-{number}"', text))
+        run(line)
+    for line in site.take("coordctl certs"):
+        shutil.rmtree("certs", ignore_errors=True)
+        if "init" not in line:
+            run("coordctl certs init")
+        if "renew" in line:
+            run("coordctl certs issue n1 --host 127.0.0.1")
+        run(line)
+    Path(".config/fish/completions").mkdir(parents=True)
+
+
+def check_fences(site, dsn, redis_socket):
+    sqlite3.connect("ledger.db").close()
+    host = psycopg.conninfo.conninfo_to_dict(dsn)["host"]
+    for line in site.take("fence test"):
+        local = re.sub(r"postgresql://\S+", f"postgresql://coord@/postgres?host={host}", line)
+        local = re.sub(r"redis://\S+", f"unix://{redis_socket}", local)
+        assert "guard protects" in run(re.sub(r"file:\S+", "file:.", local))
+
+
+def check_watches(site):
+    log = Path("watch.log")
+    for line in site.take(r"\bwatch\b"):
+        as_on_a_terminal = line.replace("| jq", "| jq --unbuffered")
+        with log.open("w") as output:
+            process = site.spawn("bash", "-c", as_on_a_terminal, stdout=output, stderr=output)
+
+        def shows_a_change():
+            invoke("coordctl switchover payments")
+            return re.search("gateway-|switchover", log.read_text(errors="replace"))
+
+        wait_until(shows_a_change)
+        kill(process)
+        assert "jq: error" not in log.read_text(errors="replace")
+
+
+def check_schedules(site):
+    for line in site.take("--at "):
+        run(re.sub(r"20\d\d-\d\d-\d\d", time.strftime("%F", time.gmtime(time.time() + 1e6)), line))
+    for line in site.take("48213"):
+        run("coordctl drill schedule payments --every 7d")
+        scheduled = json.loads(run("coordctl agenda list -o json"))["appointments"]
+        run(line.replace("48213", max((one["id"] for one in scheduled), key=int)))
+
+
+def check_leadership(site):
+    def n1_leads():
+        invoke("coordctl node transfer-leader n1")
+        return site.runner.run(site.cluster.ready()) == "n1"
+
+    for line in site.take("transfer-leader"):
+        wait_until(n1_leads)
+        wait_until(lambda line=line: invoke(line)[0] == 0)  # Refused while the target lags.
+    site.runner.run(site.cluster.ready())
+
+
+def check_crashes(site, lines):
+    for line in lines:
+        site.reset()
+        run(line)
+        assert role("gateway-1") != "primary"
+
+
+def check_nodes(site, lines):
+    ports = iter(site.cluster.spare_ports)
+    for line in sorted(lines):  # add, remove, replace
+        if "replace" in line:
+            site.runner.run(site.cluster.kill("n2"))
+            site.runner.run(site.cluster.leader())
+        run(re.sub(r"10\.[\d.]+:\d+", lambda _: f"127.0.0.1:{next(ports)}", line))
+
+
+def test_every_example_of_coordctl_runs(site, postgres, redis_client):  # noqa: F811
+    for number, zone in enumerate("abc", 1):
+        site.join("payments", f"gateway-{number}", zone)
+    site.reset()
+    check_roles(site)
+    check_files(site)
+    check_fences(site, postgres, redis_client.get_connection_kwargs()["path"])
+    check_watches(site)
+    check_leadership(site)
+    crashes = site.take("--now|drill run.*crash")
+    removals = site.take("member remove") + site.take("group delete")
+    creations, nodes = site.take("group create"), site.take("node (add|remove|replace)")
+    schedules = site.take("drill schedule payments")  # Last, so that no drill disturbs the rest.
+    check_schedules(site)
+    for line in site.take(""):
+        assert not re.search(r"\b10\.\d|\.example", line), "replace this host by a local one"
+        if re.search("over|drain|drill|member", line):
+            site.reset()
+        run(line)
+    check_crashes(site, crashes)
+    for line in schedules + removals:
+        run(line)
+    for line in creations:
+        wait_until(lambda: "payments" not in run("coordctl group list -o json"))
+        run(line)
+        run(f"coordctl group delete {line.split()[3]}")
+    check_nodes(site, nodes)
+
+
+def test_every_example_of_coord_agent_runs(site):
+    lines = re.findall(r"(?m)^ +(coord-agent .*?)  ", run("coord-agent --help"))
+    (with_program, from_file, check, status, reload) = lines
+    config = '[agent]\nstate = "agent"\n'
+    member = '[member]\ngroup = "payments"\nid = "gateway-1"\n'
+    member += f"endpoints = {json.dumps(site.cluster.endpoints)}\n"
+    in_file = '[process]\ncommand = "sleep 600"\n'
+    for line, process in ((with_program, ""), (from_file, in_file)):
+        Path("agent.toml").write_text(config + member + process)
+        agent = site.spawn(*line.replace("COMMAND...", "sleep 600").split())
+        try:
+            wait_until(lambda: role("gateway-1") == "primary")
+            wait_until(lambda: invoke(status)[0] == 8)
+            if process:
+                run(check)
+                run(reload)
+        finally:
+            agent.terminate()
+            agent.wait(TIMEOUT_S)
