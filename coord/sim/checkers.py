@@ -11,20 +11,18 @@ from dataclasses import dataclass, field
 
 from coord.core import invariants
 from coord.core.agenda import Appointment
-from coord.core.commands import Transfer
 from coord.core.events import Answered, Ended, Event, Moved, Opened, Renewed, SlotsChanged
 from coord.core.ids import GroupName, SessionId, SlotIndex
 from coord.core.state import Cause, Outcome, State
-from coord.core.transfers import closed_place
 from coord.engine.guard import entry_at
 from coord.engine.port import Entry
 from coord.sim.depositions import Depositions
+from coord.sim.grant_checks import GrantChecker
 from coord.sim.members import SimMember
 from coord.sim.nodes import SimNode
 from coord.sim.outcomes import OutcomeChecker
 from coord.sim.papers import DOUBTED, HURT
 from coord.sim.world import World
-from coord.wire.commands import decode_command
 from coord.wire.states import decode_state, encode_state
 
 WHOLE_EVERY = 100
@@ -75,10 +73,12 @@ class Checkers:
     _written: dict[tuple[str, int], int] = field(default_factory=dict)
     """What a resource that checks terms has seen as the highest one."""
 
+    grants: GrantChecker = field(init=False)
     outcomes: OutcomeChecker = field(init=False)
     _depositions: Depositions = field(init=False)
 
     def __post_init__(self) -> None:
+        self.grants = GrantChecker(self.world, self.found, wild_clocks=self.wild_clocks)
         self.outcomes = OutcomeChecker(self.found)
         self._depositions = Depositions(self.found)
 
@@ -88,6 +88,7 @@ class Checkers:
     def restored(self) -> None:
         """A new cluster begins with a backup: its log is another one, and whoever waited for an
         answer asks it again. What was granted, and what members believe, still counts."""
+        self.grants.restored()
         self.newest = self._newest_term = 0
         self._log, self.digests, self._wholes = {}, {}, {}
         self._leaders, self._begun, self._answers = {}, {}, {}
@@ -142,7 +143,8 @@ class Checkers:
         if entry.index > self.newest:
             self.newest = entry.index
             self._newest_term = node.engine.leadership().raft_term
-            self._first_time(entry, events, state)
+            self._first_time(events, state)
+            self.grants.applied(entry, events, state)
 
     def _compare(self, node: SimNode, state: State) -> None:
         if self.digests.setdefault(state.applied, state.digest) != state.digest:
@@ -162,7 +164,7 @@ class Checkers:
             if encode_state(decode_state(whole)) != whole:
                 self.found(f"{node.name}: the state does not survive being written down")
 
-    def _first_time(self, entry: Entry, events: Sequence[Event], state: State) -> None:
+    def _first_time(self, events: Sequence[Event], state: State) -> None:
         """Nobody has applied these before: now is when they become true."""
         for event in events:
             if self.tell is not None:
@@ -191,7 +193,7 @@ class Checkers:
                     self._expired(session.id)
                 case SlotsChanged(name, slots) if name in state.groups:
                     for place in slots:
-                        self._granted(entry, state, name, place)
+                        self._granted(state, name, place)
                 case _:
                     pass
 
@@ -224,15 +226,13 @@ class Checkers:
                     f"{(member.believes_until_us() - self.world.now_us) / 1000:.1f} ms"
                 )
 
-    def _granted(self, entry: Entry, state: State, group: GroupName, place: SlotIndex) -> None:
+    def _granted(self, state: State, group: GroupName, place: SlotIndex) -> None:
         """One owner for each term, for ever (I1, I9), and the last one has let go (I3)."""
         slots = state.groups[group].slots
         if place >= len(slots) or not slots[place].owner:
             return
         slot = slots[place]
         owner = f"{slot.last_member} (session {slot.owner})"
-        if (group, place, slot.term) not in self.owners:
-            self._newly_granted(entry, state, group, place)
         if self.owners.setdefault((group, place, slot.term), owner) != owner:
             self.found(f"term {slot.term} of {group}/{place} names two owners")
         for member in () if self.wild_clocks else self.members:
@@ -242,19 +242,6 @@ class Checkers:
                     f"primary for another "
                     f"{(member.believes_until_us() - self.world.now_us) / 1000:.1f} ms"
                 )
-
-    def _newly_granted(
-        self, entry: Entry, state: State, group: GroupName, place: SlotIndex
-    ) -> None:
-        """Whoever is drained, or is in a drained place, gets nothing without an operator's word."""
-        session = state.sessions[state.groups[group].slots[place].owner]
-        drained = state.members[group][session.member].drained or closed_place(state, session)
-        if not drained:
-            return
-        command = decode_command(entry.command)
-        grants = command.grants if isinstance(command, Transfer) else ()
-        if not any(g.forced for g in grants if (g.group, g.slot) == (group, place)):
-            self.found(f"{group}/{place} was granted to {session.member}, which is drained")
 
     def begun(self, node: SimNode, one: Appointment) -> None:
         """What is due is begun once: it may be a drill, which kills somebody."""

@@ -1,6 +1,7 @@
 """Accidents: each happens, and most of them end again by themselves."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from coord.core.succession import Report
 from coord.sim.damages import DAMAGES
@@ -270,8 +271,8 @@ def member_leaves(sim: Trouble) -> str:
 
 def member_falls_ill(sim: Trouble) -> str:
     member = _member(sim)
-    member.report = Report(health=sim.chance.whole(1, 2), detail="ill")
-    sim.later(0.5, 8, lambda: setattr(member, "report", Report()))
+    member.report = replace(member.report, health=sim.chance.whole(1, 2), detail="ill")
+    sim.later(0.5, 8, lambda: setattr(member, "report", Report(progress=member.report.progress)))
     return f"{member.key} reports itself ill"
 
 

@@ -12,6 +12,7 @@ from coord.core.state import Cause, FailoverMode, Group
 from coord.core.succession import FAILED, UNHEARD
 from coord.core.transfers import eligible
 from coord.core.view import View
+from coord.sim.decision_checks import check_decision
 
 
 class WatchedPlanner(Planner):
@@ -24,13 +25,15 @@ class WatchedPlanner(Planner):
         for decision in decisions:
             for finding in _asked_too_much(view, decision.command):
                 self.found(finding)
+            for finding in check_decision(view, decision.command):
+                self.found(finding)
         return decisions
 
     def complete(
         self, view: View, command: Transfer, *, detect_ms: int = 0, actor: str = ""
     ) -> Transfer:
         completed = super().complete(view, command, detect_ms=detect_ms, actor=actor)
-        for finding in _left_lying(view, completed):
+        for finding in (*_left_lying(view, completed), *check_decision(view, completed)):
             self.found(finding)
         return completed
 

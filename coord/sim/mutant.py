@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from coord.sim.chance import SimChance
 from coord.sim.faults import FAULTS
-from coord.sim.options import Options, drawn, gentle, names
+from coord.sim.options import GroupPlan, Options, drawn, gentle, names
 from coord.sim.patches import Patches
 
 
@@ -46,6 +46,8 @@ class Mutant:
     """For what only shows where messages come late, twice or out of turn."""
     echoes: bool = False
     """For what only shows where answers come to the wrong questions."""
+    group: GroupPlan | None = None
+    """The only group, run with a workload; None: the groups are drawn."""
 
     def options(self, seed: str) -> Options:
         """As drawn from the seed, with the faults that matter here, and not too many of them."""
@@ -57,6 +59,8 @@ class Mutant:
         found = drawn(chance, tuple(FAULTS), self.pace)
         if self.faults:
             found = replace(found, faults=self.faults)
+        if self.group:
+            found = replace(found, groups=(self.group,), workload=True)
         if self.witnessed:
             found = replace(found, witnessed=1)
         if self.agents:

@@ -17,6 +17,7 @@ from coord.sim.host_mutants import HOSTS
 from coord.sim.mutant import Mutant
 from coord.sim.patches import Patches
 from coord.sim.raft_mutants import RAFT
+from coord.sim.setting_mutants import SETTINGS
 from coord.sim.simulation import Result, Simulation
 
 RUNS_MAX = 60
@@ -310,6 +311,7 @@ MUTANTS = (
         faults=RESTORED,
     ),
     *RAFT,
+    *SETTINGS,
 )
 
 

@@ -33,6 +33,8 @@ class GroupPlan:
     name: GroupName
     spec: GroupSpec
     members: int
+    synchronous: bool = False
+    """With a workload, its primary names the standbys that may be promoted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +69,9 @@ class Options:
     wild_clocks: bool = False
     """Their rates differ by far more than was allowed for: then only terms keep two primaries
     apart, and only where somebody checks them."""
+    workload: bool = False
+    """Members report progress and have limits; the run ends with a check for stability.
+    Not with `agents`: the checkers rely on a report being sent with the next heartbeat."""
     calm: bool = False
     """Hours in which little happens."""
     gentle: bool = False
@@ -182,11 +187,13 @@ def of_config(config: Config, chance: SimChance, kinds: tuple[str, ...]) -> Opti
     plans = tuple(
         GroupPlan(name=name, spec=spec, members=chance.whole(2, 4)) for name, spec in config.groups
     )
+    workload = chance.child("workload").happens(0.5)
     period_ms = min(50, timing.election_min_ms // 4)
     return Options(
         nodes=tuple(node.name for node in config.nodes),
         groups=plans or Options().groups,
         settings=config.settings,
+        workload=workload,
         engine=EngineSettings(
             election_min_ms=timing.election_min_ms,
             election_max_ms=timing.election_max_ms,
@@ -196,7 +203,7 @@ def of_config(config: Config, chance: SimChance, kinds: tuple[str, ...]) -> Opti
         ),
         delay_ms=chance.between(0.1, timing.assumed.round_trip_ms),
         jitter_ms=chance.between(0, timing.assumed.round_trip_ms),
-        agents=0.5,
+        agents=0 if workload else 0.5,
         duration_s=chance.between(30, 120),
         fault_every_s=chance.between(0.1, 2),
         faults=tuple(kind for kind in kinds if chance.happens(0.6)),

@@ -22,6 +22,7 @@ def quiet_ms(sim: Trouble) -> float:
     lease_ms = max(longest_ms, 5000 * sim.options.pace)
     release_ms = max(plan.spec.release_timeout_ms for plan in sim.options.groups)
     allowed_ms = 20 * sim.options.engine.election_max_ms + 4 * lease_ms + 2 * release_ms
+    allowed_ms += max(plan.spec.hold_ms for plan in sim.options.groups)
     if any(node.settings.epoch for node in sim.nodes):
         allowed_ms += 1.5 * sim.options.settings.lease_max_ms  # See `State.quiet_ms`.
     allowed_ms += RESUME_PATIENCE_MS * sim.options.pace
@@ -51,7 +52,7 @@ def make_peace(sim: Trouble) -> None:
         if member.stop_ms != STOP_MS:
             member.stop_ms = STOP_MS
             member.crash()
-        member.report = Report()
+        member.report = Report(progress=member.report.progress)
         if member.left:
             member.crash()
         member.start()

@@ -12,12 +12,16 @@ from coord.sim.chance import SimChance
 from coord.sim.checkers import Checkers
 from coord.sim.echoes import Echoes
 from coord.sim.faults import FAULTS
+from coord.sim.group_settings import sometimes_restricted
+from coord.sim.manual_failovers import fill_vacant_slots
 from coord.sim.members import SimMember
 from coord.sim.network import Network
 from coord.sim.nodes import SimNode
 from coord.sim.operators import tidy_up
 from coord.sim.options import Options, drawn
 from coord.sim.peace import disorder, make_peace, quiet_ms
+from coord.sim.stability import check_stability
+from coord.sim.workload import Workload
 from coord.sim.world import MS, SECOND, MachineClock, World
 
 FIRST_FAULT_S = 2
@@ -68,7 +72,9 @@ class Simulation:
     ) -> None:
         """`only`: of all faults that the seed plans, just these happen."""
         root = SimChance(seed)
-        self.options = options or drawn(root.child("options"), tuple(FAULTS))
+        self.options = options or sometimes_restricted(
+            drawn(root.child("options"), tuple(FAULTS)), root.child("settings")
+        )
         self.seed = seed
         self.world = World()
         self.world.environment = lambda: bound(self.options.pace)
@@ -106,6 +112,7 @@ class Simulation:
         for plan in self.options.groups:
             for number in range(plan.members):
                 self.add_member(f"{plan.name}{number + 1}", plan.name)
+        self._workload = Workload(self, root.child("workload")) if self.options.workload else None
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:
         """On a machine of its own."""
@@ -160,6 +167,8 @@ class Simulation:
 
     def begin(self) -> None:
         """Starts everybody."""
+        if self._workload:
+            self._workload.start()
         for node in self.nodes:
             node.start()
         for member in self.members:
@@ -179,6 +188,9 @@ class Simulation:
         if not findings and until_s is None:
             result.unsettled = self._find_peace(findings)
             result.settled_s = self.world.now_us / SECOND - self.options.duration_s
+            if self._workload and not (findings or result.unsettled or self.options.wild_clocks):
+                self.trace("stability check")
+                check_stability(self, self._workload, self._root.child("stability"))
         result.virtual_s = self.world.now_us / SECOND
         result.faults = self.faults
         result.violations = findings
@@ -199,11 +211,14 @@ class Simulation:
     def _find_peace(self, findings: Sequence[str]) -> list[str]:
         """Everything is mended, and soon all must be in order."""
         self.trace("peace")
+        if self._workload:
+            self._workload.stop()
         make_peace(self)
         end_us = self.world.now_us + quiet_ms(self) * MS
         wrong = last = ["nothing was looked at"]
         while not findings and self.world.now_us < end_us and (wrong or last):
             tidy_up(self)
+            fill_vacant_slots(self)
             self.world.run_until(
                 self.world.now_us + int(LOOK_EVERY_MS * MS * self.options.pace), findings
             )

@@ -1,0 +1,128 @@
+"""Checks the settings that bind the leader when it decides, against what it knew at that moment.
+
+A pause or a report that arrives between a decision and its log entry does not void the decision,
+so these cannot be judged from the log. Nothing here calls the planner's eligibility rules.
+"""
+
+from collections.abc import Iterator
+
+from coord.core.commands import AskRelease, Command, Grant, Transfer
+from coord.core.state import Cause, Failback, FailoverMode, Group, Session, Slot
+from coord.core.succession import FAILED, HEALTHY, UNHEARD
+from coord.core.view import View
+
+AUTOMATIC = (Cause.UNHEALTHY, Cause.FAILBACK, Cause.REBALANCED)
+FAILURES = (Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY)
+
+
+def check_decision(view: View, command: Command) -> Iterator[str]:
+    if isinstance(command, Transfer):
+        for grant in command.grants:
+            for problem in () if grant.forced else _check_grant(view, command, grant):
+                member = view.state.sessions[grant.to].member
+                yield f"{member} was chosen for {grant.group}/{grant.slot} despite {problem}"
+    elif isinstance(command, AskRelease) and command.cause in AUTOMATIC and not command.cancel:
+        for asked in command.asked:
+            group = view.state.groups[asked.group]
+            problems = list(_automation_limits(view, group))
+            if target := view.state.session_of(asked.group, asked.to):
+                problems += _check_report(view, group, target)
+                if command.cause == Cause.FAILBACK:
+                    problems += _check_failback(view, group, target)
+            for problem in problems:
+                yield f"the owner of {group.name}/{asked.slot} was demoted despite {problem}"
+
+
+def _check_grant(view: View, command: Transfer, grant: Grant) -> Iterator[str]:
+    group, to = view.state.groups[grant.group], view.state.sessions[grant.to]
+    slot = group.slots[grant.slot]
+    ending = {one.handle for one in command.endings}
+    if to.handle in ending:  # It stands for the member's queued session, which has no report yet.
+        if not group.spec.resume:
+            yield "resume = false"
+        return
+    yield from _check_report(view, group, to)
+    if to.member == slot.last_member or _ordered(slot, to):
+        return
+    yield from _automation_limits(view, group, first_owner=not slot.term)
+    if group.spec.slots == 1 and not (slot.request and slot.request.to == to.member):
+        for other in _sessions(view, group):
+            if other.handle not in {*ending, slot.owner} and _surely_fit(view, group, other):
+                yield from _check_order(view, group, to, other)
+
+
+def _ordered(slot: Slot, to: Session) -> bool:
+    """Whether an operator asked for this move."""
+    request = slot.request
+    return request is not None and request.cause not in AUTOMATIC and request.to in ("", to.member)
+
+
+def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -> Iterator[str]:
+    spec, pause = group.spec, group.pause
+    if pause and (not pause.until_ms or view.wall_ms < pause.until_ms):
+        yield "the pause"
+    if first_owner:
+        return
+    if spec.failover == FailoverMode.MANUAL:
+        yield "failover = manual"
+    recent = [
+        one
+        for one in view.state.history.get(group.name, ())
+        if one.cause in FAILURES
+        and view.wall_ms - one.at_ms < spec.flap_window_ms
+        and any(move.new and move.new != move.old for move in one.moves)
+    ]
+    if len(recent) >= spec.max_failovers > 0:
+        yield f"max_failovers = {spec.max_failovers}"
+
+
+def _check_report(view: View, group: Group, to: Session) -> Iterator[str]:
+    report = view.reports.get(to.handle, UNHEARD)
+    if report.health == FAILED:
+        yield f"{to.member} reporting itself failed"
+    lag = max(_progress(view, other) for other in _sessions(view, group)) - report.progress
+    if report.progress >= 0 and lag > group.spec.max_lag > 0:
+        yield f"max_lag = {group.spec.max_lag}: {to.member} is {lag} behind a live member"
+
+
+def _check_failback(view: View, group: Group, to: Session) -> Iterator[str]:
+    if group.spec.failback == Failback.NEVER:
+        yield "failback = never"
+    if to.priority <= view.state.sessions[group.slots[0].owner].priority:
+        yield "its priority"
+
+
+def _check_order(view: View, group: Group, to: Session, other: Session) -> Iterator[str]:
+    spec, ahead = group.spec, _progress(view, other) - _progress(view, to)
+    if ahead < 0 and (spec.by_progress or spec.max_lag):
+        return
+    if view.reports.get(to.handle, UNHEARD).health != HEALTHY:
+        yield f"{other.member} being healthier"
+    elif spec.by_progress and ahead > 0:
+        yield f"by_progress: {other.member} is {ahead} ahead"
+    elif other.priority > to.priority and not spec.start_grace_ms:
+        yield f"the higher priority of {other.member}"
+
+
+def _surely_fit(view: View, group: Group, session: Session) -> bool:
+    """Errs towards False; lag is left to the caller."""
+    member, report = (
+        view.state.members[group.name][session.member],
+        view.reports.get(session.handle),
+    )
+    return (
+        report is not None
+        and report.health == HEALTHY
+        and view.leases.silent_ms(session.handle) < session.ttl_ms / 2
+        and not (session.nofailover or session.refused or session.capacity)
+        and not (member.drained or member.removing or view.state.closed_places)
+        and (not group.heirs or session.member in group.heirs)
+    )
+
+
+def _sessions(view: View, group: Group) -> list[Session]:
+    return [session for session in view.state.sessions.values() if session.group == group.name]
+
+
+def _progress(view: View, session: Session) -> int:
+    return view.reports.get(session.handle, UNHEARD).progress

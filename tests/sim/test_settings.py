@@ -1,0 +1,50 @@
+"""Simulated runs use the group settings, and the checkers notice when one is ignored."""
+
+from dataclasses import replace
+
+import pytest
+
+from coord.core.state import FailoverMode
+from coord.sim import judgements
+from coord.sim.mutants import hunt, named, taken_out
+from coord.sim.simulation import Simulation
+
+SEEDS = [str(number) for number in range(1, 21)]
+
+
+@pytest.mark.parametrize(
+    ("name", "setting"),
+    [
+        ("max-lag-forgotten", "max_lag"),
+        ("switchover-ignores-capacity", "capacity"),
+        ("endless-handover", "max_lag"),
+        ("restored-heirs-trusted", "heirs"),
+        ("hold-ignored", "hold"),
+        ("manual-ignored", "failover = manual"),
+        ("max-failovers-ignored", "max_failovers"),
+    ],
+)
+def test_an_ignored_setting_is_reported(name, setting):
+    found = hunt(named([name])[0], SEEDS)
+    assert found.result is not None, found.finding
+    assert f"despite {setting}" in found.finding
+
+
+def test_the_stability_check_alone_finds_an_endless_handover(monkeypatch):
+    monkeypatch.setattr(judgements, "check_decision", lambda *_: ())
+    (mutant,) = named(["endless-handover"])
+
+    def violations(seed):
+        return Simulation(seed, replace(mutant.options(seed), duration_s=1)).run().violations
+
+    with taken_out(mutant):
+        seed = next(seed for seed in SEEDS if "calm cluster" in str(violations(seed)))
+    assert not violations(seed)
+
+
+def test_ordinary_runs_draw_the_settings():
+    plans = [plan for seed in range(60) for plan in Simulation(str(seed)).options.groups]
+    for setting in ("max_lag", "by_progress", "max_failovers", "hold_ms", "start_grace_ms"):
+        assert any(getattr(plan.spec, setting) for plan in plans), setting
+    assert any(plan.spec.failover == FailoverMode.MANUAL for plan in plans)
+    assert any(plan.synchronous for plan in plans)
