@@ -3,7 +3,7 @@ did not sync, is slow or full or broken, as it is told to.
 
 It speaks the kernel's own protocol for file systems in programs (FUSE; the messages are those of
 include/uapi/linux/fuse.h). One flat directory, no links, no rights; files only grow, are cut,
-renamed and removed: that is all that a node does with its disk.
+renamed and removed: that is all that a node or an agent does with its disk.
 """
 
 import errno
@@ -42,11 +42,12 @@ ROOT = 1
 
 
 class Drive:
-    """One node's disk. Its faults may be set at any time."""
+    """One host's disk. Its faults may be set at any time."""
 
     def __init__(self, place: Path, capacity_bytes: int) -> None:
         """Raises OSError where the kernel, or this user's rights, do not allow it."""
         self.disk = MemoryDisk(capacity_bytes)
+        self.rename_ms = 0
         self._capacity_bytes = capacity_bytes
         self._names = {ROOT: ""}
         self._turn = threading.Lock()
@@ -73,6 +74,7 @@ class Drive:
     def mend(self) -> None:
         """No fault any more."""
         self.disk.capacity_bytes, self.disk.sync_ms = self._capacity_bytes, 0
+        self.rename_ms = 0
         self.disk.failing.clear()
 
     # ---- the kernel's requests ----
@@ -95,10 +97,14 @@ class Drive:
                     answer = work(self, file, request[REQUEST.size :])
             except OSError as failure:
                 error = failure.errno or errno.EIO
+            except KeyError:  # The file was removed or replaced while it was open.
+                error = errno.ENOENT
             if operation in UNANSWERED:
                 continue
             if operation == FSYNC:
                 time.sleep(self.disk.sync_ms / 1000)
+            elif operation in (RENAME, RENAME_2):
+                time.sleep(self.rename_ms / 1000)
             with suppress(FileNotFoundError):  # Whoever asked was killed meanwhile.
                 head = ANSWER.pack(ANSWER.size + len(answer), -error, number)
                 os.write(self._kernel, head + answer)
@@ -204,7 +210,7 @@ def text(data: bytes) -> str:
     return data.partition(b"\0")[0].decode()
 
 
-FSYNC = 20
+RENAME, FSYNC, RENAME_2 = 12, 20, 45
 UNANSWERED = (2, 36, 42)
 """The kernel forgets files, or gives a request up."""
 OPERATIONS: dict[int, Callable[[Drive, int, bytes], bytes]] = {
@@ -213,7 +219,7 @@ OPERATIONS: dict[int, Callable[[Drive, int, bytes], bytes]] = {
     3: Drive._tell,
     4: Drive._set,
     10: Drive._remove,
-    12: Drive._rename,
+    RENAME: Drive._rename,
     14: Drive._open,
     15: Drive._read,
     16: Drive._write,
@@ -229,5 +235,5 @@ OPERATIONS: dict[int, Callable[[Drive, int, bytes], bytes]] = {
     35: Drive._create,
     36: Drive._nothing,
     42: Drive._nothing,
-    45: Drive._rename_2,
+    RENAME_2: Drive._rename_2,
 }

@@ -177,6 +177,25 @@ async def call(host: str, port: int) -> None:
         writer.close()
 
 
+# ---- logs ----
+
+
+@asynccontextmanager
+async def log_blocked(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+    """Nothing reads its stdout and stderr. It has to take part all the same."""
+    with town.logs[victim].blocked():
+        yield
+        await town.back(victim)
+
+
+@asynccontextmanager
+async def log_blocked_and_cut_off(
+    town: Town, victim: str, chance: random.Random
+) -> AsyncIterator[None]:
+    async with log_blocked(town, victim, chance), cut_off(town, victim, chance):
+        yield
+
+
 # ---- disks ----
 
 
@@ -197,8 +216,10 @@ async def cut_power(town: Town, chance: random.Random, *victims: str) -> None:
 @asynccontextmanager
 async def disk_full(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
     town.drives[victim].fill()
-    yield
-    town.drives[victim].mend()
+    try:
+        yield
+    finally:
+        town.drives[victim].mend()
 
 
 @asynccontextmanager
@@ -260,16 +281,11 @@ ANYONES: Sequence[Fault] = (
     cut_off, deaf, mute, estranged, badly_connected,
 )  # fmt: skip
 OF_NODES: Sequence[Fault] = (
-    *ANYONES, flooded, without_power, disk_full, disk_slow, disk_broken, *EVERYWHERE
+    *ANYONES, flooded, without_power, disk_full, disk_slow, disk_broken, *EVERYWHERE,
+    log_blocked, log_blocked_and_cut_off,
 )  # fmt: skip
 OF_MEMBERS: Sequence[Fault] = ANYONES
 
 
 def title(fault: Fault) -> str:
     return getattr(fault, "__name__", "").replace("_", " ")
-
-
-def possible(town: Town, faults: Sequence[Fault]) -> list[Fault]:
-    """Without what cannot be done on this system."""
-    missing = [*(() if town.drives else OF_DISKS), *(() if town.clocks else OF_CLOCKS)]
-    return [fault for fault in faults if fault not in missing]

@@ -1,8 +1,7 @@
-"""Breaks things, as many nodes at a time as the cluster promises to survive, and one member, and
-judges what came of it.
+"""Breaks things, as many nodes at a time as the cluster promises to survive, one member and one
+agent's host, and judges what came of it.
 
-python havoc.py FOLDER SEED SECONDS NODES [--json] [--only=FAULT], in namespaces of its own: see
-chaos.py.
+chaos.py runs it in namespaces of its own, and passes its options as one JSON argument.
 """
 
 import argparse
@@ -12,18 +11,29 @@ import random
 import sys
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from agents import AGENTS
+from catalog import select
 from coord.daemon.local import spawn
 from coord.errors import CoordError
-from faults import EVERYWHERE, EXCUSES, OF_MEMBERS, OF_NODES, Fault, possible, title
+from faults import EVERYWHERE, EXCUSES, Fault
 from stage import GATEWAYS, LEASE_MS
 from town import Town
-from verdict import Outage, Span, outages, steps_back, vacancies
+from verdict import (
+    Outage,
+    Overlap,
+    Span,
+    outages,
+    program_overlaps,
+    program_steps_back,
+    steps_back,
+    vacancies,
+)
 
-CLEAN, VIOLATION, OUTAGE = 100, 101, 102
+CLEAN, VIOLATION, OUTAGE, NOT_STARTED = 100, 101, 102, 103
 """Exit codes that no accident gives."""
 HELD_S = (0.5, 4.0)
 """How long a fault lasts: shorter than a lease, and longer than any failover."""
@@ -56,47 +66,56 @@ class Campaign:
             print(line, flush=True)
 
     async def trouble(
-        self, names: Sequence[str], faults: Sequence[Fault], chance: random.Random
+        self, names: Sequence[str], faults: Mapping[str, Fault], chance: random.Random
     ) -> None:
         """Every fault once, in some order, and again, until time is up."""
-        while True:
-            for fault in chance.sample(faults, len(faults)):
+        while faults:
+            for title in chance.sample(list(faults), len(faults)):
                 if time.monotonic() > self.until_s or self.stranded:
                     return
-                victim = await self._victim(names, chance)
+                try:
+                    victim = await self._victim(names, chance)
+                except TimeoutError as error:
+                    self.stranded.append(f"before {title}: {error!r}")
+                    return
                 self.struck.add(victim)
                 try:
-                    await self._strike(fault, victim, chance)
+                    await self._strike(title, faults[title], victim, chance)
                 finally:
                     self.struck.discard(victim)
-                await asyncio.sleep(LEASE_S + chance.random())
+                await asyncio.sleep((0 if names == AGENTS else LEASE_S) + chance.random())
 
     async def _victim(self, names: Sequence[str], chance: random.Random) -> str:
         """Draws always as often, so that a seed gives the same faults whoever leads."""
         name, at_the_top = chance.choice(names), chance.random() < AT_THE_TOP
-        if at_the_top and names == self.town.nodes:
+        if names == AGENTS:
+            # Only the primary runs a program. Many faults outlast a failover, so they also cover
+            # the standby.
+            name = await self.town.programs.primary()
+        elif at_the_top and names == self.town.nodes:
             name = await self.town.leader()
         elif at_the_top and (reign := self.town.primary()):
             name = reign.gateway
         return name if name not in self.struck else next(n for n in names if n not in self.struck)
 
-    async def _strike(self, fault: Fault, victim: str, chance: random.Random) -> None:
+    async def _strike(self, title: str, fault: Fault, victim: str, chance: random.Random) -> None:
         struck = "everywhere" if fault in EVERYWHERE else victim
-        self.tell(f"{struck}: {title(fault)}")
-        self.faults[title(fault)] += 1
+        self.tell(f"{struck}: {title}")
+        self.faults[title] += 1
         at_ns = time.monotonic_ns()
-        self.blows.append(at_ns)
+        if victim not in AGENTS:  # A fault of another group does not excuse a gateway outage.
+            self.blows.append(at_ns)
         if fault in EXCUSES:
             # Until it is over.
             self.excuses.append(Span(at_ns, sys.maxsize))
         try:
             async with fault(self.town, victim, chance):
                 await asyncio.sleep(chance.uniform(*HELD_S))
-            self.tell(f"{struck}: {title(fault)} is over")
+            self.tell(f"{struck}: {title} is over")
             for name in self.town.nodes if fault in EVERYWHERE else (victim,):
                 await self.town.back(name)
         except (CoordError, TimeoutError) as error:
-            self.stranded.append(f"{struck} after {title(fault)}: {error!r}")
+            self.stranded.append(f"{struck} after {title}: {error!r}")
         if fault in EXCUSES:
             excused = self.excuses.index(Span(at_ns, sys.maxsize))
             self.excuses[excused] = Span(at_ns, time.monotonic_ns() + LEASE_MS * 1_000_000)
@@ -112,27 +131,34 @@ async def agree(town: Town) -> bool:
 
 async def run(chosen: argparse.Namespace) -> int:
     seed = chosen.seed
-    async with Town(chosen.folder, seed, chosen.nodes) as town:
+    agent = None if chosen.no_agents else Path(chosen.agent)
+    async with Town(Path(chosen.folder), seed, chosen.nodes, agent) as town:
         tasks = [asyncio.create_task(town.feel_the_pulse()), asyncio.create_task(town.manage())]
+        tasks += [asyncio.create_task(town.manage_agent(name)) for name in town.agent_names]
+        try:
+            faults = select(chosen.only, chosen.skip, list(town.left_out))
+            await town.agents_ready()
+        except (ValueError, TimeoutError) as error:
+            print(f"chaos cannot start: {error}", file=sys.stderr)
+            for task in tasks:
+                task.cancel()
+            return NOT_STARTED
         await town.open_doors()
-        campaign = Campaign(town, time.monotonic() + chosen.seconds, quiet=chosen.json)
+        campaign = Campaign(town, time.monotonic() + chosen.minutes * 60, quiet=chosen.json)
         for what, why in town.left_out.items():
             campaign.tell(f"nothing happens to {what}: {why}")
-        of_nodes, of_members = (
-            [fault for fault in possible(town, faults) if chosen.only in ("", title(fault))]
-            for faults in (OF_NODES, OF_MEMBERS)
-        )
         await asyncio.gather(
             *(
-                campaign.trouble(town.nodes, of_nodes, random.Random(f"{seed} nodes {number}"))
-                for number in range((chosen.nodes - 1) // 2 if of_nodes else 0)
+                campaign.trouble(town.nodes, faults["nodes"], random.Random(f"{seed} nodes {n}"))
+                for n in range((chosen.nodes - 1) // 2)
             ),
-            campaign.trouble(GATEWAYS, of_members, random.Random(f"{seed} members"))
-            if of_members
-            else asyncio.sleep(0),
+            campaign.trouble(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
+            campaign.trouble(AGENTS, faults["agents"], random.Random(f"{seed} agents")),
         )
         try:
             await town.complete()
+            if not campaign.stranded:
+                await town.agents_ready()
             await town.close_doors()
         except (CoordError, TimeoutError) as error:
             campaign.stranded.append(f"the end: {error!r}")
@@ -140,6 +166,10 @@ async def run(chosen: argparse.Namespace) -> int:
         agreed = campaign.stranded or await agree(town)
         for task in tasks:
             task.cancel()
+        for host in town.agents.values():
+            await host.kill()
+        runs = town.programs.runs()
+        overlapping = program_overlaps(runs)
         claims = town.claims().values()
         found = outages(
             vacancies(claims, Span(campaign.began_ns, ended_ns)),
@@ -154,23 +184,27 @@ async def run(chosen: argparse.Namespace) -> int:
             "nodes": chosen.nodes,
             "seconds": round((ended_ns - campaign.began_ns) / 1e9, 1),
             "faults": campaign.faults.total(),
-            "overlaps": town.overlaps(),
+            "overlaps": town.overlaps() + len(overlapping),
             "lost": accounts.lost,
             "duplicated": accounts.duplicated,
-            "terms_back": steps_back(claims, town.terms_booked()),
+            "terms_back": steps_back(claims, town.terms_booked()) + program_steps_back(runs),
             "nodes_disagree": int(not agreed),
             "outages": sum(outage.too_long for outage in found) + len(campaign.stranded),
             "payments": accounts.acknowledged,
             "terms": len({claim.term for own in claims for claim in own}),
+            "program_runs": len(runs),
+            "program_terms": len({run.term for run in runs}),
+            "program_overlaps": len(overlapping),
             "bound_ms": town.bound_ms,
             "longest_outage_ms": round(max((outage.span.ms for outage in found), default=0)),
             "machine_late_ms": round(sum(stall.late_ms for stall in town.stalls)),
             "by_fault": dict(sorted(campaign.faults.items())),
             "left_out": town.left_out,
+            "not_recovered": campaign.stranded,
         }
     for sentence in campaign.stranded:
         campaign.tell(f"never came back: {sentence}")
-    explain(campaign, found)
+    explain(campaign, found, overlapping)
     print(json.dumps(result) if chosen.json else table(result), flush=True)
     if any(
         result[key] for key in ("overlaps", "lost", "duplicated", "terms_back", "nodes_disagree")
@@ -179,7 +213,11 @@ async def run(chosen: argparse.Namespace) -> int:
     return OUTAGE if result["outages"] else CLEAN
 
 
-def explain(campaign: Campaign, found: Sequence[Outage]) -> None:
+def explain(campaign: Campaign, found: Sequence[Outage], overlaps: Sequence[Overlap]) -> None:
+    for overlap in overlaps:
+        since_s = (overlap.span.from_ns - campaign.began_ns) / 1e9
+        both = " and ".join(f"{run.member} (term {run.term})" for run in overlap)
+        campaign.tell(f"two programs for {overlap.span.ms:.0f} ms from {since_s:.2f} s on: {both}")
     for outage in found:
         if outage.too_long:
             since_s = (outage.span.from_ns - campaign.began_ns) / 1e9
@@ -193,16 +231,9 @@ def table(result: dict[str, object]) -> str:
     return "\n" + "\n".join(
         f"{name.replace('_', ' '):<20}{figure:>10}"
         for name, figure in result.items()
-        if not isinstance(figure, dict)
+        if not isinstance(figure, dict | list)
     )
 
 
 if __name__ == "__main__":
-    options = argparse.ArgumentParser()
-    options.add_argument("folder", type=Path)
-    options.add_argument("seed", type=int)
-    options.add_argument("seconds", type=float)
-    options.add_argument("nodes", type=int)
-    options.add_argument("--json", action="store_true")
-    options.add_argument("--only", default="")
-    sys.exit(asyncio.run(run(options.parse_args())))
+    sys.exit(asyncio.run(run(argparse.Namespace(**json.loads(sys.argv[1])))))

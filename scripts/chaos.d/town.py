@@ -7,16 +7,18 @@ import struct
 import sys
 import time
 from collections import Counter
-from collections.abc import Collection
-from contextlib import AbstractContextManager, closing, suppress
+from collections.abc import Collection, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Self
 
 import coord
+from agents import AGENTS, CLONE, GROUP_CONFIG, AgentHost, Programs
 from coord.config import certify, load
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import CoordError
 from drive import Drive
+from log_pipe import LogPipe
 from network import Host, Network, Weather, run
 from phonebook import PhoneBook
 from stage import GATEWAYS, HERE, PATIENCE_S, SETTINGS, Stage
@@ -29,18 +31,22 @@ DISK_BYTES = 160 << 20
 """Each node's: a few times what a node wants to see free."""
 POLL_S = 0.02
 RESTART_S = 0.1
+AGENT_RESTART_S = 1.0
+"""RestartSec in deploy/systemd/coord-agent@.service."""
 PULSE_S = 0.01
 LATE_S = 0.005
 """An idle machine is never that late."""
 
 
 class Town(Stage):
-    """Nodes, three gateways and their customers; the ledger is the one thing they share."""
+    """Nodes, three gateways with their ledger and customers, and programs under agents."""
 
-    def __init__(self, folder: Path, seed: int, nodes: int) -> None:
+    def __init__(self, folder: Path, seed: int, nodes: int, agent: Path | None) -> None:
+        """`agent`: the `coord-agent` executable, or None to run no agents."""
+        self.agent_names = AGENTS if agent else ()
         self.nodes = tuple(f"n{number}" for number in range(1, nodes + 1))
         self.network = Network(folder, seed)
-        names = (*self.nodes, *GATEWAYS, CUSTOMERS)
+        names = (*self.nodes, *GATEWAYS, CUSTOMERS, *AGENTS, CLONE)
         self.hosts = {name: self.network.host(name, n) for n, name in enumerate(names, 1)}
         self.here = self.network.host("here", len(names) + 1, here=True)
         self.network.start()
@@ -50,17 +56,36 @@ class Town(Stage):
         self.clocks = self._make_clocks(folder)
         self.drives = self._make_drives(folder)
         self.watchdogs = {name: Watchdog(folder / f"{name}.notify") for name in self.nodes}
+        self.logs = {name: LogPipe(folder / "coord" / f"{name}.log") for name in self.nodes}
         self.down: Counter[str] = Counter()
         """What is not to be started again yet."""
         cluster = LocalCluster(
             folder / "coord",
             nodes=nodes,
-            settings=SETTINGS,
+            settings=SETTINGS + GROUP_CONFIG,
             security='insecure = "really"',
-            places=[Place(name, self._enter(name)) for name in self.nodes],
+            places=[
+                Place(name, self.logs[name].redirect + self._enter(name)) for name in self.nodes
+            ],
         )
         super().__init__(folder, cluster)
         self.stalls: list[Stall] = []
+        self.programs = Programs(folder / "programs")
+        self.agents: dict[str, AgentHost] = {}
+        if agent:
+            self._add_agents(agent)
+        else:
+            self.left_out["agents"] = "--no-agents was given"
+
+    def _add_agents(self, executable: Path) -> None:
+        endpoints, output = self.cluster.endpoints, self.programs.directory
+        for name in (*AGENTS, CLONE):
+            host = AgentHost(self.folder, self.hosts[name], executable, endpoints, output)
+            self.agents[name], self.logs[name] = host, host.log
+            if self.drives and name != CLONE:
+                self.drives[name] = Drive(host.state, DISK_BYTES)
+            if host.process_limit is None:
+                self.left_out["process limits"] = "cannot create a cgroup with the pids controller"
 
     async def __aenter__(self) -> Self:
         await self.phone_book.open(self.folder, self.here.address)
@@ -112,6 +137,8 @@ class Town(Stage):
         return next(delay.crash_with_leader_ms for delay in delays if delay.group == GROUP)
 
     def process(self, name: str) -> asyncio.subprocess.Process | None:
+        if name in self.agents:
+            return self.agents[name].parent
         node = self.cluster.nodes.get(name)
         return node.process if node else self.gateways.get(name)
 
@@ -132,6 +159,13 @@ class Town(Stage):
                     await self._start(name)
             await asyncio.sleep(RESTART_S)
 
+    async def manage_agent(self, name: str) -> None:
+        """The same for one agent, whose restart may have to wait for a stalled disk."""
+        while True:
+            if not self.pid(name) and not self.down[name]:
+                await self.agents[name].start()
+            await asyncio.sleep(AGENT_RESTART_S)
+
     async def _start(self, name: str) -> None:
         if name in self.nodes:
             self.watchdogs[name].begin()
@@ -150,7 +184,20 @@ class Town(Stage):
     def let_start(self, *names: str) -> None:
         self.down.subtract(names)
 
+    @contextmanager
+    def no_restart(self, name: str) -> Iterator[None]:
+        self.down[name] += 1
+        try:
+            yield
+        finally:
+            self.let_start(name)
+
     # ---- waiting ----
+
+    async def agents_ready(self) -> None:
+        """Wait until every agent has joined and a program runs."""
+        for name in self.agent_names:
+            await self.back(name)
 
     async def leader(self) -> str:
         """The node that leads, as a majority says. A node that has just ended is no reason to give
@@ -170,6 +217,10 @@ class Town(Stage):
 
     async def back(self, name: str) -> None:
         """Waits until it takes part."""
+        if name in self.agents:
+            await self.agents[name].joined()
+            await self.programs.primary()
+            return
         async with asyncio.timeout(PATIENCE_S):
             while not await self._takes_part(name):  # noqa: ASYNC110 -- told by other processes
                 await asyncio.sleep(POLL_S)

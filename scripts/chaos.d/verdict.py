@@ -3,7 +3,7 @@ told, never by what coord says of itself. All times are ns of this machine's ste
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import combinations, pairwise
 from typing import NamedTuple
 
 from claims import Claim
@@ -22,6 +22,24 @@ class Span(NamedTuple):
     @property
     def ms(self) -> float:
         return (self.to_ns - self.from_ns) / 1e6
+
+
+class ProgramRun(NamedTuple):
+    """One run of a program under an agent, from its first output to its last."""
+
+    member: str
+    term: int
+    from_ns: int
+    to_ns: int
+
+
+class Overlap(NamedTuple):
+    earlier: ProgramRun
+    later: ProgramRun
+
+    @property
+    def span(self) -> Span:
+        return Span(self.later.from_ns, min(self.earlier.to_ns, self.later.to_ns))
 
 
 class Stall(NamedTuple):
@@ -74,6 +92,20 @@ def outages(
             late_ms = sum(s.late_ms for s in stalls if span.from_ns <= s.at_ns <= span.to_ns)
             found.append(Outage(span, bound_ms + SLACK_MS + STALLS_COUNT * late_ms))
     return found
+
+
+def program_overlaps(runs: Iterable[ProgramRun]) -> list[Overlap]:
+    """Pairs of programs that ran at the same time, even on one host or under one term."""
+    pairs = combinations(sorted(runs, key=lambda run: run.from_ns), 2)
+    return [Overlap(earlier, later) for earlier, later in pairs if later.from_ns <= earlier.to_ns]
+
+
+def program_steps_back(runs: Iterable[ProgramRun]) -> int:
+    """How often a program started with an old term. Only a restart in place may keep the term."""
+    return sum(
+        later.term < earlier.term or (later.term == earlier.term and later.member != earlier.member)
+        for earlier, later in pairwise(sorted(runs, key=lambda run: run.from_ns))
+    )
 
 
 def steps_back(members: Iterable[Iterable[Claim]], booked: Iterable[int]) -> int:

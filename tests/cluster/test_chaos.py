@@ -1,18 +1,37 @@
 """scripts/chaos: what it finds out, how it judges, and what it says where it can do neither."""
 
+import asyncio
 import json
 import os
+import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+import agents
 from claims import Claim
-from verdict import SLACK_MS, STALLS_COUNT, Span, Stall, outages, steps_back, vacancies
+from log_pipe import LogPipe
+from verdict import (
+    SLACK_MS,
+    STALLS_COUNT,
+    ProgramRun,
+    Span,
+    Stall,
+    outages,
+    program_overlaps,
+    program_steps_back,
+    steps_back,
+    vacancies,
+)
 
 HOUSE = Path(__file__).parent.parent.parent
 MS = 1_000_000
 BOUND_MS = 1000
-CLEAN, NOTHING_PROVED = 0, 3
+CLEAN, VIOLATION, OUTAGE, NOTHING_PROVED = range(4)
+AGENT = Path(sys.executable).with_name("coord-agent")
 
 
 def chaos(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -24,18 +43,107 @@ def chaos(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+def campaign(*options):
+    done = chaos("--json", *options)
+    if "this system lets it make none" in done.stderr:
+        pytest.skip(done.stderr)
+    return done
+
+
+def faulty_campaign(tmp_path, script, *options):
+    """Inject one fault, with a shell script in the place of coord-agent."""
+    agent = tmp_path / "agent"
+    agent.write_text(f"#!/bin/sh\n{script}\n")
+    agent.chmod(0o755)
+    done = campaign("--minutes=0.005", f"--agent={agent}", *options)
+    if kept := re.search(r"logs are in (.+)", done.stderr):
+        shutil.rmtree(kept[1])
+    return done
+
+
 def test_half_a_minute_of_chaos_breaks_no_promise() -> None:
-    done = chaos("--minutes=0.5", "--json")
-    if done.returncode == NOTHING_PROVED:
-        # Some sandboxes let nobody make hosts. Then it has to say just that, and to claim nothing.
-        assert "this system lets it make none" in done.stderr
-        assert not done.stdout
-        return
+    done = campaign("--minutes=0.5")
     assert done.returncode == CLEAN, done.stdout + done.stderr
     found = json.loads(done.stdout)
     assert found["faults"] > 0
     assert found["payments"] > 0
+    assert found["program_runs"] > 0
     assert (found["overlaps"], found["lost"], found["duplicated"], found["terms_back"]) == (0,) * 4
+
+
+def test_a_program_that_escapes_its_agent_is_a_violation(tmp_path):
+    script = f'(shift 3; COORD_MEMBER=stray COORD_TERM=0 "$@") &\nexec {AGENT} "$@"'
+    done = faulty_campaign(tmp_path, script, "--only=names gone")
+    assert done.returncode == VIOLATION, done.stdout + done.stderr
+    found = json.loads(done.stdout)
+    assert found["overlaps"] == found["program_overlaps"] > 0
+
+
+def test_old_output_does_not_count_as_a_running_program(tmp_path, monkeypatch):
+    monkeypatch.setattr(agents, "TIMEOUT_S", 0.3)
+    programs = agents.Programs(tmp_path / "programs")
+    (programs.directory / "a.10").write_text("1 10 20\n1 10 30\n")
+    (programs.directory / "b.40").touch()
+    assert programs.runs() == [ProgramRun("a", 1, 10, 30)]
+    with pytest.raises(TimeoutError, match="no program ran"):
+        asyncio.run(programs.primary())
+
+
+def test_programs_overlap_even_on_one_host_and_under_one_term():
+    first = ProgramRun("a", 1, 0, 50)
+    assert not program_overlaps([ProgramRun("b", 2, 51, 60), first])
+    found = program_overlaps([ProgramRun("b", 2, 40, 60), ProgramRun("a", 1, 10, 20), first])
+    assert [overlap.span for overlap in found] == [(10, 20), (40, 50)]
+
+
+@pytest.mark.parametrize(
+    ("member", "term", "steps"), [("a", 2, 0), ("b", 3, 0), ("b", 2, 1), ("a", 1, 1)]
+)
+def test_only_a_restart_in_place_keeps_the_term(member, term, steps):
+    assert program_steps_back([ProgramRun(member, term, 2, 3), ProgramRun("a", 2, 0, 1)]) == steps
+
+
+def test_a_blocked_log_accepts_nothing_and_loses_nothing(tmp_path):
+    log = tmp_path / "host.log"
+    log.touch()
+
+    async def scenario():
+        pipe = LogPipe(log)
+        writer = os.open(log.with_suffix(".pipe"), os.O_WRONLY | os.O_NONBLOCK)
+        os.write(writer, b"before ")
+        with pipe.blocked():
+            echo = await asyncio.create_subprocess_exec(*pipe.redirect, "echo", "after")
+            with pytest.raises(BlockingIOError):
+                os.write(writer, b"x")
+        os.close(writer)
+        await echo.wait()
+        while b"after" not in log.read_bytes():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+    asyncio.run(asyncio.wait_for(scenario(), 30))
+    assert log.read_text() == "before after\n"
+
+
+def test_faults_are_selected_by_name_pattern_and_target():
+    done = chaos("--list", "--json", "--only=killed,guardian *", "--skip=members", "--skip=* off")
+    assert json.loads(done.stdout) == {
+        "nodes": ["killed"],
+        "members": [],
+        "agents": ["guardian frozen", "guardian killed"],
+    }
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--only=kiled"], 'no fault matches "kiled"'),
+        (["--only=agents", "--no-agents"], "no fault is left"),
+    ],
+)
+def test_a_selection_without_faults_proves_nothing(options, message):
+    done = chaos(*options)
+    assert done.returncode == NOTHING_PROVED
+    assert message in done.stderr
 
 
 def test_where_no_hosts_can_be_made_it_says_so_and_claims_nothing(tmp_path: Path) -> None:

@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from chaos import namespaces
 
 HOUSE = Path(__file__).parent.parent.parent
@@ -46,8 +48,8 @@ def test_a_killed_program_loses_nothing_and_a_power_loss_takes_what_was_not_sync
 ) -> None:
     try:
         apart = namespaces()
-    except OSError:
-        return  # Then scripts/chaos says so, and claims nothing: see test_chaos.py.
+    except OSError as error:
+        pytest.skip(f"cannot create namespaces: {error}")
     done = subprocess.run(
         [*apart, sys.executable, "-c", POWER_LOSS, str(tmp_path), WRITER],
         cwd=HOUSE / "scripts/chaos.d",
@@ -55,5 +57,5 @@ def test_a_killed_program_loses_nothing_and_a_power_loss_takes_what_was_not_sync
         text=True,
     )
     if done.stderr.startswith("no drive"):
-        return  # The same.
+        pytest.skip(done.stderr)
     assert done.stdout.splitlines() == ["durable, and what nobody was told of", "durable"], done

@@ -1,0 +1,34 @@
+"""The program that runs under `coord-agent`: python worker.py DIRECTORY.
+
+It is deliberately hard to stop: it ignores SIGTERM and forks a daemon. Each run writes one file,
+in which both processes keep a line up to date: term, start time, latest time (see claims.py).
+"""
+
+import os
+import signal
+import sys
+import time
+
+INTERVAL_S = 0.02
+
+
+def main(directory: str) -> None:
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    member, term = os.environ["COORD_MEMBER"], int(os.environ["COORD_TERM"])
+    started_ns = time.monotonic_ns()
+
+    def line() -> bytes:
+        return b"%20d %20d %20d\n" % (term, started_ns, time.monotonic_ns())
+
+    file = os.open(f"{directory}/{member}.{started_ns}", os.O_WRONLY | os.O_CREAT, 0o644)
+    length, offset = os.write(file, line()), 0
+    if os.fork() == 0:
+        os.setsid()
+        offset = length
+    while True:
+        os.pwrite(file, line(), offset)
+        time.sleep(INTERVAL_S)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])
