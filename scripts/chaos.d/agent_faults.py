@@ -138,10 +138,13 @@ async def without_processes(town: Town, victim: str, chance: random.Random) -> A
 
 @asynccontextmanager
 async def cut_until_failover(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
-    """The cut lasts until another host's program runs, which is when an overlap would show."""
-    async with cut_off(town, victim, chance):
-        await town.programs.primary(other_than=victim)
-        await asyncio.sleep(LEASE_S / 6)
+    """The cut lasts until another host's program runs, which is when an overlap would show.
+
+    The service manager waits too, because its cleanup would hide a failure to fence."""
+    with town.no_restart(victim):
+        async with cut_off(town, victim, chance):
+            await town.programs.primary(other_than=victim)
+            await asyncio.sleep(LEASE_S / 6)
     yield
 
 

@@ -114,12 +114,12 @@ class Campaign:
             self.tell(f"{struck}: {title} is over")
             for name in self.town.nodes if fault in EVERYWHERE else (victim,):
                 await self.town.back(name)
+            self.tell(f"{struck}: back")
         except (CoordError, TimeoutError) as error:
             self.stranded.append(f"{struck} after {title}: {error!r}")
         if fault in EXCUSES:
             excused = self.excuses.index(Span(at_ns, sys.maxsize))
             self.excuses[excused] = Span(at_ns, time.monotonic_ns() + LEASE_MS * 1_000_000)
-        self.tell(f"{struck}: back")
 
 
 async def agree(town: Town) -> bool:
