@@ -1,4 +1,4 @@
-"""Hosts that run worker.py under the real `coord-agent`, as members of a group of their own."""
+"""Hosts that run agent_program.py under the real `coord-agent`, in a group of their own."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ GROUP_CONFIG = f'[[group]]\nname = "{GROUP}"\nlease = "{LEASE_S}s"\n'
 TIMEOUT_S = 45
 """For a failover or a restart, while the nodes have faults too and the machine is busy."""
 POLL_S = 0.1
-WORKER = Path(__file__).with_name("worker.py")
+PROGRAM = Path(__file__).with_name("agent_program.py")
 
 
 @asynccontextmanager
@@ -128,7 +128,7 @@ class AgentHost:
             *(*self.log.redirect, *self._host.enter, *unshare),
             *("sh", "-ec", "\n".join([*setup, 'exec "$@"']), "sh"),
             *(str(self._executable), "--config", str(config), "--"),
-            *(sys.executable, "-IS", str(WORKER), str(self._output)),
+            *(sys.executable, "-IS", str(PROGRAM), str(self._output)),
             log=self._log_file,
         )
 

@@ -1,4 +1,4 @@
-"""The program that runs under `coord-agent`: python worker.py DIRECTORY.
+"""The program that runs under `coord-agent`: python agent_program.py DIRECTORY.
 
 It is deliberately hard to stop: it ignores SIGTERM and forks a daemon. Each run writes one file,
 in which both processes keep a line up to date: term, start time, latest time (see claims.py).
