@@ -45,9 +45,9 @@ class LogQueue:
         self._started = threading.Lock()
         self._thread: int | None = None
 
-    def put(self, write: Callable[[], object]) -> None:
+    def put(self, write: Callable[[], object], lines: int = 1) -> None:
         if self._writes.qsize() >= QUEUE_MAX:
-            self.dropped += 1
+            self.dropped += lines
         else:
             self._writes.put(write)
         if self._started.acquire(blocking=False):
@@ -89,13 +89,13 @@ class LogQueue:
                 self._reported = dropped
 
 
-class StderrHandler(logging.Handler):
-    """Standard error of coord's own processes. Use the instance `stderr`."""
+class Output(logging.Handler):
+    """A standard stream of coord's own processes. Use the instances `stdout` and `stderr`."""
 
-    def __init__(self) -> None:
+    def __init__(self, descriptor: int) -> None:
         super().__init__()
         self.queue = LogQueue(self._report)
-        self._target = 2
+        self._target = descriptor
         self._captured: int | None = None
         self._reading = threading.Lock()
 
@@ -110,35 +110,36 @@ class StderrHandler(logging.Handler):
         self.queue.put(partial(self._write, data))
 
     def capture(self) -> None:
-        """Also queues what is written to descriptor 2 directly, as gRPC's C code does. Only for a
+        """Also queues what is written to the descriptor directly, as gRPC's C code does. Only for a
         process that starts no children afterwards."""
         if self._captured is not None:
             return
         with suppress(OSError, RuntimeError, MemoryError):
-            self._target = os.dup(2)
+            descriptor, self._target = self._target, os.dup(self._target)
             self._captured, pipe = os.pipe()
             for end in (self._captured, pipe):
                 os.set_blocking(end, False)
             _thread.start_new_thread(self._relay, (self._captured,))
-            os.dup2(pipe, 2)
+            os.dup2(pipe, descriptor)
             if faulthandler.is_enabled():
                 faulthandler.enable(self._target)
 
     def flush(self) -> None:
         """For a process that is exiting; `logging.shutdown` calls it."""
         if self._captured is not None:
-            self._read(self._captured)
+            self.copy_from(self._captured)
         self.queue.flush_at_exit()
 
     def _relay(self, captured: int) -> None:
         while True:
             select.select([captured], [], [])
-            self._read(captured)
+            self.copy_from(captured)
 
-    def _read(self, captured: int) -> None:
+    def copy_from(self, pipe: int) -> None:
+        """Queues what can be read from a non-blocking pipe."""
         with self._reading, suppress(BlockingIOError):
-            for line in os.read(captured, LINE_MAX).splitlines(keepends=True):
-                self.queue.put(partial(self._write, line))
+            data = os.read(pipe, LINE_MAX)
+            self.queue.put(partial(self._write, data), lines=max(1, data.count(b"\n")))
 
     def _write(self, data: bytes) -> None:
         while data:
@@ -153,7 +154,7 @@ class StderrHandler(logging.Handler):
 
 
 _deferred = contextvars.ContextVar("deferred", default=False)
-stderr = StderrHandler()
+stdout, stderr = Output(1), Output(2)
 sdk_queue = LogQueue(partial(logging.getLogger("coord.client").warning, DROPPED))
 atexit.register(sdk_queue.flush_at_exit)
 if hasattr(os, "register_at_fork"):

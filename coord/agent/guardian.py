@@ -65,12 +65,13 @@ from coord.agent.kernel import (
     signal_group,
     wake_by_signals,
 )
-from coord.logqueue import stderr
+from coord.logqueue import Output, stderr, stdout
 from coord.system import steady_ns
 
 LINE_MAX = 1 << 20
 NOT_RUN = 127
 RESEND_MS = 50
+FLUSH_S = 0.25
 DONE = "done"
 """To the parent, with the epitaph: nothing is left, and no agent can take over here any more."""
 EPITAPH = "COORD_EPITAPH"
@@ -86,8 +87,11 @@ class Guardian:
         self._parent = parent
         self._link: socket.socket | None = None
         self._cgroup = cgroup
-        self._poll = select.poll()
+        self._poll = select.epoll()  # poll() fails if RLIMIT_NOFILE is lowered far enough.
         self._received = b""
+        self._relayed: dict[int, Output] = {}
+        self._hook_output = [self._relay_to(stdout), self._relay_to(stderr)]
+        """Hooks and checks write here, so that a blocked log cannot stall a demotion."""
         self._jobs = Jobs(self)
         self._armed: KillDeadline | None = None
         self._unsent = False
@@ -99,7 +103,7 @@ class Guardian:
         adopt_orphans()
         woken = wake_by_signals()
         for ready in (woken, self._parent.fileno()):
-            self._poll.register(ready, select.POLLIN)
+            self._poll.register(ready, select.EPOLLIN)
         try:
             while not self._jobs.finished:
                 self._wait(woken)
@@ -116,15 +120,29 @@ class Guardian:
             return None
         return self._jobs.epitaph
 
+    def flush(self) -> None:
+        for pipe, output in self._relayed.items():
+            output.copy_from(pipe)
+            output.queue.flush(FLUSH_S)
+
+    def _relay_to(self, output: Output) -> int:
+        reader, writer = os.pipe()
+        os.set_blocking(reader, False)
+        self._poll.register(reader, select.EPOLLIN)
+        self._relayed[reader] = output
+        return writer
+
     def _wait(self, woken: int) -> None:
         timeout_ms = self._jobs.timeout_ms()
         if self._unsent and (timeout_ms is None or timeout_ms > RESEND_MS):
             timeout_ms = RESEND_MS
-        for ready, _ in self._poll.poll(timeout_ms):
+        for ready, _ in self._poll.poll(timeout_ms and timeout_ms / 1000):
             if ready == woken:
                 came(woken)
             elif ready == self._parent.fileno():
                 self._read_parent()
+            elif ready in self._relayed:
+                self._relayed[ready].copy_from(ready)
             else:
                 self._read_agent()
 
@@ -150,7 +168,7 @@ class Guardian:
             return
         link.setblocking(False)
         self._link = link
-        self._poll.register(link, select.POLLIN)
+        self._poll.register(link, select.EPOLLIN)
         self._jobs.connect()
 
     def _read_agent(self) -> bool:
@@ -182,7 +200,7 @@ class Guardian:
     def now(self) -> Reading:
         return steady_ns()
 
-    def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool) -> int:
+    def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         if pid := fork():
             return pid
         try:
@@ -192,6 +210,9 @@ class Guardian:
                 self._cgroup.enter()
             forget_signals()
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+            if not main:
+                for number, pipe in enumerate(self._hook_output, 1):
+                    os.dup2(pipe, number)
             os.execvpe(argv[0], argv, {**os.environ, **env})
         except OSError as error:
             log(f"cannot run {argv[0]}: {error.strerror}")
@@ -248,6 +269,7 @@ def main(options: str) -> NoReturn:
     parent = socket.socket(fileno=chosen["parent"])
     guardian = Guardian(parent, Cgroup(chosen["cgroup"], Path(chosen["state"])))
     epitaph = guardian.serve()
+    guardian.flush()
     if epitaph is None:
         sys.exit()
     os.environ[EPITAPH] = json.dumps(epitaph)

@@ -27,7 +27,7 @@ class Host(Protocol):
 
     def now(self) -> Reading: ...
 
-    def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool) -> int:
+    def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         """Returns the pid. Raises OSError."""
 
     def signal_group(self, pid: int, number: int) -> None: ...
@@ -211,7 +211,9 @@ class Jobs:
                 return
             self._host.arm(self._deadline)
         try:
-            job.pid = self._host.spawn(message["argv"], message["env"], guarded=not job.spared)
+            job.pid = self._host.spawn(
+                message["argv"], message["env"], guarded=not job.spared, main=job.main
+            )
         except OSError as error:
             self._host.log(f"cannot run {message['argv'][0]}: {error.strerror}")
             self._host.send({"ended": job.name, "how": f"not started: {error.strerror}"})

@@ -21,6 +21,7 @@ from coord.system import birth_of, steady_ns
 
 log = logging.getLogger("coord.agent")
 
+LOST = "its guardian was killed"
 LOCK = "lock"
 POLL_S = 0.02
 READ_S = 0.005
@@ -170,6 +171,8 @@ class Processes:
         """Runs a program to its end, and says how that was. Cancelled, it is killed."""
         running = self.run(argv, env, spared=spared)
         try:
+            if await asyncio.shield(running.ended) == LOST and spared:
+                running = self.run(argv, env, spared=True)  # A demotion hook must not be skipped.
             return await asyncio.shield(running.ended)
         except asyncio.CancelledError:
             self.stop(running)
@@ -221,7 +224,8 @@ class Processes:
         if self._backstop is not None:
             self._backstop.cancel()
         self._deadline = deadline
-        self._backstop = deadline and asyncio.create_task(self._enforce(deadline.backstop(now)))
+        if deadline is not None:
+            self._backstop = asyncio.create_task(self._enforce(deadline.backstop(now)))
 
     async def _enforce(self, backstop: KillDeadline) -> None:
         while (timeout_ms := backstop.timeout_ms(steady_ns())) is not None:  # noqa: ASYNC110
@@ -274,7 +278,7 @@ class Processes:
             for told in self._standing.values():
                 self._say(**told)
             for running in lost.values():
-                _end(running, "its guardian was killed")
+                _end(running, LOST)
 
     def _heed(self, event: dict[str, object]) -> None:
         match event:

@@ -108,7 +108,7 @@ async def test_a_slow_handoff_does_not_extend_the_lease(stage, cluster, until, m
     async def lease_end_s():
         asked_s = time.monotonic()
         state = await agent.status()
-        return state.get("role") == "primary" and asked_s + state["lease_left_ms"] / 1000
+        return state.get("lease_left_ms") and asked_s + state["lease_left_ms"] / 1000
 
     async with stage() as world:
         (world.folder / "sitecustomize.py").write_text(SLOW_HANDOFF)
@@ -122,3 +122,23 @@ async def test_a_slow_handoff_does_not_extend_the_lease(stage, cluster, until, m
             assert await until(lease_end_s) < before_s + 1.5
         finally:
             cluster.start()
+
+
+async def test_hooks_that_print_finish_while_the_log_is_blocked(stage, until):
+    async with stage() as world:
+        log, done, hook = world.folder / "a" / "log", world.folder / "done", world.folder / "hook"
+        log.parent.mkdir()
+        os.mkfifo(log)
+        pipe = os.open(log, os.O_RDWR)
+        fill(pipe)
+        hook.write_text(f"echo out; echo err >&2; echo $COORD_ROLE >> {done}")
+        hooks = f'[hooks]\non_promote = "sh {hook}"\non_demote = "sh {hook}"\n'
+        agent = await world.agent("a", hooks)
+        try:
+            async with asyncio.timeout(20):
+                await agent.until(role="primary")
+                agent.process.terminate()
+                assert await agent.process.wait() == 0
+            assert done.read_text().split() == ["primary", "standby"]
+        finally:
+            os.close(pipe)

@@ -298,3 +298,14 @@ def test_a_last_packet_is_read_although_its_sender_went_without_reading_all() ->
         far.close()
         assert receive(near) == (b"done", [])
         assert receive(near) == (b"", [])
+
+
+async def test_a_demotion_hook_runs_although_its_guardian_is_killed(tmp_path, capfd):
+    async with guarded(tmp_path) as (processes, parent):
+        parent.guardian.kill()
+        parent.guardian.wait(60)
+        hook = ("sh", "-c", "echo out; echo err >&2")
+        assert await processes.call(hook, {}, spared=True) == "exit code 0"
+    output = capfd.readouterr()
+    assert "out\n" in output.out
+    assert "err\n" in output.err
