@@ -65,7 +65,7 @@ class Planner:
         """Groups with a decision on its way through the log."""
         self._releases = Releases()
         self._turns = Turns()
-        self._vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
+        self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
         self._more_expired = False
         """The last pass left some for the next one."""
         self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
@@ -119,9 +119,9 @@ class Planner:
                 continue
             state = group.slots[place]
             if state.owner == NOBODY and not view.state.quiet_ms:
-                self._vacant_ms.setdefault((group.name, slot), now_ms)
+                self.vacant_ms.setdefault((group.name, slot), now_ms)
             else:
-                self._vacant_ms.pop((group.name, slot), None)
+                self.vacant_ms.pop((group.name, slot), None)
             if state.release is not None:
                 self._releases.note(group.name, slot, state, now_ms)
 
@@ -317,7 +317,7 @@ class Planner:
         for place, slot in enumerate(group.slots[: group.spec.slots]):
             if slot.owner != NOBODY:
                 continue
-            vacant_ms = self._vacant_ms.setdefault((group.name, SlotIndex(place)), now_ms)
+            vacant_ms = self.vacant_ms.setdefault((group.name, SlotIndex(place)), now_ms)
             if must_hold(group, slot.vacant_cause) and now_ms < vacant_ms + group.spec.hold_ms:
                 self._alarm(MonoMs(vacant_ms + group.spec.hold_ms), group.name)
                 continue

@@ -3,7 +3,7 @@
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
-from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, WallMs
+from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.state import Group, Session, State
 from coord.core.succession import UNHEARD, Candidate, Probe, Report
@@ -26,6 +26,8 @@ class View:
     """This leader's first log entry."""
     opened_ms: Mapping[Handle, MonoMs] = field(default_factory=dict)
     """When this leader saw each session begin, given a start grace; older ones are missing."""
+    vacant_ms: Mapping[tuple[GroupName, SlotIndex], MonoMs] = field(default_factory=dict)
+    """Since when this leader has seen each vacant slot without an owner."""
     wall_ms: WallMs = WallMs(0)
 
     def candidates(self, group: Group, without: frozenset[Handle] = frozenset()) -> list[Candidate]:

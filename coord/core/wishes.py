@@ -74,8 +74,9 @@ def _check_grantable(view: View, group: Group, slot: SlotIndex, target: Session)
         )
 
 
-def _check_hold(view: View, group: Group, slot: Slot) -> None:
-    left_ms = group.spec.hold_ms - abs(view.wall_ms - slot.vacant_since_ms)
+def _check_hold(view: View, group: Group, place: SlotIndex) -> None:
+    slot, now_ms = group.slots[place], view.leases.now_ms
+    left_ms = view.vacant_ms.get((group.name, place), now_ms) + group.spec.hold_ms - now_ms
     if must_hold(group, slot.vacant_cause) and left_ms > 0:
         raise Conflict(
             f"the hold of group '{group.name}' lasts another {left_ms} ms; try again then, or add "
@@ -160,7 +161,7 @@ def failover(
         raise Conflict(f"'{to}' is primary of '{name}' already", group=name, member=to)
     _check_grantable(view, group, slot, target)
     if not now:
-        _check_hold(view, group, state)
+        _check_hold(view, group, slot)
     losses = losses_by(view, group, slot, target, owner, now)
     if owner is not None and not now:
         asked = AskedRelease(group=name, slot=slot, term=state.term, to=target.member)

@@ -321,6 +321,7 @@ class Judge:
             probes=self._probes,
             owner_progress=self._progress.latest,
             reported=self._report_sequence,
+            vacant_ms=self.planner.vacant_ms,
             led_index=self._led_index,
             opened_ms=self._opened_ms,
             wall_ms=WallMs(self._wall_ms()),

@@ -143,6 +143,7 @@ class Rules:
             leases=self.leases,
             reports=self.reports,
             probes=self.probes,
+            vacant_ms=self.planner.vacant_ms,
             opened_ms=self.opened_ms,
             wall_ms=WallMs(1_700_000_000_000 + self.clock_ms),
         )

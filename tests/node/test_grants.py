@@ -409,6 +409,17 @@ def test_resume_holds_when_the_grant_is_delayed(replicas, spec):
     assert s.owners == ["a"]
 
 
+def test_a_failover_by_hand_waits_for_the_hold_whatever_the_wall_clock_says(replicas):
+    s = pair(replicas, "manual", hold_ms=2000)
+    expiry(s)
+    s.run(1500)
+    with pytest.raises(Conflict, match="hold"):
+        wishes.failover(replace(s.view, wall_ms=s.view.wall_ms + 60_000), "g", 0, "b", now=False)
+    s.run(2000)
+    s.submit(wishes.failover(s.view, "g", 0, "b", now=False)[0])
+    assert s.owners == ["b"]
+
+
 def test_resume_does_not_undo_a_switchover(replicas):
     s = pair(replicas, resume=True)
     s.join("a", resume=s.session("a").id)
