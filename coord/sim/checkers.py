@@ -239,8 +239,8 @@ class Checkers:
             if member.group == group and member.claims().get(place, slot.term) != slot.term:
                 self.found(
                     f"{group}/{place} was granted to {slot.last_member}, while {member.name} is "
-                    f"primary for another "
-                    f"{(member.believes_until_us() - self.world.now_us) / 1000:.1f} ms"
+                    f"still primary (lease left: "
+                    f"{(member.believes_until_us() - self.world.now_us) / 1000:.1f} ms)"
                 )
 
     def begun(self, node: SimNode, one: Appointment) -> None:
