@@ -124,6 +124,15 @@ def resident_bytes() -> int:
         return 0
 
 
+def monotonic_s() -> float:
+    """For timeouts outside the lease logic. Takes no lock, so it is safe after a fork."""
+    return time.monotonic()
+
+
+def sleep(seconds: float) -> None:
+    time.sleep(seconds)
+
+
 class SystemChance:
     """See `ports.Chance`."""
 

@@ -2,15 +2,15 @@
 
 import sqlite3
 import threading
-import time
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from coord.errors import InvalidArgument
 from coord.fencing.terms import POLL_S, SQL_TERM_MAX, require_term, stale
+from coord.system import monotonic_s, sleep
 
 BURST_S: Final = 0.1
 PAUSE_S: Final = 0.005
@@ -25,7 +25,7 @@ class _Connection(sqlite3.Connection):
     refused = False
 
     def set_authorizer(self, authorizer_callback: Callable[..., int] | None) -> None:
-        connection = weakref.proxy(self)
+        connection = cast(_Connection, weakref.proxy(self))
 
         def authorize(action: int, *details: str | None) -> int:
             if connection.guarded and (
@@ -109,9 +109,9 @@ class SQLiteGuard:
             raise InvalidArgument(
                 f"{self.resource}: a transaction is already open; end it before calling writing()"
             )
-        now = time.monotonic()
+        now = monotonic_s()
         if now - self._burst_began > BURST_S:
-            time.sleep(max(0, self._last_ended + PAUSE_S - now))
+            sleep(max(0, self._last_ended + PAUSE_S - now))
             self._burst_began = now
         try:
             # Takes the write lock at once: nobody can raise the fence between check and commit.
@@ -120,7 +120,7 @@ class SQLiteGuard:
             self.connection.execute("COMMIT")
         finally:
             self.connection.rollback()
-            self._last_ended = time.monotonic()
+            self._last_ended = monotonic_s()
 
     @contextmanager
     def _guarded(self) -> Iterator[None]:
@@ -144,7 +144,7 @@ class SQLiteGuard:
     def _execute_polling(self, statement: str) -> None:
         """SQLite's own busy handler sleeps for up to 100 ms and would miss a writer's pause."""
         timeout_ms = self._select_number("PRAGMA busy_timeout")
-        deadline = time.monotonic() + timeout_ms / 1000
+        deadline = monotonic_s() + timeout_ms / 1000
         self.connection.execute("PRAGMA busy_timeout = 0")
         try:
             while True:
@@ -153,9 +153,9 @@ class SQLiteGuard:
                     return
                 except sqlite3.OperationalError as error:
                     busy = error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_BUSY
-                    if not busy or time.monotonic() >= deadline:
+                    if not busy or monotonic_s() >= deadline:
                         raise
-                time.sleep(POLL_S)
+                sleep(POLL_S)
         finally:
             self.connection.execute(f"PRAGMA busy_timeout = {timeout_ms}")
 

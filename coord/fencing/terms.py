@@ -6,7 +6,6 @@ request has been served. So a newer term waits until the older ones' requests un
 
 import asyncio
 import os
-import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
@@ -15,6 +14,7 @@ from typing import Final
 
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
 from coord.fencing.shared import MUTEX, open_terms
+from coord.system import monotonic_s, sleep
 
 TERM_HEADER: Final = "x-coord-term"
 SLOT_HEADER: Final = "x-coord-slot"
@@ -118,7 +118,7 @@ class Fences:
         """Runs a request under this term, in a thread. Raises StaleTerm; Unavailable if an older
         request does not end."""
         for delay in self._enter(slot, term):
-            time.sleep(delay)
+            sleep(delay)
         try:
             yield
         finally:
@@ -152,12 +152,12 @@ class Fences:
         """Yields the seconds to sleep between attempts, until the request is admitted."""
         fence = self._fence(slot)
         term = require_term(fence.resource, term)
-        deadline, delay = time.monotonic() + self._timeout_s, POLL_S
+        deadline, delay = monotonic_s() + self._timeout_s, POLL_S
         fence.enter(term)
         try:
             while not self._file.try_enter(slot, term):
                 self.check(slot, term)
-                if time.monotonic() >= deadline:
+                if monotonic_s() >= deadline:
                     raise _hangs(fence, term)
                 yield delay
                 delay = min(2 * delay, POLL_MAX_S)
