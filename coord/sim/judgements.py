@@ -4,15 +4,17 @@ and how many slots the living are asked for.
 The log alone cannot tell: between a decision and its entry somebody may have died, or come back.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from coord.core.commands import AskRelease, Command, Transfer
+from coord.core.events import Event
 from coord.core.planner import Decision, Planner
 from coord.core.state import Cause, FailoverMode, Group
 from coord.core.succession import FAILED, UNHEARD
 from coord.core.transfers import eligible
 from coord.core.view import View
 from coord.sim.decision_checks import check_decision
+from coord.sim.wait_checks import WaitChecker
 
 
 class WatchedPlanner(Planner):
@@ -20,12 +22,23 @@ class WatchedPlanner(Planner):
 
     found: Callable[[str], None]
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._waits = WaitChecker()
+
+    def observe(self, view: View, events: Iterable[Event]) -> None:
+        events = list(events)
+        self._waits.observe(view, events)
+        super().observe(view, events)
+
     def plan(self, view: View) -> list[Decision]:
         decisions = super().plan(view)
         for decision in decisions:
             for finding in _asked_too_much(view, decision.command):
                 self.found(finding)
             for finding in check_decision(view, decision.command):
+                self.found(finding)
+            for finding in self._waits.check(view, decision.command):
                 self.found(finding)
         return decisions
 

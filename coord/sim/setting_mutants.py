@@ -7,7 +7,7 @@ from typing import Any
 from coord.core import choice, moves, planner, restoring, succession, transfers
 from coord.core.ids import GroupName
 from coord.core.progress import OwnerProgress
-from coord.core.state import FailoverMode, Group, GroupSpec, Session, State
+from coord.core.state import Failback, FailoverMode, Group, GroupSpec, Session, State
 from coord.core.view import View
 from coord.sim.mutant import Mutant
 from coord.sim.options import GroupPlan
@@ -132,6 +132,12 @@ SETTINGS = (
         "a successor waits for the hold time after an expiry",
         _ignoring(planner, "must_hold", hold_ms=0),
         _group(hold_ms=1000),
+    ),
+    _mutant(
+        "failback-hold-ignored",
+        "a failback waits until its target has been fit for failback_hold",
+        _ignoring(moves, "_failback", failback_hold_ms=0),
+        _group(failback=Failback.WHEN_HEALTHY),
     ),
     _mutant(
         "manual-ignored",

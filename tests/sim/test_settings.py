@@ -20,6 +20,7 @@ SEEDS = [str(number) for number in range(1, 21)]
         ("endless-handover", "max_lag"),
         ("restored-heirs-trusted", "heirs"),
         ("hold-ignored", "hold"),
+        ("failback-hold-ignored", "failback_hold"),
         ("manual-ignored", "failover = manual"),
         ("max-failovers-ignored", "max_failovers"),
     ],
@@ -30,7 +31,15 @@ def test_an_ignored_setting_is_reported(name, setting):
     assert f"despite {setting}" in found.finding
 
 
+def test_the_cooldown_check_alone_finds_an_endless_handover(monkeypatch):
+    monkeypatch.setattr(judgements, "check_decision", lambda *_: ())
+    found = hunt(named(["endless-handover"])[0], SEEDS)
+    assert found.result is not None, found.finding
+    assert "despite the cooldown" in found.finding
+
+
 def test_the_stability_check_alone_finds_an_endless_handover(monkeypatch):
+    monkeypatch.setattr(judgements.WaitChecker, "check", lambda *_: ())
     monkeypatch.setattr(judgements, "check_decision", lambda *_: ())
     (mutant,) = named(["endless-handover"])
 
