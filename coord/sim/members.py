@@ -233,5 +233,5 @@ class SimMember:
             self.watcher.found(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
         stopped: asyncio.Future[None] = self._loop.create_future()
         delay_s = self.stop_ms / 1000 * self.chance.between(0.5, 1.5)
-        self._loop.call_later(delay_s, lambda: stopped.done() or stopped.set_result(None))
+        self._loop.call_later(delay_s, lambda: None if stopped.done() else stopped.set_result(None))
         return stopped
