@@ -14,12 +14,12 @@ from coord.agent import wards
 from coord.agent.agent import Agent
 from coord.agent.cgroup import left_empty, name_for
 from coord.agent.desk import Desk
+from coord.agent.drivers.mysql.mariadb_settings import Mariadb
+from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.last_word import epitaph_of
 from coord.agent.link import ParentLink
-from coord.agent.mariadb_settings import Mariadb
-from coord.agent.mysql_settings import Mysql
 from coord.agent.plan import Plan, WatchdogMode
-from coord.agent.postgres_settings import Postgres
 from coord.agent.processes import Processes, take
 from coord.agent.reports import Reporter
 from coord.agent.roles import HookRole, Role
@@ -44,26 +44,26 @@ def load_roles(plan: Plan) -> None:
     for one in plan.members:
         match one.database:
             case Postgres():
-                import coord.agent.postgres
+                import coord.agent.drivers.postgres.driver
             case Mariadb():
-                import coord.agent.mariadb
+                import coord.agent.drivers.mysql.mariadb
             case Mysql():
-                import coord.agent.mysql  # noqa: F401
+                import coord.agent.drivers.mysql.mysql  # noqa: F401
 
 
 def role_of(settings: Settings, processes: Processes) -> Role:
     hooks = HookRole(settings.program, settings.hooks, processes)
     match settings.database:
         case Postgres() as postgres:
-            from coord.agent.postgres import PostgresRole
+            from coord.agent.drivers.postgres.driver import PostgresRole
 
             return PostgresRole(settings.member, postgres, hooks, processes, SystemClock())
         case Mariadb() as mariadb:
-            from coord.agent.mariadb import MariadbRole
+            from coord.agent.drivers.mysql.mariadb import MariadbRole
 
             return MariadbRole(settings.member, mariadb, hooks, processes, SystemClock())
         case Mysql() as mysql:
-            from coord.agent.mysql import MysqlRole
+            from coord.agent.drivers.mysql.mysql import MysqlRole
 
             return MysqlRole(settings.member, mysql, hooks, processes, SystemClock())
     return hooks

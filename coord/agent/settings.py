@@ -11,9 +11,9 @@ from enum import IntEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from coord.agent.mariadb_settings import Mariadb, read_mariadb
-from coord.agent.mysql_settings import Mysql, read_mysql
-from coord.agent.postgres_settings import Postgres, read_postgres
+from coord.agent.drivers.mysql.mariadb_settings import Mariadb, read_mariadb
+from coord.agent.drivers.mysql.mysql_settings import Mysql, read_mysql
+from coord.agent.drivers.postgres.settings import Postgres, read_postgres
 from coord.config.reading import Table
 from coord.errors import InvalidArgument
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import psycopg
 
 from comparison import Samples, postgres_table
-from coord.agent.postgres_settings import newest_programs
+from coord.agent.drivers.postgres.settings import newest_programs
 from coord.errors import Unavailable
 
 sys.path.append(str(Path(__file__).parents[2] / "examples/postgres"))

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from coord.agent.database import Sole
+from coord.agent.drivers.database import Sole
 from coord.errors import StorageError
 from maria import NO_MYSQL, mysql_programs
 from payer import Payer, overlaps

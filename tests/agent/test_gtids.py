@@ -1,6 +1,6 @@
 """Sets of transactions, as MySQL writes them."""
 
-from coord.agent import gtids
+from coord.agent.drivers.mysql import gtids
 
 A, B = "3e11fa47-71ca-11e1-9e33-c80aa9429562", "4350f323-7565-4e59-8763-4b1b83a0ce0e"
 

@@ -2,7 +2,7 @@
 
 import shutil
 
-from coord.agent.mariadb import last_of
+from coord.agent.drivers.mysql.mariadb import last_of
 from maria import MariaPayer, MariaTrio
 from trio import until
 

@@ -1,7 +1,7 @@
 """Whom a PostgreSQL primary's commits wait for, and who may follow it."""
 
-from coord.agent.database import Copies
-from coord.agent.postgres_copies import (
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.postgres.sync_standbys import (
     LEFT_BEHIND_MS,
     PATIENCE_MS,
     SETTLE_MS,

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from coord.agent.postgres_history import diverged, lsn, read_control
+from coord.agent.drivers.postgres.timeline import diverged, lsn, read_control
 
 BRANCHES = (
     "1\t0/5000000\tno recovery target specified\n\n2\t0/7000100\tno recovery target specified\n"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from campaign import REAPER
 from chaos import NOTHING_PROVED, namespaces
-from coord.agent.database import FULL, mind_the_disk
+from coord.agent.drivers.database import FULL, mind_the_disk
 
 HOUSE = Path(__file__).parents[2]
 FOLDERS = (".", "examples/postgres", "examples/mariadb", "scripts/chaos.d", "scripts/postgres.d")

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.database import Copies
-from coord.agent.mariadb_server import MariadbServer
-from coord.agent.mariadb_settings import Mariadb
-from coord.agent.mysql_server import MysqlServer
-from coord.agent.mysql_settings import Mysql
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.mysql.mariadb_server import MariadbServer
+from coord.agent.drivers.mysql.mariadb_settings import Mariadb
+from coord.agent.drivers.mysql.mysql_server import MysqlServer
+from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.mysql.semisync import first_answers
+from coord.agent.drivers.mysql.semisync_server import CREATED, NAME, Server
 from coord.agent.processes import Processes
-from coord.agent.semisync import first_answers
-from coord.agent.semisync_server import CREATED, NAME, Server
 from coord.system import SystemChance, SystemClock
 
 

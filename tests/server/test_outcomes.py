@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from coord.agent import estate
+from coord.agent.drivers import sync_state
 from coord.api.v1 import admin_pb2, member_pb2
 from coord.client.channel import error_of
 from coord.core.commands import DeleteGroup
@@ -155,14 +155,14 @@ async def test_an_invalid_unary_heartbeat_opens_no_session(serving):
 
 
 async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
-    monkeypatch.setattr(estate, "ASK_S", 0.3)
-    monkeypatch.setattr(estate, "PATIENCE_MS", 300)
+    monkeypatch.setattr(sync_state, "ASK_S", 0.3)
+    monkeypatch.setattr(sync_state, "PATIENCE_MS", 300)
     async with running() as cluster:
         cluster.partition()
         identity = SimpleNamespace(
             group="g", endpoints=[cluster.leader.endpoint], tls=None, token=""
         )
-        client = estate.Estate(identity, SystemClock())
+        client = sync_state.SyncState(identity, SystemClock())
         with pytest.raises(OutcomeUnknown):
             await client.name(0, 1, "data", ("a",))
         with pytest.raises(Unavailable):

@@ -19,14 +19,14 @@ import signal
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from coord.agent import gtids
-from coord.agent.database import Copies
-from coord.agent.mysql_server import BEHIND, CLOSED, MysqlServer
-from coord.agent.mysql_settings import Mysql
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.mysql import gtids
+from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED, MysqlServer
+from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.mysql.semisync import CATCH_UP_S, KEEP_S, SemisyncRole
+from coord.agent.drivers.mysql.semisync_server import FIRST, Row, quoted
 from coord.agent.processes import Processes
 from coord.agent.roles import HookRole, Station
-from coord.agent.semisync import CATCH_UP_S, KEEP_S, SemisyncRole
-from coord.agent.semisync_server import FIRST, Row, quoted
 from coord.agent.settings import Identity
 from coord.errors import CoordError, StorageError, Unavailable
 from coord.ports import Clock
@@ -106,7 +106,7 @@ class MysqlRole(SemisyncRole[MysqlServer]):
     async def _promoted_primary(self) -> Other | None:
         """None: there is none yet. Before it has left its mark, it may still have to fetch
         something from this very server."""
-        primary = await self._estate.client.primary(self._group)
+        primary = await self._sync_state.client.primary(self._group)
         if primary is None or primary.member == self._me:
             return None
         # In this order: what is about to be committed there may have come here already.

@@ -4,8 +4,8 @@ import shlex
 import shutil
 from pathlib import Path
 
-from coord.agent.database import Copies
-from coord.agent.semisync_server import EMPTY, SOCKET, Server
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.mysql.semisync_server import EMPTY, SOCKET, Server
 
 
 class MariadbServer(Server):

@@ -15,9 +15,9 @@ from typing import Any, Final
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from coord.agent.database import Copies
-from coord.agent.postgres_history import Control, read_control
-from coord.agent.postgres_settings import Postgres
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.drivers.postgres.timeline import Control, read_control
 from coord.agent.processes import Processes
 from coord.errors import StorageError, Unavailable
 

@@ -12,7 +12,7 @@ the coordinator (who may follow), and in the server's settings (whom it follows)
 The first primary of a new group makes the database. What it is called (PostgreSQL's system
 identifier) is kept by the coordinator from then on, so that no other one gets in by mistake.
 
-Which standbys may follow when no commit must be lost: see postgres_copies.py.
+Which standbys may follow when no commit must be lost: see sync_standbys.py.
 """
 
 import asyncio
@@ -22,12 +22,12 @@ from contextlib import suppress
 from typing import Final
 
 from coord.agent.actions import Turn
-from coord.agent.database import FULL, Copies, Sole, mind_the_disk
-from coord.agent.estate import Estate, Left
-from coord.agent.postgres_copies import Ledger, NameHeirs, WaitFor
-from coord.agent.postgres_history import Control, diverged, lsn
-from coord.agent.postgres_server import CLONE, FIRST, PID_FILE, REWIND, Server, slot_of
-from coord.agent.postgres_settings import Postgres
+from coord.agent.drivers.database import FULL, Copies, Sole, mind_the_disk
+from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server, slot_of
+from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.drivers.postgres.sync_standbys import Ledger, NameHeirs, WaitFor
+from coord.agent.drivers.postgres.timeline import Control, diverged, lsn
+from coord.agent.drivers.sync_state import Left, SyncState
 from coord.agent.processes import Processes
 from coord.agent.roles import HookRole, Station
 from coord.agent.settings import Identity
@@ -95,7 +95,7 @@ class PostgresRole:
         self._hooks = hooks
         self._server = Server(settings, identity.id, processes)
         self._sole = Sole(settings.data, PID_FILE)
-        self._estate = Estate(identity, clock)
+        self._sync_state = SyncState(identity, clock)
         self._claiming = asyncio.Lock()
         self._ledger = Ledger(identity.id, settings.copies)
         self._data = ""
@@ -121,7 +121,7 @@ class PostgresRole:
         self._begin_to_keep()
         self._astray_ms, self._resumed = None, None
         await self._server.hang_up()
-        left = await self._estate.look()
+        left = await self._sync_state.look()
         if left.data:
             await self._server.finish_creation(left.data)
         control = self._server.control()
@@ -179,7 +179,7 @@ class PostgresRole:
         told = ""
         while True:
             try:
-                primary = await self._estate.client.primary(self._group)
+                primary = await self._sync_state.client.primary(self._group)
                 if primary is not None and primary.member != self._me:
                     self.trouble = self.trouble or f"it has not the data of {primary.member} yet"
                     found = await self._server.ask_other(primary.address, COPY)
@@ -205,9 +205,9 @@ class PostgresRole:
         async with self._claiming:
             if self._term == station.term:
                 return
-            left = await self._estate.look()
+            left = await self._sync_state.look()
             heirs = self._ledger.inherit(self._clock.member_ms(), left.heirs)
-            await self._estate.name(station.slot, station.term, data, heirs)
+            await self._sync_state.name(station.slot, station.term, data, heirs)
             self._ledger.begin(heirs, runs=runs)
             self._data, self._slot, self._term = data, station.slot, station.term
 
@@ -316,7 +316,7 @@ class PostgresRole:
     async def _mind_slots(self, copy: bool) -> None:
         """Every server has a slot for every other member, so that they can follow it at once when
         it is promoted. Only on the primary do slots keep back what was not fetched yet."""
-        members = await self._estate.client.members(self._group)
+        members = await self._sync_state.client.members(self._group)
         self._others = {
             slot_of(one.member): one.member for one in members if one.member != self._me
         }
@@ -346,7 +346,7 @@ class PostgresRole:
             ledger.tried(step)
             match step:
                 case NameHeirs(heirs):
-                    await self._estate.name(self._slot, term, self._data, heirs)
+                    await self._sync_state.name(self._slot, term, self._data, heirs)
                     log.info("who may follow: %s", ", ".join(heirs[1:]) or "nobody")
                 case WaitFor(members):
                     server.lead(members)

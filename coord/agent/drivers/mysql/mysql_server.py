@@ -8,10 +8,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from coord.agent.database import Copies
-from coord.agent.mysql_settings import Mysql
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.mysql.semisync_server import CREATED, NAME, SOCKET, Server, quoted
 from coord.agent.processes import Processes, Running
-from coord.agent.semisync_server import CREATED, NAME, SOCKET, Server, quoted
 from coord.errors import Unavailable
 from coord.ports import Chance
 

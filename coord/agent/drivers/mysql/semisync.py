@@ -23,10 +23,10 @@ from contextlib import suppress
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
 from coord.agent.actions import Turn
-from coord.agent.database import FULL, Copies, Sole, mind_the_disk
-from coord.agent.estate import Estate
+from coord.agent.drivers.database import FULL, Copies, Sole, mind_the_disk
+from coord.agent.drivers.mysql.semisync_server import ASTRAY, EMPTY, FIRST, PID_FILE, Server
+from coord.agent.drivers.sync_state import SyncState
 from coord.agent.roles import HookRole, Station
-from coord.agent.semisync_server import ASTRAY, EMPTY, FIRST, PID_FILE, Server
 from coord.agent.settings import Identity
 from coord.errors import CoordError, StorageError, Unavailable
 from coord.ports import Clock
@@ -83,7 +83,7 @@ class SemisyncRole(ABC, Generic[Kind]):
         self._hooks = hooks
         self._server = server
         self._sole = Sole(server.data, PID_FILE)
-        self._estate = Estate(identity, clock)
+        self._sync_state = SyncState(identity, clock)
         self._progress: int | None = None
         self._keeping: asyncio.Task[None] | None = None
 
@@ -136,7 +136,7 @@ class SemisyncRole(ABC, Generic[Kind]):
         self._sole.begin()
         self._begin_to_keep()
         await self._room()
-        server, left = self._server, await self._estate.look()
+        server, left = self._server, await self._sync_state.look()
         if left.data and not server.name():
             await server.finish_creation(left.data)
         name = server.name()
@@ -152,7 +152,7 @@ class SemisyncRole(ABC, Generic[Kind]):
                 self.trouble = "it has no whole copy of its group's data"
                 raise Unavailable(f"{server.data}: {self.trouble}, and cannot be primary")
             name = name or await server.create()
-            await self._estate.name(station.slot, station.term, name, ())
+            await self._sync_state.name(station.slot, station.term, name, ())
             await server.finish_creation(name)
         elif not whole:
             self.trouble = "it has no data yet" if left.data else ""
@@ -170,7 +170,7 @@ class SemisyncRole(ABC, Generic[Kind]):
     async def _named(self) -> str:
         """Waits for there to be a database. Called off if this member has to make it."""
         while True:
-            if data := (await self._estate.look()).data:
+            if data := (await self._sync_state.look()).data:
                 return data
             await asyncio.sleep(KEEP_S)
 
@@ -203,7 +203,7 @@ class SemisyncRole(ABC, Generic[Kind]):
         server = self._server
         if server.marked(EMPTY):
             raise Unavailable("its copy of the data is not whole")
-        await self._estate.name(station.slot, station.term, server.name(), ())
+        await self._sync_state.name(station.slot, station.term, server.name(), ())
         await self._take_over(station)
         first = server.settings.first_sql
         if server.marked(FIRST):
@@ -222,7 +222,7 @@ class SemisyncRole(ABC, Generic[Kind]):
 
     async def _look_round(self) -> tuple[int, dict[str, str]]:
         """How many other members there are, and what they have that say so."""
-        members = await self._estate.client.members(self._group)
+        members = await self._sync_state.client.members(self._group)
         others = [one.address for one in members if one.member != self._me and one.address]
         return len(others), await first_answers({one: self._position(one) for one in others})
 
@@ -256,7 +256,7 @@ class SemisyncRole(ABC, Generic[Kind]):
             patience = f"SET lock_wait_timeout = {CATCH_UP_S}"
             await self._server.ask(patience, f"SET GLOBAL {self.read_only} = ON")
             here = await self._position(self._server.place) or ""
-            members = await self._estate.client.members(self._group)
+            members = await self._sync_state.client.members(self._group)
             others = [one.address for one in members if one.role == "standby" and one.address]
             for _ in range(50):
                 found = await asyncio.gather(*(self._position(one) for one in others))

@@ -17,7 +17,7 @@ from typing import Any, Final
 import pymysql
 from pymysql.cursors import DictCursor
 
-from coord.agent.database import Copies, Database
+from coord.agent.drivers.database import Copies, Database
 from coord.agent.processes import Processes
 from coord.errors import StorageError, Unavailable
 from coord.ports import Chance

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 
-from coord.agent.database import Database, read_database
+from coord.agent.drivers.database import Database, read_database
 from coord.config.reading import Table
 
 

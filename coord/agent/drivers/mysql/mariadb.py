@@ -14,14 +14,14 @@ import logging
 from contextlib import suppress
 from typing import Final
 
-from coord.agent.database import Copies
-from coord.agent.mariadb_server import MariadbServer
-from coord.agent.mariadb_settings import Mariadb
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.mysql.mariadb_server import MariadbServer
+from coord.agent.drivers.mysql.mariadb_settings import Mariadb
+from coord.agent.drivers.mysql.relay_logs import received
+from coord.agent.drivers.mysql.semisync import CATCH_UP_S, KEEP_S, SemisyncRole
+from coord.agent.drivers.mysql.semisync_server import EMPTY, Row, quoted
 from coord.agent.processes import Processes
-from coord.agent.relay_logs import received
 from coord.agent.roles import HookRole, Station
-from coord.agent.semisync import CATCH_UP_S, KEEP_S, SemisyncRole
-from coord.agent.semisync_server import EMPTY, Row, quoted
 from coord.agent.settings import Identity
 from coord.errors import CoordError, StorageError, Unavailable
 from coord.ports import Clock
@@ -199,7 +199,7 @@ class MariadbRole(SemisyncRole[MariadbServer]):
         from this very server, which would look as if this one had too much."""
         while True:
             with suppress(CoordError):
-                primary = await self._estate.client.primary(self._group)
+                primary = await self._sync_state.client.primary(self._group)
                 if primary is not None and primary.member != self._me:
                     asked = await self._server.ask(CLOSED, place=primary.address)
                     if not asked[0]["closed"]:

@@ -6,7 +6,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from coord.agent.database import Database, read_database
+from coord.agent.drivers.database import Database, read_database
 from coord.config.reading import Table
 
 VERSIONS: Final = "/usr/lib/postgresql"

@@ -28,7 +28,7 @@ class Left(NamedTuple):
     heirs: tuple[str, ...]
 
 
-class Estate:
+class SyncState:
     """Must be made in a running event loop. Methods raise CoordError."""
 
     def __init__(self, identity: Identity, clock: Clock) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
-from coord.agent.database import Copies
+from coord.agent.drivers.database import Copies
 
 PATIENCE_MS: Final = 1000
 """A standby may be away for so long, to follow a new primary or to connect again."""
