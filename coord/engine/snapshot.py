@@ -15,11 +15,13 @@ from hashlib import sha256
 
 from coord.errors import StorageError
 from coord.ports import Disk
+from coord.wire.states import stored_feature_level
 
 NAME = "snapshot"
 NEW = "snapshot.new"
-FORMAT = 2
-"""1: without `nodes`. So it is still written where there are none: an older coord can read it."""
+FORMAT = 3
+"""2 adds `nodes`. 3 has the same layout, and a state with a feature level: releases that do not
+check that level would drop the fields they do not know."""
 
 _MAGIC = b"\x89cS\n"
 _HEAD = struct.Struct("<4sHQQQQIQ")
@@ -66,7 +68,7 @@ class SnapshotStore:
         """Durable on return. StorageError if the disk fails; the former snapshot is then intact."""
         head = _HEAD.pack(
             _MAGIC,
-            FORMAT if snapshot.nodes else 1,
+            _format_of(snapshot),
             snapshot.index,
             snapshot.raft_term,
             snapshot.previous_index,
@@ -92,6 +94,13 @@ class SnapshotStore:
                 "one is intact. Check the disk's health and free space, then start the node again",
                 file=NEW,
             ) from error
+
+
+def _format_of(snapshot: Snapshot) -> int:
+    """The lowest that fits, so that a node can be downgraded for as long as possible."""
+    if stored_feature_level(snapshot.payload):
+        return FORMAT
+    return 2 if snapshot.nodes else 1
 
 
 def _decode(data: bytes) -> Snapshot:

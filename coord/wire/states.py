@@ -97,6 +97,14 @@ def decode_state(data: bytes) -> State:
         ) from error
 
 
+def stored_feature_level(data: bytes) -> int:
+    """The feature level of an encoded state; 0 if `data` is not one."""
+    try:
+        return record_pb2.StateLevel.FromString(data).feature_level
+    except DecodeError:
+        return 0
+
+
 def state_digest(state: State) -> bytes:
     """32 bytes that differ if anything replicated differs, order included.
 

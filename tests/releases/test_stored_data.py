@@ -1,0 +1,67 @@
+"""Backups and data directories that pass between the previous release and this one."""
+
+import asyncio
+import json
+
+import grpc.aio
+import pytest
+
+import coord
+from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.core.ids import TERM_COUNTER_BITS
+from coord.daemon.local import LocalCluster, Place
+from tests.agent.conftest import eventually
+from tests.cluster.test_restore import as_new_cluster
+from tests.releases.test_clients import COORDCTL, succeeds
+from tests.releases.test_upgrade import coordctl, feature_level, running
+
+SETTINGS = '[timing]\nlease_max = "3s"\n[[group]]\nname = "payments"\n'
+
+
+async def test_a_backup_of_the_previous_release_is_restored(tmp_path, former):
+    backup = str(tmp_path / "old.backup")
+    cluster = LocalCluster(tmp_path / "c", nodes=1, settings=SETTINGS, places=[running(former)])
+    async with asyncio.timeout(100), cluster:
+        await coordctl(cluster, "group", "create", "shards", "--slots", "7")
+        async with coord.Member("payments", "a", endpoints=cluster.endpoints) as a:
+            await a.until_primary()
+            await succeeds(former, cluster, "-c", COORDCTL, "backup", "save", backup)
+        before = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
+        await cluster.kill("n1")
+
+        as_new_cluster(cluster, 1)
+        await coordctl(cluster, "backup", "restore", backup, f"--config={cluster.config}", "--yes")
+        cluster.nodes["n1"].place = Place()
+        await cluster.start("n1")
+        await cluster.ready()
+        async with coord.Member("payments", "b", endpoints=cluster.endpoints) as b:
+            assert (await b.until_primary()).term >> TERM_COUNTER_BITS > 0
+        after = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
+        assert after["group"] == before["group"]
+        assert await feature_level(cluster) == 3
+
+
+@pytest.mark.parametrize("stored_in", ["journal", "snapshot"])
+async def test_the_previous_release_refuses_data_of_a_higher_level(tmp_path, former, stored_in):
+    cluster = LocalCluster(tmp_path / "c", nodes=1)
+    text = cluster.config.read_text()
+    cluster.config.write_text(text.replace("[storage]", "[storage]\nsnapshot_every = 100"))
+    node, snapshot = cluster.nodes["n1"], cluster.folder / "data/n1/snapshot"
+    async with asyncio.timeout(60), cluster:
+        await eventually(lambda: feature_level(cluster))
+        async with grpc.aio.insecure_channel(node.api) as channel:
+            admin, count = admin_pb2_grpc.AdminServiceStub(channel), 0
+            while stored_in == "snapshot" and not snapshot.exists():
+                count += 1
+                await admin.CreateGroup(admin_pb2.CreateGroupRequest(name=f"g{count}"))
+        await cluster.kill("n1")
+
+        node.place = running(former)
+        await cluster.start("n1")
+        assert await asyncio.wait_for(node.process.wait(), 20) != 0
+        assert "a newer" in (cluster.folder / "n1.log").read_text()
+
+        node.place = Place()
+        await cluster.start("n1")
+        await cluster.ready()
+        assert await feature_level(cluster) == 3
