@@ -11,6 +11,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor
 from contextlib import suppress
+from dataclasses import replace
 from hashlib import sha256
 from typing import Protocol
 
@@ -179,8 +180,14 @@ def explain(finding: peer_pb2.Divergence) -> str:
 
 
 def _digest(state: State) -> bytes:
+    """Leaves out the history digest and the text of errors. Both contain repr() output, which can
+    differ between Python versions, and no decision depends on them."""
+    requests = {
+        request_id: replace(outcome, message="") if outcome.message else outcome
+        for request_id, outcome in state.requests.items()
+    }
     try:
-        return state_digest(state)
+        return state_digest(replace(state, digest=b"", requests=requests))
     except BrokenInvariant as error:
         # Compared like any other state: a defect that all nodes share must not stop them all.
         return sha256(error.message.encode()).digest()

@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from coord.core.nodes import Node, NodeRole, founders
-from coord.node.state_check import compare
+from coord.core.state import Outcome, State
+from coord.node.state_check import _digest, compare
 from coord.store.v1 import peer_pb2
 
 THREE = founders(["n1", "n2", "n3"])
@@ -50,3 +51,12 @@ def test_a_finding_stays_until_the_node_is_replaced_or_removed():
     assert outvoted([*later, stopped], known=known) == {"n3": True}
     assert outvoted([*later, report("n3", {}, incarnation=b"second")], known=known) == {}
     assert outvoted(later, known=known) == {}
+
+
+def test_text_that_depends_on_the_python_version_does_not_count():
+    def state(text, error="InvalidArgument"):
+        return State(digest=text.encode(), requests={"r": Outcome(error=error, message=text)})
+
+    # repr() of one character of Unicode 15, in Python 3.11 and in 3.12.
+    assert _digest(state(r"'\U0001fae8'")) == _digest(state("'\U0001fae8'"))
+    assert _digest(state("")) != _digest(state("", error="Conflict"))
