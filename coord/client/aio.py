@@ -14,7 +14,7 @@ from coord.client.discovery import Client
 from coord.client.driver import Driver
 from coord.client.joining import Joining
 from coord.client.records import HEALTH, Primary, Tenure
-from coord.client.session import LeaseKeeper
+from coord.client.session import UNCONFIRMED_MAX, LeaseKeeper
 from coord.client.stream import Nodes
 from coord.client.witness import VARIABLE, entrust, register
 from coord.errors import InvalidArgument, Unavailable
@@ -211,6 +211,7 @@ class Member:
             self._wish.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
         self._joining = Joining(self._wish, self._chance, self._state_file)
+        await self._joining.load()
         self._driver = Driver(
             self._wish,
             self._joining,
@@ -218,7 +219,7 @@ class Member:
             on_promote=on_promote,
             on_demote=on_demote,
             on_at_risk=on_at_risk,
-            keeper=self._keeper,
+            keeper=self._keeper or LeaseKeeper(UNCONFIRMED_MAX),
         )
         self._driver.report = self._report
         try:

@@ -29,7 +29,15 @@ class Joining:
         self._saving: asyncio.Task[None] | None = None
         self.wanted = False
         """Asked for, and not answered yet."""
-        wish.resume_token = self._remembered()
+        wish.resume_token = b""
+
+    async def load(self) -> None:
+        """Reads the state file in a thread: other members may share this event loop."""
+        if self._file is not None:
+            try:
+                self._wish.resume_token = await asyncio.to_thread(self._remembered)
+            except RuntimeError as error:  # No thread could be started.
+                log.warning("the member's state file is ignored: %s: %s", self._file, error)
 
     def begin(self) -> None:
         """A new wish: a new request id."""

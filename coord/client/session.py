@@ -21,9 +21,11 @@ The rules:
 A slot's way:  told --lease runs--> held --lost, asked for--> stopping --stopped--> released
 """
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import islice
+from math import inf
 
 from coord.client.actions import (
     Action,
@@ -49,6 +51,12 @@ STOP_TIMEOUT_MS = 10_000
 not stay with somebody who neither works nor lets go. As long as a group's releases may take."""
 URGENT_MS = 50
 """Between a heartbeat and an urgent one, for members that change their mind all the time."""
+UNCONFIRMED_MAX = 1_000
+"""Promotions before the next heartbeat must be acknowledged. This renews the lease between batches
+of callbacks, and keeps a heartbeat at 15 KB, where nodes read up to 256 KiB."""
+REPEATED_MAX = 1_000
+"""Releases repeated with a heartbeat while no node answers. All those of the largest group would
+keep the event loop too busy for the other members in it."""
 FROZEN_MS = 500
 """Woken this much later than asked for, the process (or its machine) stood still."""
 
@@ -77,7 +85,9 @@ class _Sent:
 class LeaseKeeper:
     """Rules 1-6 for one member. Every method returns the actions to carry out now."""
 
-    def __init__(self) -> None:
+    def __init__(self, unconfirmed_max: float = inf) -> None:
+        """`unconfirmed_max`: further promotions wait while so many are not yet acknowledged."""
+        self._unconfirmed_max = unconfirmed_max
         self._terms: dict[int, int] = {}
         self.authority = Authority(0, self._terms)
         self.session: bytes | None = None
@@ -98,7 +108,7 @@ class LeaseKeeper:
         self._index = -1
         # By slot; a group's slots are few enough to remember all that were ever this member's.
         self._told: dict[int, int] = {}
-        self._fresh: dict[int, None] = {}  # To look at when something may be taken up.
+        self._fresh: OrderedDict[int, None] = OrderedDict()  # Candidates for promotion.
         self._highest: dict[int, int] = {}
         self._given_up: dict[int, int] = {}
         self._stopping = StoppingWork()
@@ -190,7 +200,7 @@ class LeaseKeeper:
             self._highest[slot] = term
             if term > self._given_up.get(slot, 0) and self.authority.terms.get(slot) != term:
                 self._told[slot] = term
-        self._fresh = dict.fromkeys(self._told)
+        self._fresh = OrderedDict.fromkeys(self._told)
         lost = [
             slot
             for slot, term in self.authority.terms.items()
@@ -306,9 +316,11 @@ class LeaseKeeper:
     def _take_up(self, now: int) -> list[Action]:
         if not self._fresh or self._leaving or self._deadline is None or now >= self._deadline:
             return []
-        free = [slot for slot in self._fresh if slot in self._told and slot not in self.stopping]
-        self._fresh = {}
-        taken = {slot: self._told.pop(slot) for slot in free}
+        taken: dict[int, int] = {}
+        while self._fresh and len(self._unconfirmed) + len(taken) < self._unconfirmed_max:
+            slot, _ = self._fresh.popitem(last=False)
+            if slot in self._told and slot not in self.stopping:
+                taken[slot] = self._told.pop(slot)
         if taken:
             self._terms.update(taken)
             self.authority = Authority(self._deadline, self._terms)
@@ -336,7 +348,8 @@ class LeaseKeeper:
         # A Released has no answer but the next roles: until then it is said again, each interval.
         if now >= self._repeat_at:
             self._repeat_at = self._beat_at
-            for slot, (term, stepping_down) in self._releases.items():
+            limit = None if now < self.authority.until_ms else REPEATED_MAX
+            for slot, (term, stepping_down) in islice(self._releases.items(), limit):
                 actions.append(SendReleased(self.session, slot, term, stepping_down))
         return actions
 
