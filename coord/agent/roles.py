@@ -7,12 +7,15 @@ hooks of agent.toml are one, a database is another. A role starts processes thro
 
 import asyncio
 import json
+from abc import abstractmethod
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
 from coord.agent.actions import Turn
 from coord.agent.processes import Processes
 from coord.agent.settings import Hooks, Program
+from coord.core.replication import Replication
 from coord.errors import Unavailable
 
 GOOD = ("exit code 0", "status 200", "status 201", "status 202", "status 204")
@@ -82,6 +85,41 @@ class Role(Protocol):
     async def progress(self) -> int | None:
         """How far the program's data is, in the group's units; asked about once a heartbeat."""
         ...
+
+
+class RetryLater(Unavailable):
+    """From `prepare` or `tell`: the program is not at fault, for example because no coordinator
+    answers. The call is repeated after a short delay and uses none of the restart budget."""
+
+
+class Driver(Role):
+    """The role of a database, which can examine its server.
+
+    `prepare` without a term must not depend on the coordinator if there is data: the server starts
+    read-only then. It may be called before the member has joined its group.
+    """
+
+    on_restart: Callable[[str], None] | None = None
+    """Set by the agent."""
+
+    @abstractmethod
+    async def check(self) -> str:
+        """Logs in on a new connection and runs a query. Returns what is wrong, or nothing. The
+        agent applies the timeout; an exception is a failure."""
+
+    @abstractmethod
+    def replication(self) -> Replication | None:
+        """As last read from the server; None: unknown. Must not block."""
+
+    async def startup_progress(self) -> object:
+        """Polled until the checks first pass. Whenever the value changes, the start timeout begins
+        again. None: unknown."""
+        return None
+
+    def request_restart(self, why: str) -> None:
+        """Has the server stopped, prepared and started, outside the restart budget."""
+        if self.on_restart is not None:
+            self.on_restart(why)
 
 
 class HookRole:

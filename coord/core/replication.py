@@ -1,0 +1,48 @@
+"""A member's replication status, as it reports it with its heartbeats.
+
+It decides whether clients are sent to a standby, and never who is promoted: no standby replicates
+once its primary is dead. It is not written to the log.
+"""
+
+from dataclasses import dataclass
+from enum import IntEnum
+
+
+class ReplicationState(IntEnum):
+    STARTING = 1
+    """The server accepts no queries: it is down, being copied, or in crash recovery."""
+    PRIMARY = 2
+    """The server accepts writes."""
+    STREAMING = 3
+    """It receives the primary's log and applies it, perhaps with a configured delay."""
+    CATCHING_UP = 4
+    """It advances by other means, such as an archive."""
+    DISCONNECTED = 5
+    """It has no connection to a primary."""
+    STOPPED = 6
+    """Receiving or applying has failed or was paused."""
+
+
+class SyncMode(IntEnum):
+    UNKNOWN = 0
+    ASYNC = 1
+    SYNC = 2
+    """Commits wait for this standby. On a primary: commits wait for some standby."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Replication:
+    state: ReplicationState
+    sync: SyncMode = SyncMode.UNKNOWN
+    timeline: int = 0
+    """PostgreSQL's; 0: none."""
+    lag: int | None = None
+    """What the primary has and this standby has not applied, in units of progress."""
+    lag_ms: int | None = None
+    """The same as a time. For both, None means unknown."""
+    detail: str = ""
+    """Why it does not replicate, and what the operator can do."""
+
+    @property
+    def replicating(self) -> bool:
+        return self.state in (ReplicationState.STREAMING, ReplicationState.CATCHING_UP)
