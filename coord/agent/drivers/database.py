@@ -15,6 +15,7 @@ from coord.errors import StorageError
 
 ROOM: Final = 48 << 20
 """Bytes that a server's disk should have left: three segments of PostgreSQL's log."""
+KEEP_REPLACED: Final = 3
 FULL: Final = "its disk is full"
 
 
@@ -51,6 +52,12 @@ class Database:
     """Settings of the server: "shared_buffers=1GB". They win over its own files."""
     first_sql: Path | None = None
     """Run once in a new database."""
+    nosync: bool = False
+    """Commits never wait for this standby."""
+    clone_command: tuple[str, ...] = ()
+    """Fills an empty directory with a copy of the database, in place of the built-in method."""
+    keep_replaced: int = KEEP_REPLACED
+    """How many replaced copies may be set aside; see set_aside.py."""
 
     def as_account(self, argv: tuple[str, ...]) -> tuple[str, ...]:
         """The command, run as the servers' user."""
@@ -185,6 +192,9 @@ def read_database(table: Table, address: str, folder: Path, account: str) -> dic
         "copies": table.choice("synchronous", Copies.OFF),
         "options": options,
         "first_sql": folder / first if first else None,
+        "nosync": table.flag("nosync", False),
+        "clone_command": table.command("clone_command"),
+        "keep_replaced": table.whole("keep_replaced", KEEP_REPLACED, least=1),
     }
 
 

@@ -23,6 +23,7 @@ from typing import Final
 
 from coord.agent.actions import Turn
 from coord.agent.drivers.database import FULL, Copies, Sole, mind_the_disk
+from coord.agent.drivers.postgres.clone import Cloner
 from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server, slot_of
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.postgres.sync_standbys import Ledger, NameHeirs, WaitFor
@@ -94,6 +95,7 @@ class PostgresRole:
         self._clock = clock
         self._hooks = hooks
         self._server = Server(settings, identity.id, processes)
+        self._cloner = Cloner(self._server, identity.id, processes)
         self._sole = Sole(settings.data, PID_FILE)
         self._sync_state = SyncState(identity, clock)
         self._claiming = asyncio.Lock()
@@ -123,7 +125,7 @@ class PostgresRole:
         await self._server.hang_up()
         left = await self._sync_state.look()
         if left.data:
-            await self._server.finish_creation(left.data)
+            await self._cloner.finish_creation(left.data)
         control = self._server.control()
         if control and left.data and control.data != left.data:
             self.trouble = (
@@ -148,9 +150,9 @@ class PostgresRole:
                     f"and create it again"
                 )
             log.info("making a new database in %s", self._server.data)
-            control = await self._server.create()
+            control = await self._cloner.create()
             await self._claim(station, control.data)
-            await self._server.finish_creation(control.data)
+            await self._cloner.finish_creation(control.data)
         elif self._server.is_copy:
             self._server.follow("")  # It is promoted when it runs.
             return
@@ -167,7 +169,7 @@ class PostgresRole:
         if anew or not server.is_copy or server.marked(REWIND):
             primary = await self._other_primary()
             log.info("%s the data of %s", "cloning" if anew else "rewinding to", primary)
-            await (server.clone(primary) if anew else server.rewind(primary))
+            await (self._cloner.clone(primary) if anew else self._cloner.rewind(primary))
             server.mark(FIRST, on=False)
         server.follow(primary)
         self._primary = primary

@@ -5,7 +5,6 @@ import hashlib
 import logging
 import os
 import re
-import shutil
 import signal
 from collections.abc import Iterable
 from contextlib import suppress
@@ -33,8 +32,6 @@ REWIND, CLONE = "coord.rewind", "coord.clone"
 """Is there when these data cannot follow the primary as they are."""
 NOBODY: Final = "coord_nobody"
 """A standby that never is: what waits for it waits until the agent says something else."""
-CREATED, CLONED = ".created", ".cloned"
-"""Endings of the folders in which a database is made ready beside the data."""
 CONNECT_S: Final = 3
 USUAL: Final = (
     "wal_level=replica",
@@ -167,36 +164,6 @@ class Server:
         able = version >= 14 and os.uname().sysname == "Linux" and linux >= (5, 8)
         return ("recovery_init_sync_method=syncfs",) if able else ()
 
-    async def finish_creation(self, data: str) -> None:
-        """Takes the database that `create` made, if it is this one: it may have been named to the
-        coordinator by an agent that was killed right after."""
-        fresh = self._beside(CREATED)
-        made = self._control_of(fresh) if fresh.exists() and self.control() is None else None
-        if made is not None and made.data == data:
-            await self._settle(fresh)
-
-    async def _settle(self, fresh: Path) -> None:
-        """Puts what stands beside the data in their place."""
-        # Aside: the lease has to be renewed while a terabyte is removed.
-        await asyncio.to_thread(shutil.rmtree, self.data, ignore_errors=True)
-        os.replace(fresh, self.data)
-
-    def _beside(self, ending: str) -> Path:
-        return self.data.with_name(self.data.name + ending)
-
-    async def _fresh(self, ending: str) -> Path:
-        """An empty folder beside the data, for what shall take their place."""
-        fresh = self._beside(ending)
-        try:
-            await asyncio.to_thread(shutil.rmtree, fresh, ignore_errors=True)
-            fresh.mkdir(parents=True, mode=0o700)
-            self.settings.give(fresh)
-        except OSError as error:
-            raise StorageError(
-                f"{fresh} cannot be made: {error.strerror}", directory=fresh
-            ) from None
-        return fresh
-
     def signal(self, number: signal.Signals) -> None:
         """To the server's first process, if there is one."""
         with suppress(OSError, ValueError):
@@ -210,74 +177,6 @@ class Server:
         options = (f"port={settings.port}", f"listen_addresses={settings.listen}")
         words = (word for option in options for word in ("-c", option))
         return self._as_account("postgres", "-D", str(self.data), *words)
-
-    async def create(self) -> Control:
-        """A new database, beside the data until `finish_creation`."""
-        fresh = await self._fresh(CREATED)
-        secret = fresh.with_name(f"{fresh.name}.password")
-        secret.touch(0o600)
-        self.settings.give(secret)
-        secret.write_text(self.settings.password + "\n")
-        try:
-            await self._run(
-                *("initdb", "-D", str(fresh), "-U", self.settings.role, "--pwfile", str(secret)),
-                *("-A", "scram-sha-256", "-E", "UTF8", "--data-checksums", *self._hurry),
-            )
-        finally:
-            secret.unlink()
-        with (fresh / "pg_hba.conf").open("a") as file:
-            file.write("host all all all scram-sha-256\nhost replication all all scram-sha-256\n")
-        if self.settings.first_sql:
-            (fresh / FIRST).touch()
-            self.settings.give(fresh / FIRST)
-        made = self._control_of(fresh)
-        assert made is not None
-        return made
-
-    async def clone(self, primary: str) -> None:
-        """Copies a running server, and takes its copy in place of the data."""
-        fresh = await self._fresh(CLONED)
-        await self._run(
-            *(
-                "pg_basebackup",
-                "-D",
-                str(fresh),
-                "-X",
-                "stream",
-                "-c",
-                "fast",
-                "--no-password",
-                *self._hurry,
-            ),
-            *("-d", self.address_of(primary, password="")),
-        )
-        (fresh / "standby.signal").touch()
-        self.settings.give(fresh / "standby.signal")
-        await self._settle(fresh)
-
-    async def rewind(self, primary: str) -> None:
-        """Takes back what the primary never had. Where that cannot be done, clones it."""
-        try:
-            source = self.address_of(primary, password="", dbname="postgres")
-            await self._run(
-                "pg_rewind", "-D", str(self.data), "--source-server", source, *self._hurry
-            )
-        except Unavailable as error:
-            log.warning("the data cannot be rewound, so they are cloned: %s", error.message)
-            await self.clone(primary)
-        self.mark("standby.signal")
-        self.mark(REWIND, on=False)
-
-    @property
-    def _hurry(self) -> tuple[str, ...]:
-        """Who does not mind to lose the data with the machine does not wait for its disk here."""
-        return ("--no-sync",) if "fsync=off" in self.settings.options else ()
-
-    async def _run(self, program: str, *words: str) -> None:
-        environment = {"PGPASSWORD": self.settings.password, "PGCONNECT_TIMEOUT": str(CONNECT_S)}
-        how = await self._processes.call(self._as_account(program, *words), environment)
-        if how != "exit code 0":
-            raise Unavailable(f"{program}: {how}; it said why in this log")
 
     def _as_account(self, program: str, *words: str) -> tuple[str, ...]:
         return self.settings.as_account((str(self.settings.programs / program), *words))
