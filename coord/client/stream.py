@@ -6,6 +6,7 @@ streams come and go here without the lease keeper noticing more than a heartbeat
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TypeAlias
 
 import grpc
@@ -20,6 +21,8 @@ from coord.ports import Chance, Clock
 
 log = sdk_logger(__name__)
 
+TLS_RELOAD_S = 10.0
+"""How often the TLS files are read again, for channels that are opened later."""
 UNSENT_MAX = 256
 """Messages that wait for a node to read them. A member sends a few a second: with so many waiting
 the node is as good as gone, and another one is better."""
@@ -53,17 +56,39 @@ class Nodes:
         self._tls = tls
         self._options = options
         self._channels: dict[str, grpc.aio.Channel] = {}
+        self._credentials: grpc.ChannelCredentials | None = None
+        self._reloading: asyncio.Task[None] | None = None
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         if endpoint not in self._channels:
-            self._channels[endpoint] = dial(endpoint, self._tls, self._options)
+            self._channels[endpoint] = self._dial(endpoint)
         return self._channels[endpoint]
+
+    def _dial(self, endpoint: str) -> grpc.aio.Channel:
+        """Only the first channel waits for the TLS files. Others are opened when the lease is at
+        risk, and a disk that hangs or fails must not delay the demotion."""
+        if self._tls is None:
+            return dial(endpoint, None, self._options)
+        if self._credentials is None:
+            self._credentials = self._tls.credentials()
+            self._reloading = asyncio.create_task(self._reload(self._tls))
+        return grpc.aio.secure_channel(endpoint, self._credentials, options=self._options)
+
+    async def _reload(self, tls: Tls) -> None:
+        while True:
+            await asyncio.sleep(TLS_RELOAD_S)
+            with suppress(OSError, RuntimeError):  # RuntimeError: no thread could be started.
+                self._credentials = await asyncio.to_thread(tls.credentials)
 
     def stream(self, endpoint: str, on_message: "OnMessage", on_end: "OnEnd") -> "SessionStream":
         return SessionStream(self, endpoint, on_message, on_end)
 
     async def close(self) -> None:
         channels, self._channels = list(self._channels.values()), {}
+        reloading, self._reloading, self._credentials = self._reloading, None, None
+        if reloading is not None:
+            reloading.cancel()
+            await asyncio.wait({reloading})
         for channel in channels:
             await channel.close()
 
