@@ -1,0 +1,415 @@
+"""One coordinator node and hosts with real database servers, for tests and campaigns.
+
+    with Cluster("mariadb", synchronous="strict") as cluster:
+        cluster.bootstrap(cluster.a, cluster.b)
+        cluster.a.insert(10)
+        cluster.a.crash()
+        wait_for(cluster.b.writable)
+
+PG_BIN and MYSQL_BIN select the server binaries.
+"""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing, suppress
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any, Self, TypeVar
+
+import psycopg
+import pymysql
+
+from coord.agent.drivers.postgres.settings import newest_programs
+from coord.daemon.local import _ENDS_WITH_PARENT, BLOCK, LOOPBACK, _reserve_ports
+
+DATABASES = ("postgres", "mariadb", "mysql")
+GROUP = "orders"
+TIMEOUT_S = 75.0
+POLL_S = 0.2
+SQL_ERRORS = (psycopg.Error, pymysql.Error, OSError)
+SMALL_SERVER = {
+    "postgres": ("shared_buffers=16MB", "fsync=off", "unix_socket_directories="),
+    "mariadb": ("innodb-buffer-pool-size=16M", "innodb-log-file-size=8M"),
+    "mysql": ("innodb-buffer-pool-size=32M", "innodb-redo-log-capacity=16M"),
+}
+
+T = TypeVar("T")
+Process = subprocess.Popen[bytes]
+Result = subprocess.CompletedProcess[str]
+
+
+def bin_dir(database: str) -> Path | None:
+    """Return the directory with the database's binaries, or None if it is not installed."""
+    if database == "postgres":
+        return Path(os.environ["PG_BIN"]) if os.environ.get("PG_BIN") else newest_programs()
+    if database == "mariadb":
+        found = shutil.which("mariadb-install-db")
+        return Path(found).parent if found else None
+    if os.environ.get("MYSQL_BIN"):
+        return Path(os.environ["MYSQL_BIN"])
+    for found in (f"{sys.prefix}/mysql/bin/mysqld", shutil.which("mysqld") or ""):
+        # MariaDB installs a link named mysqld. The server's user must be able to run the binary.
+        server = Path(found).resolve()
+        genuine = server.name == "mysqld" and server.exists()
+        if genuine and all(path.stat().st_mode & 1 for path in (server, *server.parents)):
+            return server.parent
+    return None
+
+
+def wait_for(condition: Callable[[], T | None], what: str = "", timeout: float = TIMEOUT_S) -> T:
+    """Poll until the condition is truthy and return its value. SQL errors mean "not yet"."""
+    deadline = time.monotonic() + timeout
+    while True:
+        try:
+            if value := condition():
+                return value
+            last = repr(value)
+        except SQL_ERRORS as error:
+            last = repr(error)
+        if time.monotonic() > deadline:
+            raise AssertionError(f"not within {timeout:g} s: {what or condition}; last: {last}")
+        time.sleep(POLL_S)
+
+
+def kill_trees(*processes: Process | None) -> None:
+    """Kill processes and their descendants. All are stopped first, so that none can react."""
+    running = [one for one in processes if one is not None and one.poll() is None]
+    stopped: set[int] = set()
+    found = {process.pid for process in running}
+    while found:
+        _signal(found, signal.SIGSTOP)
+        stopped |= found
+        found = {pid for pid, parent in _live_processes().items() if parent in stopped} - stopped
+    _signal(stopped, signal.SIGKILL)
+    for process in running:
+        process.wait()
+    wait_for(lambda: stopped.isdisjoint(_live_processes()), "killed processes exit")
+
+
+def _signal(pids: set[int], number: signal.Signals) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+def _live_processes() -> dict[int, int]:
+    """Map each pid to its parent's. A zombie counts for as long as it has other threads."""
+    parents = {}
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError, IndexError):
+            fields = Path("/proc", pid, "stat").read_bytes().rpartition(b")")[2].split()
+            if fields[0] != b"Z" or int(fields[17]) > 1:
+                parents[int(pid)] = int(fields[1])
+    return parents
+
+
+def _toml(table: Mapping[str, Any]) -> str:
+    return "".join(
+        f"{key} = {json.dumps(value, default=str)}\n"
+        for key, value in table.items()
+        if value is not None
+    )
+
+
+def http_status(address: str, path: str) -> int:
+    with closing(HTTPConnection(address, timeout=10)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().status
+
+
+class Host:
+    """An agent and its server. Changed attributes take effect at the next start or reload."""
+
+    def __init__(self, cluster: "Cluster", name: str) -> None:
+        self.cluster = cluster
+        self.name = name
+        self.port = cluster.free_port()
+        self.address = f"{LOOPBACK}:{self.port}"
+        self.home = cluster.mkdir(name)
+        self.data = self.home / "data"
+        self.options: list[str] = []
+        """Server options, NAME=VALUE."""
+        self.settings: dict[str, Any] = {}
+        """Keys of the database's table in agent.toml. None removes a key."""
+        self.tables: dict[str, dict[str, Any]] = {"member": {}, "agent": {}}
+        """Keys of the other tables."""
+        self.env = {"TMPDIR": str(self.home)}
+        self.prefix: list[str] = []
+        """A command that wraps the agent's."""
+        self.process: Process | None = None
+
+    def __repr__(self) -> str:
+        return self.name
+
+    def configure(self) -> list[str]:
+        """Write agent.toml and return the agent's command line."""
+        cluster = self.cluster
+        member = {"group": GROUP, "id": self.name, "address": self.address}
+        database = {
+            "data": self.data,
+            "programs": None if cluster.database == "mariadb" else cluster.bin,
+            "password_file": "password",
+            "listen": LOOPBACK,
+            "synchronous": cluster.synchronous,
+            "options": [*cluster.options, *self.options],
+        }
+        tables = {
+            **self.tables,
+            "member": {**member, "endpoints": [cluster.api], **self.tables["member"]},
+            "agent": {"state": "state", **self.tables["agent"]},
+            cluster.database: {**database, **cluster.settings, **self.settings},
+        }
+        config = self.home / "agent.toml"
+        config.write_text("".join(f"[{name}]\n{_toml(keys)}" for name, keys in tables.items()))
+        (self.home / "password").write_text(cluster.password)
+        return [sys.executable, "-m", "coord.agent.main", "--config", str(config)]
+
+    def start(self) -> None:
+        self.process = self.cluster.spawn(self.name, *self.prefix, *self.configure(), env=self.env)
+
+    @property
+    def running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def stop(self) -> None:
+        assert self.process is not None
+        self.process.terminate()
+        self.process.wait(TIMEOUT_S)
+
+    def crash(self) -> None:
+        """Kill every process of the host at once. Unlike a power cut, this keeps the page cache."""
+        kill_trees(self.process)
+
+    def agent(self, *arguments: str) -> Result:
+        """Run a coord-agent subcommand."""
+        return self.cluster.run(*self.configure(), *arguments, env=self.env)
+
+    def reload(self) -> None:
+        result = self.agent("reload")
+        assert result.returncode == 0, result.stderr
+
+    def status(self) -> Any:
+        return json.loads(self.agent("status", "-o", "json").stdout)
+
+    def log(self) -> str:
+        return (self.cluster.dir / f"{self.name}.log").read_text(errors="replace")
+
+    def probe(self, role: str) -> int:
+        """Return the HTTP status of the node's /primary or /standby for this member."""
+        return http_status(self.cluster.http, f"/{role}/{GROUP}/{self.name}")
+
+    def connect(self, **overrides: Any) -> Any:
+        """Open an autocommit connection, by default as the agent's superuser."""
+        arguments: dict[str, Any] = {
+            "host": LOOPBACK,
+            "port": self.port,
+            "user": "coord",
+            "password": self.cluster.password,
+            "connect_timeout": 5,
+            "autocommit": True,
+            **self.cluster.connect_arguments,
+            **overrides,
+        }
+        if self.cluster.database == "postgres":
+            arguments.setdefault("dbname", "postgres")
+            return psycopg.connect(**arguments)
+        arguments["password"] = arguments["password"].encode()
+        arguments.setdefault("read_timeout", 30)
+        arguments.setdefault("ssl_disabled", not arguments.get("ssl"))
+        return pymysql.connect(**arguments)
+
+    def sql(self, *statements: str) -> list[Any]:
+        """Run statements in one session and return the rows of the last."""
+        with self.connect() as connection, connection.cursor() as cursor:
+            for statement in statements:
+                cursor.execute(statement)
+            return list(cursor.fetchall()) if cursor.description else []
+
+    def value(self, query: str) -> Any:
+        rows = self.sql(query)
+        return rows[0][0] if rows else None
+
+    def writable(self) -> bool:
+        """Whether the server is open for writes. False if it is down."""
+        postgres = self.cluster.database == "postgres"
+        try:
+            return not self.value(f"SELECT {'pg_is_in_recovery()' if postgres else '@@read_only'}")
+        except SQL_ERRORS:
+            return False
+
+    def replica_status(self) -> dict[str, Any]:
+        """MariaDB and MySQL only."""
+        with self.connect() as connection, connection.cursor(pymysql.cursors.DictCursor) as cursor:
+            cursor.execute("SHOW REPLICA STATUS")
+            return cursor.fetchone() or {}
+
+    def replicating(self) -> bool:
+        if self.cluster.database == "postgres":
+            return bool(self.value("SELECT status = 'streaming' FROM pg_stat_wal_receiver"))
+        status = self.replica_status()
+        return [status[key] for key in status if key.endswith("_Running")] == ["Yes", "Yes"]
+
+    def create_table(self) -> None:
+        self.sql("CREATE SCHEMA IF NOT EXISTS shop", "CREATE TABLE IF NOT EXISTS shop.t (n bigint)")
+
+    def insert(self, rows: int = 1) -> None:
+        """Add rows to shop.t, each in its own transaction."""
+        self.sql(*(f"INSERT INTO shop.t VALUES ({n})" for n in range(rows)))
+
+    def count(self) -> int:
+        return int(self.value("SELECT count(*) FROM shop.t"))
+
+
+class Cluster:
+    """Hosts `a`, `b` and `c`, not yet started. The node runs inside the `with` block."""
+
+    def __init__(self, database: str, *, synchronous: str = "on", **group: Any) -> None:
+        """`group`: keys of [[group]] in cluster.toml."""
+        binaries = bin_dir(database)
+        if binaries is None:
+            raise FileNotFoundError(f"{database} is not installed: see scripts/setup")
+        self.database = database
+        self.bin = binaries
+        self.synchronous = synchronous
+        self.password = "only-for-tests"
+        self.options = list(SMALL_SERVER[database])
+        self.settings: dict[str, Any] = {}
+        self.connect_arguments: dict[str, Any] = {}
+        self.account = "postgres" if database == "postgres" else "mysql"
+        # Not pytest's tmp_path, which the server's user cannot enter.
+        in_memory = os.path.isdir("/dev/shm") and shutil.disk_usage("/dev/shm").free > 4 << 30
+        self.dir = Path(tempfile.mkdtemp(prefix="coord-db-", dir="/dev/shm" if in_memory else None))
+        self.dir.chmod(0o755)
+        self._reservation, first = _reserve_ports()
+        self._ports = iter(range(first + 1, first + BLOCK))
+        self._processes: list[Process] = []
+        self._node: Process | None = None
+        peer, self.api, self.http = (f"{LOOPBACK}:{self.free_port()}" for _ in range(3))
+        node = {"name": "n1", "peer": peer, "api": self.api, "http": self.http}
+        (self.dir / "cluster.toml").write_text(
+            f'[cluster]\nname = "test"\n[[node]]\n{_toml(node)}'
+            '[storage]\ndir = "node"\nfsync = false\n[security]\ninsecure = true\n[[group]]\n'
+            + _toml({"name": GROUP, "lease": "6s", "by_progress": True, **group})
+        )
+        self.hosts = [Host(self, f"db-{letter}") for letter in "abc"]
+        self.a, self.b, self.c = self.hosts
+
+    def __enter__(self) -> Self:
+        self.start_coordinator()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        kill_trees(*self._processes)
+        self._reservation.close()
+        shutil.rmtree(self.dir, ignore_errors=True)
+
+    def free_port(self) -> int:
+        return next(self._ports)
+
+    def mkdir(self, name: str) -> Path:
+        """Create a directory that the server's user owns."""
+        path = self.dir / name
+        path.mkdir(mode=0o700)
+        self.chown(path)
+        return path
+
+    def chown(self, path: Path) -> None:
+        if os.geteuid() == 0:
+            shutil.chown(path, self.account, self.account)
+
+    @property
+    def as_account(self) -> tuple[str, ...]:
+        """A command prefix that switches to the server's user."""
+        user = ("--reuid", self.account, "--regid", self.account, "--init-groups")
+        return ("setpriv", *user, "--pdeathsig", "KILL") if os.geteuid() == 0 else ()
+
+    def spawn(self, log: str, *argv: str | Path, env: Mapping[str, str] | None = None) -> Process:
+        """Start a process that logs to LOG.log and is killed with the cluster."""
+        launcher = (sys.executable, "-ISc", _ENDS_WITH_PARENT, str(os.getpid()), "/usr/bin/env")
+        with (self.dir / f"{log}.log").open("ab") as output:
+            process = subprocess.Popen(
+                (*launcher, *argv),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                cwd=self.dir,
+                env={**os.environ, **(env or {})},
+                start_new_session=True,
+            )
+        self._processes.append(process)
+        return process
+
+    def run(self, *argv: str | Path, env: Mapping[str, str] | None = None) -> Result:
+        env = {**os.environ, **(env or {})}
+        return subprocess.run(
+            argv, capture_output=True, text=True, cwd=self.dir, env=env, timeout=TIMEOUT_S
+        )
+
+    def tool(self, *argv: str | Path) -> str:
+        """Run a program as the server's user and return its output. It must succeed."""
+        result = self.run(*self.as_account, *argv)
+        assert result.returncode == 0, result.stdout + result.stderr
+        return result.stdout
+
+    def coordctl(self, *arguments: str) -> Result:
+        return self.run(Path(sys.executable).with_name("coordctl"), "-e", self.api, *arguments)
+
+    def start_coordinator(self) -> None:
+        arguments = ("--config", "cluster.toml", "--node", "n1")
+        self._node = self.spawn("node", sys.executable, "-m", "coord.daemon.main", *arguments)
+
+    def stop_coordinator(self) -> None:
+        kill_trees(self._node)
+
+    def crash(self, *hosts: Host) -> None:
+        """Crash these hosts, or all of them, at the same moment."""
+        kill_trees(*(host.process for host in hosts or self.hosts))
+
+    def primary(self) -> Host:
+        """Wait for a writable server and return its host."""
+        return wait_for(lambda: next(filter(Host.writable, self.hosts), None), "a primary")
+
+    def bootstrap(self, primary: Host, *standbys: Host) -> None:
+        """Start a primary with the table shop.t, and standbys that can be promoted."""
+        primary.start()
+        wait_for(primary.writable)
+        for standby in standbys:
+            standby.start()
+        for standby in standbys:
+            wait_for(standby.replicating)
+        wait_for(primary.writable)
+        primary.create_table()
+        for standby in standbys:
+            self.wait_for_standby(standby, primary)
+
+    def wait_for_standby(self, standby: Host, primary: Host) -> None:
+        """Wait until the standby has caught up and can be promoted."""
+        wait_for(standby.replicating)
+        rows = primary.count()
+        wait_for(lambda: standby.count() >= rows, f"{standby} catches up")
+        wait_for(lambda: standby.probe("standby") == 200, f"{standby} is in service")
+
+        def listed() -> bool:
+            _, found, rest = primary.log().rpartition("who may follow")
+            return bool(found) and standby.name in rest.partition("\n")[0]
+
+        if self.database == "postgres":
+            wait_for(listed, f"{standby} can be promoted")
+
+    def logs(self, lines: int = 60) -> str:
+        """Return the last lines of every log."""
+        return "\n".join(
+            line
+            for path in sorted(self.dir.glob("*.log"))
+            for line in (
+                f"==== {path.name}",
+                *path.read_text(errors="replace").splitlines()[-lines:],
+            )
+        )

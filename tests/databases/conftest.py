@@ -1,0 +1,53 @@
+"""Fixtures for tests on real database servers. The harness is scripts/databases.d/dbcluster.py.
+
+A test that takes `cluster` or `make_cluster` runs once per database. To restrict that:
+
+    @pytest.mark.databases("mariadb", matrix=["mysql"])
+
+COORD_MATRIX=1 enables the tests marked `matrix`. COORD_DATABASES=postgres,mysql skips the other
+databases. COORD_LOG_LINES is how much of each log a failed test prints.
+"""
+
+import os
+from contextlib import ExitStack
+
+import pytest
+
+from dbcluster import DATABASES, Cluster, bin_dir
+
+
+def pytest_generate_tests(metafunc):
+    if "database" in metafunc.fixturenames:
+        marker = metafunc.definition.get_closest_marker("databases")
+        always = marker.args if marker else DATABASES
+        matrix = marker.kwargs.get("matrix", ()) if marker else ()
+        marked = [pytest.param(name, marks=pytest.mark.matrix) for name in matrix]
+        metafunc.parametrize("database", [*always, *marked])
+
+
+def pytest_runtest_setup(item):
+    if item.get_closest_marker("matrix") and not os.environ.get("COORD_MATRIX"):
+        pytest.skip("run by scripts/database-matrix")
+
+
+@pytest.fixture
+def make_cluster(database):
+    """A factory that takes the keyword arguments of `Cluster` and starts the node."""
+    if database not in os.environ.get("COORD_DATABASES", database).split(","):
+        pytest.skip("not in COORD_DATABASES")
+    if bin_dir(database) is None:
+        pytest.skip(f"{database} is not installed: see scripts/setup")
+    with ExitStack() as stack:
+
+        def make(**arguments):
+            cluster = stack.enter_context(Cluster(database, **arguments))
+            # pytest shows captured output only for failed tests.
+            stack.callback(lambda: print(cluster.logs(int(os.environ.get("COORD_LOG_LINES", 60)))))
+            return cluster
+
+        yield make
+
+
+@pytest.fixture
+def cluster(make_cluster):
+    return make_cluster()
