@@ -71,7 +71,7 @@ class Database:
         """Makes it the servers' user's."""
         if self.account:
             owner = pwd.getpwnam(self.account)
-            os.chown(path, owner.pw_uid, owner.pw_gid)
+            os.chown(path, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
 
 
 class Sole:
@@ -82,7 +82,7 @@ class Sole:
         """`pid_file`: in the folder, where a running server leaves its pid."""
         self._data = data
         self._pid_file = data / pid_file
-        self._lock: int | None = None
+        self._locks: list[int] = []
 
     def begin(self) -> None:
         """Before anything is done to a folder without a server. Raises StorageError if there is
@@ -116,22 +116,25 @@ class Sole:
 
     def _take(self) -> None:
         """Until this process is gone."""
-        if self._lock is not None:
+        if self._locks:
             return
         path = Path(f"{os.path.realpath(self._data)}.lock")
-        path.parent.mkdir(parents=True, exist_ok=True)
+        if not self._data.is_symlink():  # Else its disk may not be mounted.
+            path.parent.mkdir(parents=True, exist_ok=True)
+        locks = []
         try:
-            lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        except PermissionError:
-            if path.exists() or not self._data.exists():
-                raise
-            return  # Who may put nothing beside the data can put nothing in their place, either.
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            # Earlier releases lock only the file, which cannot be made in an unwritable parent.
+            if self._data.exists():
+                locks.append(os.open(self._data, os.O_RDONLY))
+            if not locks or path.exists() or os.access(path.parent, os.W_OK):
+                locks.append(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
+            for lock in locks:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
-            os.close(lock)
+            for lock in locks:
+                os.close(lock)
             raise
-        self._lock = lock
+        self._locks = locks
 
     def _server(self) -> int:
         """Both kinds of server work in their data folder: the pid alone may be anybody's by now."""

@@ -1,0 +1,147 @@
+"""A member's data directory: replaces the database in it without losing the old one.
+
+To create or clone: `stage`, fill the directory, `install`. To rewind: `check_out`, run the tool,
+`check_in`. After a crash at any step, `recover` leaves the old database or the new one; only a
+half-done rewind leaves none. See the storage package for how, and docs/recovery.md for operators.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TypeVar
+
+from coord.agent.drivers.database import Database
+from coord.agent.drivers.storage.layout import (
+    MYSQL,
+    POSTGRES,
+    REINIT,
+    Layout,
+    is_empty,
+    work_directories,
+)
+from coord.agent.drivers.storage.leftovers import adopt_leftovers
+from coord.agent.drivers.storage.replacement import NEW, SEALED, Replacement
+from coord.agent.processes import Processes
+from coord.errors import StorageError, Unavailable
+
+__all__ = ["MYSQL", "POSTGRES", "DataDirectory", "is_empty", "run_tool"]
+
+T = TypeVar("T")
+
+
+class DataDirectory:
+    """The caller holds the `Sole` lock. Methods raise StorageError with a remedy for the operator.
+
+    `expendable` always means: it is proven that the primary has every acknowledged commit of the
+    data that are replaced."""
+
+    def __init__(self, settings: Database, layout: Layout) -> None:
+        self._settings = settings
+        self._layout = layout
+        # One thread: the work of a cancelled call ends before that of the next one begins.
+        self._thread = ThreadPoolExecutor(1, "data-directory")
+
+    async def recover(self) -> None:
+        """Call before looking at the data, while no server runs."""
+        await self._do(Replacement.recover)
+        await self._do(adopt_leftovers)
+
+    def is_empty(self) -> bool:
+        return is_empty(self._settings.data, self._layout)
+
+    async def stage(self, size: int = 0, *, expendable: bool = False) -> Path:
+        """Returns an empty directory for a database of about `size` bytes."""
+        new = await self._do(lambda disk: disk.stage(expendable=expendable))
+        await self.require_room({new: size})
+        return new
+
+    async def stage_external(self, path: Path, link: str = "", pattern: str = "*") -> Path:
+        """After `stage`: returns an empty directory whose entries will replace those of `path`
+        that match `pattern`. `link`: see `Volume`."""
+        return await self._do(lambda disk: disk.stage_volume(path, link, pattern))
+
+    async def require_room(self, sizes: dict[Path, int]) -> None:
+        """Deletes expendable data if these directories cannot take so many bytes otherwise."""
+        await self._do(lambda disk: disk.require_room(sizes))
+
+    async def scratch(self) -> Path:
+        """Returns an empty temporary directory. `stage`, `install` and `recover` delete it."""
+        return await self._do(Replacement.scratch)
+
+    async def run_clone_command(
+        self, processes: Processes, target: Path, primary: str, environment: Mapping[str, str]
+    ) -> None:
+        """Raises Unavailable if it fails."""
+        host, _, port = primary.rpartition(":")
+        values = {"target": str(target), "host": host.strip("[]"), "port": port}
+        values["user"] = self._settings.role
+        argv, variables = self._settings.clone_command, dict(environment)
+        for name, value in values.items():
+            argv = tuple(word.replace(f"{{{name}}}", value) for word in argv)
+            variables[f"COORD_CLONE_{name.upper()}"] = value
+        result = await run_tool(processes, self._settings.as_account(argv), variables)
+        if result != "exit code 0":
+            raise Unavailable(f"clone_command {argv[0]}: {result}; see the agent's log")
+
+    async def seal(self) -> None:
+        """The staged database is complete: `recover` keeps it."""
+        await self._do(Replacement.seal)
+
+    def staged(self) -> Path | None:
+        """The sealed database, if there is one."""
+        for work in work_directories(self._settings.data.resolve(), self._layout):
+            if (work / SEALED).exists():
+                return work / NEW
+        return None
+
+    async def discard_staged(self) -> None:
+        await self._do(Replacement.discard_staged)
+
+    async def install(self, reason: str, *, expendable: bool = False) -> None:
+        """Sets the database aside and puts the staged one in its place."""
+        await self._do(lambda disk: disk.install(reason, expendable=expendable))
+
+    async def check_out(self, *, expendable: bool = False) -> Path:
+        """Moves the database to where a tool sees nothing else and no server starts it. Without
+        `check_in`, `recover` moves it back if it is unchanged, and sets it aside otherwise."""
+        return await self._do(lambda disk: disk.check_out(expendable=expendable))
+
+    async def check_in(self) -> None:
+        await self._do(Replacement.check_in)
+
+    async def keep_wal(self, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
+        """Sets copies of these files aside."""
+        await self._do(lambda disk: disk.keep_wal(paths, reason, expendable=expendable))
+
+    def reinit_requested(self) -> bool:
+        """Whether an operator wants these data replaced by a clone. `install` clears it."""
+        return (self._settings.data / REINIT).exists()
+
+    def cancel_reinit(self) -> None:
+        (self._settings.data / REINIT).unlink(missing_ok=True)
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Runs disk work off the event loop, in order with this object's own."""
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+        except (OSError, ValueError) as error:
+            data = self._settings.data
+            raise StorageError(
+                f"cannot work on {data}: {error}. Check the disk, its free space and permissions",
+                directory=data,
+            ) from None
+
+    async def _do(self, work: Callable[[Replacement], T]) -> T:
+        return await self.in_thread(lambda: work(Replacement(self._settings, self._layout)))
+
+
+async def run_tool(processes: Processes, argv: Sequence[str], env: Mapping[str, str]) -> str:
+    """As `Processes.call`, but a cancelled tool has stopped writing when this returns."""
+    running = processes.run(argv, env)
+    try:
+        return await asyncio.shield(running.ended)
+    except asyncio.CancelledError:
+        processes.stop(running)
+        await asyncio.shield(running.ended)
+        raise

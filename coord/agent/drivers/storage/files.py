@@ -1,0 +1,99 @@
+"""File operations that are durable, or that leave the result to the server's account."""
+
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from coord.agent.drivers.database import Database
+
+
+def entries(directory: Path) -> list[Path]:
+    try:
+        return sorted(directory.iterdir())
+    except FileNotFoundError:
+        return []
+
+
+def walk(path: Path) -> Iterator[Path]:
+    """The path and everything below it, without links."""
+    if not path.is_symlink():
+        yield path
+        if path.is_dir():
+            for entry in entries(path):
+                yield from walk(entry)
+
+
+def sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def sync_tree(root: Path) -> None:
+    for path in walk(root):
+        if path.is_file() or path.is_dir():
+            sync(path)
+
+
+def write(path: Path, text: str, owner: Database | None = None) -> None:
+    """Atomic and durable."""
+    temporary = path.with_name(f"{path.name}.new")
+    temporary.unlink(missing_ok=True)
+    with temporary.open("x") as file:
+        file.write(text)
+    if owner:
+        owner.give(temporary)
+    sync(temporary)
+    temporary.replace(path)
+    sync(path.parent)
+
+
+def remove(path: Path) -> None:
+    """Durable. Does not follow links; a missing path is no error."""
+    if not os.path.lexists(path):
+        return
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink()
+    sync(path.parent)
+
+
+def make_directory(path: Path, owner: Database) -> Path:
+    if not path.is_dir():
+        make_directory(path.parent, owner)
+        path.mkdir(mode=0o700)
+        owner.give(path)
+        sync(path.parent)
+    return path
+
+
+def copy_tree(source: Path, target: Path, owner: Database) -> None:
+    shutil.copytree(source, target, symlinks=True, dirs_exist_ok=True)
+    for path in walk(target):
+        owner.give(path)
+    sync_tree(target)
+
+
+def free_bytes(path: Path) -> int:
+    return shutil.disk_usage(path).free
+
+
+def same_mount(one: Path, other: Path) -> bool:
+    """Whether rename works between two directories. Device numbers do not show bind mounts."""
+    return _mount(one) == _mount(other)
+
+
+def _mount(path: Path) -> tuple[int, list[str]]:
+    descriptor, mount = os.open(path, getattr(os, "O_PATH", os.O_RDONLY)), []
+    try:
+        with suppress(FileNotFoundError):
+            mount = re.findall(r"mnt_id:.*", Path(f"/proc/self/fdinfo/{descriptor}").read_text())
+        return os.fstat(descriptor).st_dev, mount
+    finally:
+        os.close(descriptor)
