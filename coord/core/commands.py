@@ -18,7 +18,7 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.nodes import Roster
-from coord.core.state import Cause, Group, GroupSpec, Opening, Settings, Verdict
+from coord.core.state import Cause, Group, GroupSpec, Lineage, Opening, Settings, Verdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,6 +109,10 @@ class SetHeirs:
     term: Term
     data: str = ""
     heirs: tuple[MemberId, ...] = ()
+    lineage: Lineage | None = None
+    """None clears the record: an owner that does not maintain it makes it obsolete."""
+    replaces_data: str = ""
+    """The group's present identifier, to change it. Both fields need feature level 3."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

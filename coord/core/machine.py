@@ -87,7 +87,9 @@ def _once(state: State, index: LogIndex, command: Command) -> list[Event]:
     outcome = replace(step(work, command), index=index)
     events = work.finish()
     if request_id:
-        state.requests[request_id] = outcome
+        # Lineage writes are frequent and idempotent: they must not evict other requests' outcomes.
+        if not (isinstance(command, SetHeirs) and command.lineage):
+            state.requests[request_id] = outcome
         while len(state.requests) > REQUESTS_KEPT:
             del state.requests[next(iter(state.requests))]
         events.append(Answered(request_id, outcome))

@@ -88,7 +88,8 @@ def _without_stale_facts(group: Group) -> Group:
         replace(slot, vacant_cause=Cause.RESTORED, vacant_request=None) if slot.term else slot
         for slot in group.slots
     )
-    return replace(group, slots=slots, heirs=UNKNOWN_HEIRS if group.heirs or group.data else ())
+    heirs = UNKNOWN_HEIRS if group.heirs or group.data else ()
+    return replace(group, slots=slots, heirs=heirs, lineage=None)
 
 
 def restore_objection(view: View, group: Group) -> str:

@@ -105,6 +105,8 @@ class Slot:
     release: ReleaseRequest | None = None
     vacant_request: ReleaseRequest | None = None
     """The last owner's `release`, kept until the next grant. From feature level 3."""
+    forced: bool = field(default=False, repr=False)
+    """An operator's failover granted this term. From feature level 3."""
 
     @property
     def request(self) -> ReleaseRequest | None:
@@ -246,6 +248,19 @@ class Transition:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Lineage:
+    """The history of a group's data as its primary recorded it. Only members interpret it."""
+
+    term: Term = Term(0)
+    sequence: int = 0
+    """Orders the writes of one term."""
+    writer: str = ""
+    position: str = ""
+    confirmed: str = ""
+    settled: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
     name: GroupName
     spec: GroupSpec = field(default_factory=GroupSpec)
@@ -262,6 +277,7 @@ class Group:
     follow it. Empty: anybody may. After a restore: UNKNOWN_HEIRS."""
     progress: int = 0
     """With `max_lag`: the last progress that its owners reported; 0: none. From feature level 3."""
+    lineage: Lineage | None = field(default=None, repr=False)
     created_at_ms: WallMs = WallMs(0)
 
 
@@ -294,6 +310,8 @@ class Audit:
 
 GRANT_RULES_LEVEL = 3
 """From this feature level, apply checks capacities and handover targets, and records progress."""
+LINEAGE_LEVEL = 3
+"""From this feature level, `Group.lineage` and `Slot.forced` are recorded."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""

@@ -144,7 +144,7 @@ def _grant(work: Working, grant: Grant, owned: dict[GroupName, Counter[Handle]])
         if at_capacity(to, owned[group.name][to.handle]):
             return None
         owned[group.name][to.handle] += 1
-    return work.grant(grant.group, grant.slot, to)
+    return work.grant(grant.group, grant.slot, to, forced=grant.forced)
 
 
 def eligible(state: State, session: Session) -> bool:
@@ -209,14 +209,21 @@ def set_heirs(work: Working, command: SetHeirs) -> Outcome:
             f"only the present owner of slot {command.slot} of group '{command.group}' names its "
             f"heirs, and term {command.term} is over",
         )
-    if group.data and command.data != group.data:
+    if group.data and group.data not in (command.data, command.replaces_data):
         return rejected(
             "Conflict",
             f"group '{command.group}' has the data {group.data}, not {command.data or 'none'}; if "
             f"that is lost for good, delete the group and create it again",
         )
-    work.state.groups[command.group] = replace(group, data=command.data, heirs=command.heirs)
-    work.group_changed(command.group)
+    old, new = group.lineage, command.lineage
+    changed = replace(group, data=command.data, heirs=command.heirs, lineage=new)
+    if old and new and old.term == new.term and new.sequence <= old.sequence and changed != group:
+        return rejected("Conflict", f"group '{command.group}' has a newer lineage record")
+    if group.data and group.data != command.data:
+        changed = replace(changed, progress=0)
+    work.state.groups[command.group] = changed
+    if new is None or (group.data, group.heirs) != (command.data, command.heirs):
+        work.group_changed(command.group)
     return Outcome(term=slot.term)
 
 

@@ -6,7 +6,8 @@ from dataclasses import replace
 from coord.core.choice import choose, must_hold, rank_for
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex
-from coord.core.state import Cause, Group, Session, Slot
+from coord.core.state import LINEAGE_LEVEL, Cause, Group, Session, Slot
+from coord.core.succession import FAILED, UNHEARD
 from coord.core.transfers import loads, replicated_objection
 from coord.core.view import View
 from coord.errors import Conflict, NotFound
@@ -158,7 +159,9 @@ def failover(
     target = _live(view, group, to)
     owner = view.state.sessions.get(state.owner)
     if owner is not None and owner.handle == target.handle:
-        raise Conflict(f"'{to}' is primary of '{name}' already", group=name, member=to)
+        if not _awaits_override(view, group, owner):
+            raise Conflict(f"'{to}' is primary of '{name}' already", group=name, member=to)
+        now = False  # It releases the slot, and is granted it again by force.
     _check_grantable(view, group, slot, target)
     if not now:
         _check_hold(view, group, slot)
@@ -200,6 +203,12 @@ def failover(
         reasons=(reasoning,),
         at_ms=view.wall_ms,
     ), losses
+
+
+def _awaits_override(view: View, group: Group, owner: Session) -> bool:
+    """Whether this owner may be a database that refuses to open because it could lack commits."""
+    failed = view.reports.get(owner.handle, UNHEARD).health == FAILED
+    return failed and bool(group.data) and view.state.feature_level >= LINEAGE_LEVEL
 
 
 def _other_slots(view: View, group: Group, slot: SlotIndex, target: Session) -> tuple[Grant, ...]:

@@ -26,6 +26,7 @@ from coord.core.ids import (
 from coord.core.state import (
     DEPARTED_KEPT,
     GRANT_RULES_LEVEL,
+    LINEAGE_LEVEL,
     MOVES_TOLD,
     Audit,
     Cause,
@@ -98,7 +99,9 @@ class Working:
             ),
         )
 
-    def grant(self, group: GroupName, slot: SlotIndex, session: Session) -> Term:
+    def grant(
+        self, group: GroupName, slot: SlotIndex, session: Session, *, forced: bool = False
+    ) -> Term:
         """Gives a vacant slot to a session under a term that no slot ever had."""
         state = self.state
         state.highest_term += 1
@@ -111,6 +114,7 @@ class Working:
                 owner=session.handle,
                 last_member=session.member,
                 granted_at_ms=self.at_ms,
+                forced=forced and state.feature_level >= LINEAGE_LEVEL,
             ),
         )
         return term

@@ -13,6 +13,7 @@ here. So it ends no session; leaving is a message.
 import asyncio
 import logging
 from collections.abc import Coroutine, Sequence
+from dataclasses import asdict
 from typing import Any, Final
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
@@ -106,8 +107,17 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self, request: member_pb2.HeirsRequest, context: Context
     ) -> member_pb2.HeirsResponse:
         group = await self._sessions.heirs(request)
+        lineage = (
+            member_pb2.Lineage(**asdict(group.lineage)) if group.lineage else member_pb2.Lineage()
+        )
+        owned = next((slot for slot in group.slots[:1] if slot.owner), None)
         return member_pb2.HeirsResponse(
-            header=self._headers.now(), data=group.data, heirs=group.heirs
+            header=self._headers.now(),
+            data=group.data,
+            heirs=group.heirs,
+            lineage=lineage if self._sessions.records_lineage else None,
+            owner_term=owned.term if owned else 0,
+            forced=owned is not None and owned.forced,
         )
 
     async def Session(self, requests: object, call: Call) -> None:

@@ -16,7 +16,7 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
-from coord.core.state import Cause, Group, Opening, Session
+from coord.core.state import LINEAGE_LEVEL, Cause, Group, Lineage, Opening, Session
 from coord.errors import InvalidArgument, NotFound, SessionLost
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
@@ -29,6 +29,7 @@ RELEASE_PATIENCE_MS: Final = 30_000
 HEIRS_PATIENCE_MS: Final = 5_000
 """Longer, and the owner's lease is over."""
 HEIRS_MAX: Final = 100
+LINEAGE_MAX_BYTES: Final = 256 << 10
 """Nobody waits for the disks of a hundred others."""
 
 
@@ -118,6 +119,10 @@ class Sessions:
         await self._coordinator.submit(command, timeout_ms=RELEASE_PATIENCE_MS)
         return True
 
+    @property
+    def records_lineage(self) -> bool:
+        return self._coordinator.state.feature_level >= LINEAGE_LEVEL
+
     async def heirs(self, told: member_pb2.HeirsRequest) -> Group:
         """Notes who may follow an owner, or (without a term) only looks. Raises NotFound, Conflict,
         Unavailable, OutcomeUnknown."""
@@ -127,7 +132,21 @@ class Sessions:
             len(word) > 200 for word in (told.data, told.request_id, *told.heirs)
         ):
             raise InvalidArgument(f"at most {HEIRS_MAX} heirs, and 200 characters for each name")
+        if told.lineage.ByteSize() > LINEAGE_MAX_BYTES:
+            raise InvalidArgument(f"a lineage record has at most {LINEAGE_MAX_BYTES} bytes")
+        if told.replaces_data and (not told.data or len(told.replaces_data) > 200):
+            raise InvalidArgument("replaces_data needs data, and has at most 200 characters")
         if told.slot_term.term:
+            if not self.records_lineage and (told.HasField("lineage") or told.replaces_data):
+                await self._coordinator.confirm()  # This node may not have applied the level yet.
+            lineage = Lineage(
+                term=Term(told.slot_term.term),
+                sequence=told.lineage.sequence,
+                writer=told.lineage.writer,
+                position=told.lineage.position,
+                confirmed=told.lineage.confirmed,
+                settled=tuple(told.lineage.settled),
+            )
             command = SetHeirs(
                 request_id=f"heirs/{name}/{told.request_id or self._chance.token(12).hex()}",
                 group=name,
@@ -135,6 +154,8 @@ class Sessions:
                 term=Term(told.slot_term.term),
                 data=told.data,
                 heirs=tuple(MemberId(heir) for heir in told.heirs),
+                lineage=lineage if self.records_lineage and told.HasField("lineage") else None,
+                replaces_data=told.replaces_data if self.records_lineage else "",
             )
             await self._coordinator.submit(command, timeout_ms=HEIRS_PATIENCE_MS)
         else:

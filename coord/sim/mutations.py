@@ -94,9 +94,11 @@ def removed_at_once(patches: Patches) -> None:
 def terms_come_back(patches: Patches) -> None:
     """Whoever had a slot last gets it back under the term that it had."""
 
-    def grant(original: Callable[..., Any], self: Any, group: Any, slot: Any, session: Any) -> Any:
+    def grant(
+        original: Callable[..., Any], self: Any, group: Any, slot: Any, session: Any, **more: Any
+    ) -> Any:
         before = self.slot(group, slot)
-        term = original(self, group, slot, session)
+        term = original(self, group, slot, session, **more)
         if before.last_member != session.member:
             return term
         self.put_slot(group, slot, replace(self.slot(group, slot), term=before.term))
@@ -146,9 +148,9 @@ def apply_reads_a_clock(patches: Patches) -> None:
     """Each node notes its own time."""
     readings = count(1)
 
-    def grant(original: Callable[..., Any], self: Any, *args: Any) -> Any:
+    def grant(original: Callable[..., Any], self: Any, *args: Any, **more: Any) -> Any:
         self.at_ms = next(readings)
-        return original(self, *args)
+        return original(self, *args, **more)
 
     patches.around(working.Working, "grant", grant)
 

@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 import grpc.aio
 
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Record
 from coord.agent.settings import Identity
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import OPTIONS, error_of
@@ -21,17 +23,29 @@ from coord.system import SystemChance
 ASK_S = 2.0
 """How long one node may think."""
 PATIENCE_MS = 5_000
+SEQUENCE_GAP = 1 << 20
+"""A new agent skips so many numbers, to outrank its predecessor's writes in flight."""
 
 
 class Left(NamedTuple):
     data: str
     heirs: tuple[str, ...]
+    record: Record = Record()
+    has_lineage: bool = False
+    """The nodes record lineage and report `forced` (feature level 3)."""
+    owner_term: int = 0
+    """The present owner's term; 0: there is none."""
+    forced: bool = False
+    """An operator chose that owner."""
 
 
 class SyncState:
     """Must be made in a running event loop. Methods raise CoordError."""
 
     def __init__(self, identity: Identity, clock: Clock) -> None:
+        self.has_lineage = False
+        """As in the last response."""
+        self._sequence = 0
         self._group = identity.group
         self._clock = clock
         self._chance = SystemChance()
@@ -76,6 +90,55 @@ class SyncState:
             raise
         self._tried = (None, "")
 
+    async def record(self, slot: int, data: str, record: Record, *, replaces: str = "") -> None:
+        """Like `name`, with lineage if the nodes support it. Call `look` first."""
+        if not self.has_lineage:
+            await self.name(slot, record.term, data, record.promotable)
+            return
+        self._sequence += 1
+        request = member_pb2.HeirsRequest(
+            group=self._group,
+            slot_term=member_pb2.SlotTerm(slot=slot, term=record.term),
+            data=data,
+            heirs=record.promotable,
+            request_id=self._chance.token(12).hex(),
+            replaces_data=replaces,
+            lineage=member_pb2.Lineage(
+                sequence=self._sequence,
+                writer=record.writer,
+                position=record.position.encode(),
+                confirmed=record.confirmed.encode(),
+                settled=record.settled,
+            ),
+        )
+        await self._ask(request)
+
+    def _read(self, response: member_pb2.HeirsResponse) -> Left:
+        heirs, stored = tuple(response.heirs), response.lineage
+        self.has_lineage = response.HasField("lineage")
+        if stored.sequence > self._sequence:
+            self._sequence = stored.sequence + SEQUENCE_GAP
+        record = Record(promotable=heirs)
+        if stored.term:
+            try:
+                position, confirmed = map(History.decode, (stored.position, stored.confirmed))
+            except ValueError as error:
+                raise Unavailable(
+                    f"cannot read the lineage of group {self._group} ({error}); run the same "
+                    f"version of coord-agent as its last primary"
+                ) from None
+            record = Record(
+                term=stored.term,
+                promotable=heirs,
+                writer=stored.writer,
+                position=position,
+                confirmed=confirmed,
+                settled=tuple(stored.settled),
+            )
+        return Left(
+            response.data, heirs, record, self.has_lineage, response.owner_term, response.forced
+        )
+
     async def _ask(self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False) -> Left:
         """`in_doubt`: an earlier attempt with this request id may be in a log."""
         changing = bool(request.slot_term.term)
@@ -99,7 +162,7 @@ class SyncState:
                 nodes.endpoints.failed(endpoint, self._clock.member_ms())
                 continue
             nodes.endpoints.worked(endpoint)
-            return Left(told.data, tuple(told.heirs))
+            return self._read(told)
         if in_doubt:
             raise OutcomeUnknown(f"the heirs of {self._group} may have been recorded ({trouble})")
         raise Unavailable(f"no node took the heirs of {self._group} ({trouble})")

@@ -278,25 +278,51 @@ class WitnessResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., ended: _Optional[bool] = ...) -> None: ...
 
 class HeirsRequest(_message.Message):
-    __slots__ = ("group", "slot_term", "data", "heirs", "request_id")
+    __slots__ = ("group", "slot_term", "data", "heirs", "request_id", "lineage", "replaces_data")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SLOT_TERM_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     HEIRS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    LINEAGE_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_DATA_FIELD_NUMBER: _ClassVar[int]
     group: str
     slot_term: SlotTerm
     data: str
     heirs: _containers.RepeatedScalarFieldContainer[str]
     request_id: str
-    def __init__(self, group: _Optional[str] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    lineage: Lineage
+    replaces_data: str
+    def __init__(self, group: _Optional[str] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., request_id: _Optional[str] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., replaces_data: _Optional[str] = ...) -> None: ...
+
+class Lineage(_message.Message):
+    __slots__ = ("term", "sequence", "writer", "position", "confirmed", "settled")
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    WRITER_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    SETTLED_FIELD_NUMBER: _ClassVar[int]
+    term: int
+    sequence: int
+    writer: str
+    position: str
+    confirmed: str
+    settled: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, term: _Optional[int] = ..., sequence: _Optional[int] = ..., writer: _Optional[str] = ..., position: _Optional[str] = ..., confirmed: _Optional[str] = ..., settled: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class HeirsResponse(_message.Message):
-    __slots__ = ("header", "data", "heirs")
+    __slots__ = ("header", "data", "heirs", "lineage", "owner_term", "forced")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     HEIRS_FIELD_NUMBER: _ClassVar[int]
+    LINEAGE_FIELD_NUMBER: _ClassVar[int]
+    OWNER_TERM_FIELD_NUMBER: _ClassVar[int]
+    FORCED_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     data: str
     heirs: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ...) -> None: ...
+    lineage: Lineage
+    owner_term: int
+    forced: bool
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., owner_term: _Optional[int] = ..., forced: _Optional[bool] = ...) -> None: ...

@@ -328,20 +328,24 @@ class RemoveMember(_message.Message):
     def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
 class SetHeirs(_message.Message):
-    __slots__ = ("request_id", "group", "slot", "term", "data", "heirs")
+    __slots__ = ("request_id", "group", "slot", "term", "data", "heirs", "lineage", "replaces_data")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SLOT_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     HEIRS_FIELD_NUMBER: _ClassVar[int]
+    LINEAGE_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_DATA_FIELD_NUMBER: _ClassVar[int]
     request_id: str
     group: str
     slot: int
     term: int
     data: str
     heirs: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ...) -> None: ...
+    lineage: _record_pb2.Lineage
+    replaces_data: str
+    def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., lineage: _Optional[_Union[_record_pb2.Lineage, _Mapping]] = ..., replaces_data: _Optional[str] = ...) -> None: ...
 
 class SetNodes(_message.Message):
     __slots__ = ("request_id", "roster", "action", "target", "actor", "at_ms")

@@ -81,7 +81,7 @@ class ReleaseRequest(_message.Message):
     def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: _Optional[bool] = ...) -> None: ...
 
 class Slot(_message.Message):
-    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request")
+    __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced")
     TERM_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     LAST_MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -91,6 +91,7 @@ class Slot(_message.Message):
     VACANT_DETECT_MS_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     VACANT_REQUEST_FIELD_NUMBER: _ClassVar[int]
+    FORCED_FIELD_NUMBER: _ClassVar[int]
     term: int
     owner: int
     last_member: str
@@ -100,7 +101,8 @@ class Slot(_message.Message):
     vacant_detect_ms: int
     release: ReleaseRequest
     vacant_request: ReleaseRequest
-    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ...) -> None: ...
+    forced: bool
+    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: _Optional[bool] = ...) -> None: ...
 
 class Label(_message.Message):
     __slots__ = ("name", "value")
@@ -281,7 +283,7 @@ class Transition(_message.Message):
     def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress")
+    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -292,6 +294,7 @@ class Group(_message.Message):
     DATA_FIELD_NUMBER: _ClassVar[int]
     HEIRS_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    LINEAGE_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -302,7 +305,24 @@ class Group(_message.Message):
     data: str
     heirs: _containers.RepeatedScalarFieldContainer[str]
     progress: int
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: _Optional[bool] = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ...) -> None: ...
+    lineage: Lineage
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: _Optional[bool] = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ...) -> None: ...
+
+class Lineage(_message.Message):
+    __slots__ = ("term", "sequence", "writer", "position", "confirmed", "settled")
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    WRITER_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    SETTLED_FIELD_NUMBER: _ClassVar[int]
+    term: int
+    sequence: int
+    writer: str
+    position: str
+    confirmed: str
+    settled: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, term: _Optional[int] = ..., sequence: _Optional[int] = ..., writer: _Optional[str] = ..., position: _Optional[str] = ..., confirmed: _Optional[str] = ..., settled: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Outcome(_message.Message):
     __slots__ = ("error", "message", "index", "handle", "term", "generation")

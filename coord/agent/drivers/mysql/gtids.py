@@ -21,10 +21,10 @@ def spans(gtids: str) -> dict[str, Spans]:
                 continue
             first, _, last = part.partition("-")
             found.setdefault(key, []).append((int(first), int(last or first)))
-    return {key: _merged(sorted(parts)) for key, parts in found.items()}
+    return {key: merged(sorted(parts)) for key, parts in found.items()}
 
 
-def _merged(parts: Spans) -> Spans:
+def merged(parts: Spans) -> Spans:
     merged: Spans = []
     for first, last in parts:
         if merged and first <= merged[-1][1] + 1:

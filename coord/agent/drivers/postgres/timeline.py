@@ -13,6 +13,7 @@ from typing import Final
 _CONTROL: Final = struct.Struct("=QIIi4xqQQI")
 """The first fields of pg_control, which are the same in all versions from 13 on: identifier, two
 versions, state, time, checkpoint, its redo, its timeline."""
+_SHUT_DOWN: Final = 1
 _BRANCH: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTILINE)
 
 
@@ -24,20 +25,27 @@ class Control:
     """The system identifier: the same in a database and all its copies."""
     timeline: int
     checkpoint: int
+    clean: bool = False
+    """It was shut down cleanly as a primary."""
 
 
 def read_control(stored: bytes) -> Control:
     """Raises ValueError if these are not a database's."""
     if len(stored) < _CONTROL.size:
         raise ValueError("pg_control is cut short")
-    data, _, _, _, _, checkpoint, _, timeline = _CONTROL.unpack_from(stored)
-    return Control(str(data), timeline, checkpoint)
+    data, _, _, state, _, checkpoint, _, timeline = _CONTROL.unpack_from(stored)
+    return Control(str(data), timeline, checkpoint, state == _SHUT_DOWN)
 
 
 def lsn(text: str) -> int:
     """ "16/B374D848" -> a number of bytes."""
     high, _, low = text.partition("/")
     return (int(high, 16) << 32) + int(low, 16)
+
+
+def switch_points(history_file: str) -> list[tuple[int, int]]:
+    """Each earlier timeline and the position at which it ended, oldest first."""
+    return [(int(line[1]), lsn(line[2])) for line in _BRANCH.finditer(history_file)]
 
 
 def diverged(timeline: int, position: int, of_primary: int, branches: str) -> bool:
@@ -48,5 +56,5 @@ def diverged(timeline: int, position: int, of_primary: int, branches: str) -> bo
     """
     if timeline == of_primary:
         return False
-    left_at = {int(line[1]): lsn(line[2]) for line in _BRANCH.finditer(branches)}
+    left_at = dict(switch_points(branches))
     return timeline not in left_at or position > left_at[timeline]

@@ -1,0 +1,52 @@
+"""Evidence that a data directory is the one that the previous agent on this host left.
+
+The agent keeps rewriting a file with the boot id, the file's inode and the time. A reboot changes
+the boot id, and restoring files changes the inode or its change time. A file system that is rolled
+back in place without a reboot goes unnoticed here; only the lineage record reveals that.
+"""
+
+import hashlib
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+FILE: Final = "coord.verified"
+BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+TOLERANCE_NS: Final = 50_000_000
+"""Between reading the file's change time and writing it into the file."""
+
+
+def _identity(status: os.stat_result) -> str:
+    text = f"{BOOT_ID.read_text()} {status.st_dev} {status.st_ino}"
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def mark(data: Path) -> None:
+    """A failure only makes the next agent more careful."""
+    with suppress(OSError):
+        file = os.open(data / FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+        try:
+            if os.fstat(file).st_nlink != 1:
+                return
+            # Backup tools that run as the server's user must be able to read it.
+            os.fchown(file, data.stat().st_uid, -1)
+            status = os.fstat(file)
+            os.write(file, f"{_identity(status)} {status.st_ctime_ns:020}\n".encode())
+        finally:
+            os.close(file)
+
+
+def clear(data: Path) -> None:
+    with suppress(OSError):
+        (data / FILE).unlink()
+
+
+def unchanged(data: Path) -> bool:
+    try:
+        identity, written = (data / FILE).read_text().split()
+        status = (data / FILE).stat()
+        recent = abs(status.st_ctime_ns - int(written)) < TOLERANCE_NS
+        return recent and identity == _identity(status)
+    except (OSError, ValueError):
+        return False

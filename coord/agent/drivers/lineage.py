@@ -1,0 +1,252 @@
+"""Whether a copy of a database may be promoted, and how it can follow a primary. No I/O.
+
+The primary records its history and the promotable members in the coordinator. That record trails
+the last commits, so it can prove that a copy is stale but not that it is current. For that, every
+set of members that may share an acknowledged commit must be represented in the comparison: by one
+copy that is known to have lost nothing, or by two, since either may have been restored from a
+snapshot while its host was down.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.history import History
+
+SETTLED_MAX = 16
+
+
+class Acks(Enum):
+    """Which promotable standbys a synchronous commit waits for."""
+
+    ALL = auto()
+    """PostgreSQL."""
+    ANY = auto()
+    """MariaDB and MySQL."""
+
+
+class Action(Enum):
+    PROMOTE = auto()
+    FETCH = auto()
+    """Replicate from `Decision.source` what it has, then decide again."""
+    WAIT = auto()
+    FOLLOW = auto()
+    REWIND = auto()
+    RECLONE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    action: Action
+    reason: str = ""
+    source: str = ""
+    """With FETCH: a member."""
+    expendable: bool = False
+    """With REWIND and RECLONE: the primary has every acknowledged commit of this copy."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Record:
+    """What the last primary recorded. Older agents and nodes record only `promotable`."""
+
+    term: int = 0
+    promotable: tuple[str, ...] = ()
+    """The primary, then the standbys that may hold acknowledged commits. Empty: all members."""
+    writer: str = ""
+    """The primary's server id (MariaDB) or UUID (MySQL)."""
+    position: History = field(default_factory=History)
+    """What the primary had, acknowledged or not."""
+    confirmed: History = field(default_factory=History)
+    """The part of it that a successor must have."""
+    settled: tuple[str, ...] = ()
+    """Former writers or timelines whose transactions beyond `position` were never acknowledged."""
+
+    @property
+    def primary(self) -> str:
+        return self.promotable[0] if self.promotable else ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Candidate:
+    group: str
+    member: str
+    history: History
+    copies: Copies
+    acks: Acks
+    verified: bool = False
+    """Since its agent started, it has been primary or has caught up with one: it is no snapshot."""
+    unchanged: bool = False
+    """It was verified under an earlier agent, and there was no reboot or restore since."""
+    forced: bool = False
+    """An operator chose it with `coordctl failover --to`."""
+
+
+Peers = Mapping[str, History | None]
+"""All other members of the group. None: it does not answer. Empty: it has no data."""
+
+
+def promotion(me: Candidate, record: Record, peers: Peers) -> Decision:
+    """PROMOTE, FETCH or WAIT."""
+    holders = {m: h for m, h in peers.items() if m in record.promotable or not record.promotable}
+    ahead = _ahead(me, record, holders)
+    problem = _excluded(me, record) or _diverged(me, record, holders)
+    sources = [m for m, history in ahead.items() if _can_fetch(me, record, m, history)]
+    if not me.forced:
+        problem = problem or _unanswered(me, record, holders)
+    if sources and not problem:
+        source = max(sources, key=lambda member: ahead[member].progress)
+        return Decision(Action.FETCH, f"{source} has {ahead[source] - me.history}", source)
+    problem = problem or _behind(me, ahead) or _stale(me, record)
+    if me.forced or not problem:
+        return Decision(Action.PROMOTE, problem)
+    override = f"coordctl failover {me.group} --to {me.member}"
+    return Decision(Action.WAIT, f"{problem}, or accept data loss: {override}")
+
+
+def errant(history: History, record: Record) -> History:
+    """The transactions that the recorded primary neither had nor can have written since."""
+    if not record.writer:
+        return History()
+    extra = history - record.position
+    return extra - extra.written_by(record.writer)
+
+
+def _excluded(me: Candidate, record: Record) -> str:
+    if not record.promotable or me.member in record.promotable:
+        return ""
+    return f"it was not in sync with the last primary; start {' or '.join(record.promotable)}"
+
+
+def _diverged(me: Candidate, record: Record, holders: Peers) -> str:
+    extra = _foreign(me.member, me.history, record) - (holders.get(record.primary) or History())
+    return f"it has errant transactions ({extra}); start another member" if extra else ""
+
+
+def _foreign(member: str, history: History, record: Record) -> History:
+    if member == record.primary and history.contains(record.position):
+        return History()  # A primary may also write under other server ids.
+    return errant(history, record)
+
+
+def self_sufficient(me: Candidate, record: Record) -> bool:
+    """Whether no other member can have an acknowledged commit that this one lacks."""
+    return me.verified and (me.acks is Acks.ALL or me.member == record.primary)
+
+
+def _unanswered(me: Candidate, record: Record, holders: Peers) -> str:
+    silent = sorted(member for member, history in holders.items() if history is None)
+    if not silent or self_sufficient(me, record):
+        return ""
+    unknown = [member for member, history in holders.items() if not history]
+    if me.verified:
+        enough = me.copies != Copies.STRICT or len(unknown) <= 1
+    elif me.unchanged:
+        spared = me.acks is Acks.ALL or me.copies != Copies.STRICT or me.member == record.primary
+        enough = spared or unknown == [record.primary]
+    elif me.acks is Acks.ALL or me.copies == Copies.OFF:
+        enough = any(history and history.contains(record.confirmed) for history in holders.values())
+    else:
+        enough = False
+    return "" if enough else f"{', '.join(silent)} may have newer commits; start what is down"
+
+
+def _ahead(me: Candidate, record: Record, holders: Peers) -> dict[str, History]:
+    """The members with commits that this one lacks and that may have been acknowledged."""
+    if self_sufficient(me, record) and not _stale(me, record):
+        return {}
+    own, found = me.history, {}
+    for member, history in holders.items():
+        if not history:
+            continue
+        if own.timeline:
+            newer = (history.timeline, history.progress) > (own.timeline, own.progress)
+            if newer and history.contains(record.confirmed):
+                found[member] = history
+            continue
+        has = own | record.confirmed if own.contains(record.confirmed) else own
+        # Without `implied`: an errant transaction must not hide the ones before it.
+        theirs = History(history.ranges) if errant(history, record) else history
+        if theirs - has - (errant(theirs, record) if _foreign(member, history, record) else has):
+            found[member] = history
+    return found
+
+
+def _can_fetch(me: Candidate, record: Record, member: str, history: History) -> bool:
+    if me.history.timeline:
+        return False  # The member that is ahead takes the role instead.
+    if record.writer:
+        return not _foreign(member, history, record)
+    return history.contains(me.history)
+
+
+def _behind(me: Candidate, ahead: Mapping[str, History]) -> str:
+    if not ahead or (me.verified and me.copies == Copies.OFF):
+        return ""
+    member = max(ahead, key=lambda one: (ahead[one].timeline, ahead[one].progress))
+    return f"{member} has commits that it lacks; promote {member}"
+
+
+def _stale(me: Candidate, record: Record) -> str:
+    if me.verified and me.copies == Copies.OFF and me.member != record.primary:
+        return ""  # Asynchronous replication accepts the loss of a running standby's lag.
+    missing = record.confirmed - me.history
+    return f"its data is stale (lacks {missing}); start a current member" if missing else ""
+
+
+def opened(
+    me: Candidate, before: Record, term: int, promotable: tuple[str, ...], writer: str
+) -> Record:
+    """The record to write before a promoted copy accepts writes."""
+    continues = me.history.contains(before.confirmed)
+    position = me.history | before.confirmed if continues else me.history
+    # Where all standbys had every acknowledged commit, they need not have the rest of this copy.
+    shared = continues and me.acks is Acks.ALL and len(promotable) > 1
+    lossless = continues and before.term and me.copies == Copies.STRICT and not me.forced
+    settled = (*before.settled, before.writer or str(me.history.timeline)) if lossless else ()
+    return Record(
+        settled=tuple(one for one in dict.fromkeys(settled) if one != writer)[-SETTLED_MAX:],
+        term=term,
+        promotable=promotable,
+        writer=writer,
+        position=position,
+        confirmed=before.confirmed if shared else position,
+    )
+
+
+def following(
+    own: History,
+    primary: History | None,
+    record: Record,
+    *,
+    can_rewind: bool = False,
+    log_missing: bool = False,
+    local_writer: str = "",
+) -> Decision:
+    """FOLLOW, REWIND, RECLONE or WAIT.
+
+    `primary`: the history of a server that is open for writes, read after `own`; None: unknown.
+    `log_missing`: there is proof that no source has the log that this copy needs next.
+    `local_writer`: its own server id or UUID, if it has been a replica since it was last primary.
+    """
+    if not primary:
+        return Decision(Action.WAIT, "no primary answers; see: coordctl explain")
+    if missing := record.confirmed - primary:
+        return Decision(
+            Action.WAIT,
+            f"the primary lacks recorded commits ({missing}), so this copy is kept; promote a "
+            f"current member with coordctl failover, or replace this copy: coord-agent reinit",
+        )
+    if extra := own - (primary | record.confirmed):
+        unacknowledged = extra.written_by(*(one for one in record.settled if one != local_writer))
+        action = Action.REWIND if can_rewind else Action.RECLONE
+        return Decision(
+            action,
+            f"it has transactions that the primary never had ({extra})",
+            expendable=unacknowledged.contains(extra),
+        )
+    if log_missing:
+        return Decision(
+            Action.RECLONE, "the log that it needs to catch up no longer exists", expendable=True
+        )
+    return Decision(Action.FOLLOW)

@@ -1,0 +1,252 @@
+"""Collects the facts for lineage.py's decisions, and keeps a primary's record up to date."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
+from typing import Final
+
+from coord.agent.drivers import continuity, lineage
+from coord.agent.drivers.database import Copies, Database
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Acks, Action, Candidate, Decision, Record
+from coord.agent.drivers.sync_state import Left, SyncState
+from coord.agent.settings import Identity
+from coord.errors import Conflict, CoordError
+from coord.ports import Clock
+
+log = logging.getLogger("coord.agent")
+
+PEER_TIMEOUT_S: Final = 3.0
+OPTIONAL_PEER_S: Final = 0.3
+"""For the last answer, if the decision does not need it. That host is usually dead."""
+REFRESH_MS: Final = 900
+"""The least time between two writes that change only the position."""
+
+
+class LineageTracker:
+    """One for each driver. Async methods raise CoordError."""
+
+    def __init__(
+        self,
+        identity: Identity,
+        sync_state: SyncState,
+        clock: Clock,
+        settings: Database,
+        acks: Acks,
+        read_peer: Callable[[str], Awaitable[History | None]],
+    ) -> None:
+        """`read_peer(address)`: all that the server there has on disk, applied or not. Empty if it
+        has no copy of this database; None or CoordError if that is not known yet."""
+        self.verified = False
+        """See `Candidate.verified`."""
+        self.nosync: set[str] = set()
+        """Members that never acknowledge commits, as far as the driver knows."""
+        self.addresses: dict[str, str] = {}
+        self.peers: dict[str, History | None] = {}
+        """The other members' addresses and answers at the last decision."""
+        self._me = Candidate(
+            group=identity.group,
+            member=identity.id,
+            history=History(),
+            copies=settings.copies,
+            acks=acks,
+        )
+        self._sync_state = sync_state
+        self._clock = clock
+        self._directory = settings.data
+        self._read_peer = read_peer
+        self._target: History | None = None
+        self._writing = asyncio.Lock()
+        self._slot, self._data = 0, ""
+        self._record = Record()
+        self._written: Record | None = None
+        self._written_ms = 0
+
+    # ---- on a standby ----
+
+    def following(
+        self,
+        own: History,
+        primary: History | None,
+        *,
+        can_rewind: bool = False,
+        log_missing: bool = False,
+        local_writer: str = "",
+        left: Left,
+    ) -> Decision:
+        """See `lineage.following`. `left` must have been read before `primary`."""
+        decision = lineage.following(
+            own,
+            primary,
+            left.record,
+            can_rewind=can_rewind,
+            log_missing=log_missing,
+            local_writer=local_writer,
+        )
+        if decision.action is Action.FOLLOW and primary:
+            self.observe(own, primary)
+        elif decision.action is not Action.WAIT:
+            self.reset()
+        return decision
+
+    def observe(self, own: History, primary: History) -> None:
+        """Marks this copy as verified once it has all that an open primary had at some call."""
+        if self._target is None or not primary.contains(self._target):
+            self._target = primary
+        self.verified |= own.contains(self._target)
+        if self.verified:
+            continuity.mark(self._directory)
+
+    def reset(self) -> None:
+        """The data is about to be replaced."""
+        self.verified, self._target = False, None
+        continuity.clear(self._directory)
+
+    async def may_acknowledge(self) -> bool:
+        """With Acks.ANY, a standby connects only once a successor would know to ask it."""
+        heirs = (await self._sync_state.look()).heirs
+        return not heirs or self._me.member in heirs
+
+    async def objection(self, own: History) -> str:
+        """Why this standby should not be granted the role now; empty: it may."""
+        left = await self._sync_state.look()
+        if left.owner_term and left.owner_term == left.record.term:
+            return ""  # There is a primary to compare with: see `following`.
+        decision = await self._decide(own, left, 0, ())
+        return decision.reason if decision.action is Action.WAIT else ""
+
+    # ---- on a primary ----
+
+    async def promotion(self, own: History, term: int, *, without: Iterable[str] = ()) -> Decision:
+        """See `lineage.promotion`. `without`: members from which fetching has failed."""
+        decision = await self._decide(own, await self._sync_state.look(), term, tuple(without))
+        if decision.action is Action.PROMOTE and decision.reason:
+            log.warning("promoted by an operator, although %s", decision.reason.partition(";")[0])
+        return decision
+
+    async def _decide(
+        self, own: History, left: Left, term: int, without: tuple[str, ...]
+    ) -> Decision:
+        record = left.record
+        me = replace(
+            self._me,
+            history=own,
+            verified=self.verified,
+            unchanged=continuity.unchanged(self._directory),
+        )
+        if not left.has_lineage:
+            # These nodes cannot report an operator's override, so a wait might never end.
+            excluded = bool(left.heirs) and me.member not in left.heirs
+            me = replace(me, verified=True, forced=bool(term) and excluded)
+        elif left.forced and left.owner_term == term != record.term:
+            me = replace(me, forced=True)
+        if lineage.self_sufficient(me, record):
+            decision = lineage.promotion(me, record, {})
+            if decision.action is Action.PROMOTE:
+                return decision
+        members = await self._sync_state.client.members(me.group)
+        self.addresses = {m.member: m.address for m in members if m.member != me.member}
+        # Before the first primary, members without data have no server that could answer.
+        default = None if left.data else History()
+        peers: dict[str, History | None] = dict.fromkeys(self.addresses, default)
+        required = me.copies == Copies.STRICT and not me.forced
+
+        async def ask(member: str) -> None:
+            try:
+                async with asyncio.timeout(PEER_TIMEOUT_S):
+                    if (history := await self._read_peer(self.addresses[member])) is not None:
+                        peers[member] = history
+            except (CoordError, TimeoutError) as error:
+                log.debug("%s did not report its position: %s", member, error)
+
+        asked = [m for m, at in self.addresses.items() if at and (required or m not in without)]
+        tasks = {asyncio.create_task(ask(m)) for m in asked if m in left.heirs or not left.heirs}
+        try:
+            while tasks:
+                waits = lineage.promotion(me, record, peers).action is Action.WAIT
+                timeout = None if waits or len(tasks) > 1 else OPTIONAL_PEER_S
+                done, tasks = await asyncio.wait(
+                    tasks, timeout=timeout, return_when=asyncio.FIRST_COMPLETED
+                )
+                if not done:
+                    break
+                await asyncio.gather(*done)
+        finally:
+            for task in tasks:
+                task.cancel()
+        self.peers = peers
+        return lineage.promotion(me, record, peers)
+
+    async def open(
+        self,
+        slot: int,
+        term: int,
+        data: str,
+        own: History,
+        *,
+        promotable: tuple[str, ...] | None = None,
+        writer: str = "",
+        replaces: str = "",
+    ) -> None:
+        """Records this copy as the primary's: before it accepts writes, or when this agent takes
+        over a server that does.
+
+        `promotable`: this member first; by default `acknowledgers`. `replaces`: the group's former
+        database identifier, if an operator has approved the change.
+        """
+        async with self._writing:
+            left = await self._sync_state.look()
+            before = left.record if left.data == data else Record()
+            if promotable is None:
+                # Its own standbys reconnect by themselves.
+                same = before.primary == self._me.member
+                promotable = await self._listed(before.promotable if same else (), ())
+            me = replace(self._me, history=own, forced=left.forced)
+            self._record = lineage.opened(me, before, term, promotable, writer)
+            self._slot, self._data = slot, data
+            await self._write(replaces)
+            self.verified = True
+            continuity.mark(self._directory)
+
+    async def acknowledgers(self, connected: Iterable[str] = ()) -> tuple[str, ...]:
+        """With Acks.ANY: the list for `refresh`. Under `strict` a member stays on it for the whole
+        term, because it may hold the only other copy of a commit."""
+        kept = self._record.promotable if self._me.copies == Copies.STRICT else ()
+        return await self._listed(kept, tuple(connected))
+
+    async def _listed(self, kept: tuple[str, ...], connected: tuple[str, ...]) -> tuple[str, ...]:
+        members = await self._sync_state.client.members(self._me.group)
+        names = {m.member for m in members if m.role or m.member in (*kept, *connected)}
+        return (self._me.member, *sorted(names - self.nosync - {self._me.member}))
+
+    async def refresh(
+        self,
+        position: History | None = None,
+        confirmed: History | None = None,
+        *,
+        promotable: tuple[str, ...] | None = None,
+    ) -> None:
+        """Updates the record. Cheap enough for every cycle: it writes only changes, and positions
+        about once a second. `confirmed`: on disk, and no longer waiting for a standby."""
+        async with self._writing:
+            old = self._record
+            if not old.term:
+                raise Conflict("this member has not been recorded as primary")
+            self._record = new = replace(
+                old,
+                position=old.position | (position or History()) | (confirmed or History()),
+                confirmed=old.confirmed | (confirmed or History()),
+                promotable=old.promotable if promotable is None else promotable,
+            )
+            continuity.mark(self._directory)
+            written = self._written
+            due = self._clock.member_ms() - self._written_ms >= REFRESH_MS
+            moved = due and new != written and self._sync_state.has_lineage
+            if written is None or new.promotable != written.promotable or moved:
+                await self._write()
+
+    async def _write(self, replaces: str = "") -> None:
+        self._written = None
+        await self._sync_state.record(self._slot, self._data, self._record, replaces=replaces)
+        self._written, self._written_ms = self._record, self._clock.member_ms()
