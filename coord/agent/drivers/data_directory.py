@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from coord.agent.drivers.database import Database
+from coord.agent.drivers.storage.files import free_bytes
 from coord.agent.drivers.storage.layout import (
     MYSQL,
     POSTGRES,
@@ -41,6 +42,8 @@ class DataDirectory:
         self._layout = layout
         # One thread: the work of a cancelled call ends before that of the next one begins.
         self._thread = ThreadPoolExecutor(1, "data-directory")
+        self._too_small: dict[Path, int] = {}
+        """The free space with which a copy has filled a disk. The next one waits for more."""
 
     async def recover(self) -> None:
         """Call before looking at the data, while no server runs."""
@@ -54,6 +57,8 @@ class DataDirectory:
         """Returns an empty directory for a database of about `size` bytes."""
         new = await self._do(lambda disk: disk.stage(expendable=expendable))
         await self.require_room({new: size})
+        for path, free in self._too_small.items():
+            await self.require_room({path: free})
         return new
 
     async def stage_external(self, path: Path, link: str = "", pattern: str = "*") -> Path:
@@ -96,11 +101,19 @@ class DataDirectory:
         return None
 
     async def discard_staged(self) -> None:
-        await self._do(Replacement.discard_staged)
+        """Call after a copy has failed."""
+
+        def discard(disk: Replacement) -> None:
+            full = disk.full_disks()
+            disk.discard_staged()
+            self._too_small |= {path: free_bytes(path) for path in full}
+
+        await self._do(discard)
 
     async def install(self, reason: str, *, expendable: bool = False) -> None:
         """Sets the database aside and puts the staged one in its place."""
         await self._do(lambda disk: disk.install(reason, expendable=expendable))
+        self._too_small = {}
 
     async def check_out(self, *, expendable: bool = False) -> Path:
         """Moves the database to where a tool sees nothing else and no server starts it. Without

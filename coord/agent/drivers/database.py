@@ -63,8 +63,9 @@ class Database:
         """The command, run as the servers' user."""
         if not self.account or os.geteuid() != 0:
             return argv
+        group = str(pwd.getpwnam(self.account).pw_gid)
         # Changing the user would make it forget that it ends with its parent.
-        drop = ("--reuid", self.account, "--regid", self.account, "--init-groups")
+        drop = ("--reuid", self.account, "--regid", group, "--init-groups")
         return ("setpriv", *drop, "--pdeathsig", "KILL", "--", *argv)
 
     def give(self, path: Path) -> None:

@@ -1,127 +1,208 @@
-"""Creates, clones and rewinds a PostgreSQL data directory."""
+"""Creates, clones and rewinds a PostgreSQL data directory. The driver decides when."""
 
-import asyncio
 import logging
-import os
-import shutil
+from functools import partial
 from pathlib import Path
+from typing import Final
 
-from coord.agent.drivers.postgres.server import CONNECT_S, FIRST, REWIND, Server
-from coord.agent.drivers.postgres.timeline import Control
+from coord.agent.drivers.data_directory import POSTGRES, DataDirectory, run_tool
+from coord.agent.drivers.postgres.rewind import CannotRewind, Rewinder, make_standby
+from coord.agent.drivers.postgres.server import FIRST, Server, slot_of
+from coord.agent.drivers.postgres.timeline import Control, read_control
+from coord.agent.drivers.postgres.tools import Tools
+from coord.agent.drivers.storage import files
+from coord.agent.drivers.storage.layout import leads_elsewhere
 from coord.agent.processes import Processes
-from coord.errors import StorageError, Unavailable
+from coord.errors import CoordError, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
 
-CREATED, CLONED = ".created", ".cloned"
-"""Endings of the folders in which a database is made ready beside the data."""
+SOURCE: Final = """
+SELECT pg_is_in_recovery(), system_identifier::text,
+    format('PG_%s_%s', current_setting('server_version_num')::int / 10000, catalog_version_no)
+FROM pg_control_system()"""
+TABLESPACES: Final = """
+SELECT oid::text, pg_tablespace_location(oid), coalesce(pg_tablespace_size(oid), 0)
+FROM pg_tablespace"""
+RESERVE_WAL: Final = """
+DO $$ BEGIN
+    PERFORM pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+    WHERE slot_name = '{slot}' AND ({renew} OR restart_lsn IS NULL OR wal_status = 'lost');
+    IF NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{slot}') THEN
+        PERFORM pg_create_physical_replication_slot('{slot}', true);
+    END IF;
+END $$"""
+ACCESS: Final = "host all all all scram-sha-256\nhost replication all all scram-sha-256\n"
 
 
 class Cloner:
+    """Methods raise Unavailable (try again, from `recover`) or StorageError (needs an operator)."""
+
     def __init__(self, server: Server, member: str, processes: Processes) -> None:
+        self.directory = DataDirectory(server.settings, POSTGRES)
         self._server = server
+        self._settings = server.settings
+        self._slot = slot_of(member)
         self._processes = processes
-        self.settings = server.settings
-        self.data = server.data
+        self._tools = Tools(server.settings, self.directory, processes)
+        self._rewinder = Rewinder(server, self.directory, self._tools)
 
-    async def finish_creation(self, data: str) -> None:
-        """Takes the database that `create` made, if it is this one: it may have been named to the
-        coordinator by an agent that was killed right after."""
-        fresh = self._beside(CREATED)
-        made = (
-            self._server._control_of(fresh)
-            if fresh.exists() and self._server.control() is None
-            else None
-        )
-        if made is not None and made.data == data:
-            await self._settle(fresh)
-
-    async def _settle(self, fresh: Path) -> None:
-        """Puts what stands beside the data in their place."""
-        # Aside: the lease has to be renewed while a terabyte is removed.
-        await asyncio.to_thread(shutil.rmtree, self.data, ignore_errors=True)
-        os.replace(fresh, self.data)
-
-    def _beside(self, ending: str) -> Path:
-        return self.data.with_name(self.data.name + ending)
-
-    async def _fresh(self, ending: str) -> Path:
-        """An empty folder beside the data, for what shall take their place."""
-        fresh = self._beside(ending)
-        try:
-            await asyncio.to_thread(shutil.rmtree, fresh, ignore_errors=True)
-            fresh.mkdir(parents=True, mode=0o700)
-            self.settings.give(fresh)
-        except OSError as error:
-            raise StorageError(
-                f"{fresh} cannot be made: {error.strerror}", directory=fresh
-            ) from None
-        return fresh
+    async def recover(self) -> None:
+        """Afterwards the data directory has a consistent database, or none."""
+        await self.directory.recover()
+        await self.directory.in_thread(self._rewinder.restore_standby_signal)
 
     async def create(self) -> Control:
-        """A new database, beside the data until `finish_creation`."""
-        fresh = await self._fresh(CREATED)
-        secret = fresh.with_name(f"{fresh.name}.password")
-        secret.touch(0o600)
-        self.settings.give(secret)
-        secret.write_text(self.settings.password + "\n")
-        try:
-            await self._run(
-                *("initdb", "-D", str(fresh), "-U", self.settings.role, "--pwfile", str(secret)),
-                *("-A", "scram-sha-256", "-E", "UTF8", "--data-checksums", *self._hurry),
-            )
-        finally:
-            secret.unlink()
-        with (fresh / "pg_hba.conf").open("a") as file:
-            file.write("host all all all scram-sha-256\nhost replication all all scram-sha-256\n")
-        if self.settings.first_sql:
-            (fresh / FIRST).touch()
-            self.settings.give(fresh / FIRST)
-        made = self._server._control_of(fresh)
-        assert made is not None
-        return made
+        """A new database, staged until `finish_creation`."""
+        settings, directory = self._settings, self.directory
+        new = await directory.stage()
+        password = await directory.scratch() / "password"
+        await directory.in_thread(lambda: files.write(password, f"{settings.password}\n", settings))
+        initdb = (
+            *(self._tools.path("initdb"), "-D", str(new), "-U", settings.role, "-E", "UTF8"),
+            *("--pwfile", str(password), "-A", "scram-sha-256", "--data-checksums", "--no-sync"),
+        )
+        # Not through Tools.run, whose locale would become the database's.
+        status = await run_tool(self._processes, settings.as_account(initdb), {})
+        if status != "exit code 0":
+            await directory.discard_staged()
+            raise Unavailable(f"initdb failed ({status}); see the agent's log")
+
+        def finish() -> Control:
+            password.unlink()
+            with (new / "pg_hba.conf").open("a") as file:
+                file.write(ACCESS)
+            if settings.first_sql:
+                files.write(new / FIRST, "", settings)
+            return _control(new)
+
+        control = await directory.in_thread(finish)
+        await directory.seal()
+        return control
+
+    async def finish_creation(self, identifier: str) -> None:
+        """Installs the staged database if it is this one, also after the agent that registered it
+        with the coordinator has crashed."""
+
+        def is_ready() -> bool:
+            new = self.directory.staged()
+            return bool(new and self.directory.is_empty() and _control(new).data == identifier)
+
+        if await self.directory.in_thread(is_ready):
+            await self.directory.install("a new database was created")
 
     async def clone(self, primary: str, *, reason: str = "", expendable: bool = False) -> None:
-        """Copies a running server, and takes its copy in place of the data."""
-        fresh = await self._fresh(CLONED)
-        await self._run(
-            *(
-                "pg_basebackup",
-                "-D",
-                str(fresh),
-                "-X",
-                "stream",
-                "-c",
-                "fast",
-                "--no-password",
-                *self._hurry,
-            ),
-            *("-d", self._server.address_of(primary, password="")),
-        )
-        (fresh / "standby.signal").touch()
-        self.settings.give(fresh / "standby.signal")
-        await self._settle(fresh)
-
-    async def rewind(self, primary: str, *, reason: str = "", expendable: bool = False) -> None:
-        """Takes back what the primary never had. Where that cannot be done, clones it."""
+        """Replaces the data by a copy of the server at host:port."""
+        directory = self.directory
+        identifier, version = await self._identify(primary)
         try:
-            source = self._server.address_of(primary, password="", dbname="postgres")
-            await self._run(
-                "pg_rewind", "-D", str(self.data), "--source-server", source, *self._hurry
+            new = await directory.stage(expendable=expendable)
+            tablespaces = await self._stage_tablespaces(primary, new, version)
+            await self._reserve_wal(primary, renew=True)
+            if self._settings.clone_command:
+                pairs = "\n".join(f"{oid}={staged}" for oid, _, staged in tablespaces)
+                variables = self._tools.environment | {"COORD_CLONE_TABLESPACES": pairs}
+                await directory.run_clone_command(self._processes, new, primary, variables)
+            else:
+                await self._base_backup(primary, new, tablespaces)
+            await directory.in_thread(lambda: self._finish_copy(new, identifier))
+        except CoordError:
+            await directory.discard_staged()
+            raise
+        await directory.install(reason or f"cloned from {primary}", expendable=expendable)
+
+    async def rewind(self, primary: str, *, expendable: bool = False) -> None:
+        """Takes back what the primary never had. Clones only if a rewind is proven impossible."""
+        await self._identify(primary)
+        await self._reserve_wal(primary, renew=False)
+        try:
+            await self._rewinder.rewind(primary, expendable=expendable)
+        except CannotRewind as proof:
+            log.warning("cloning the data of %s: they cannot be rewound, as %s", primary, proof)
+            await self.clone(primary, reason=str(proof), expendable=expendable)
+
+    async def _identify(self, primary: str) -> tuple[str, str]:
+        """Its system identifier, and the name of its directory in a tablespace."""
+        [(standby, identifier, version)] = await self._server.ask_other(primary, SOURCE)
+        if standby:
+            raise Unavailable(f"{primary} is not a primary")
+        return str(int(identifier) % 2**64), version
+
+    async def _reserve_wal(self, primary: str, *, renew: bool) -> None:
+        """Makes the primary keep its WAL from now until this member streams."""
+        await self._server.ask_other(primary, RESERVE_WAL.format(slot=self._slot, renew=renew))
+
+    async def _stage_tablespaces(
+        self, primary: str, new: Path, version: str
+    ) -> list[tuple[str, str, Path]]:
+        """Returns each one's OID, location on the primary and staging directory."""
+        sizes, found = {new: 0}, []
+        for oid, location, size in await self._server.ask_other(primary, TABLESPACES):
+            staged = new
+            if location.startswith("/"):
+                local = await self.directory.in_thread(
+                    partial(self._local_tablespace, oid, Path(location), version)
+                )
+                staged = await self.directory.stage_external(local, f"pg_tblspc/{oid}", version)
+                found.append((oid, location, staged))
+            sizes[staged] = sizes.get(staged, 0) + size
+        await self.directory.require_room(sizes)
+        return found
+
+    def _local_tablespace(self, oid: str, location: Path, version: str) -> Path:
+        own = {link.name: link.resolve() for link in files.entries(self._server.data / "pg_tblspc")}
+        local = own.get(oid, location.resolve())
+        if local not in own.values() and (local / version).exists():
+            raise StorageError(
+                f"the primary has a tablespace in {local}, but {local / version} exists here and "
+                f"is not part of {self._server.data}: if no other server uses it, move it away",
+                directory=local,
             )
-        except Unavailable as error:
-            log.warning("the data cannot be rewound, so they are cloned: %s", error.message)
-            await self.clone(primary)
-        self._server.mark("standby.signal")
-        self._server.mark(REWIND, on=False)
+        return local
 
-    @property
-    def _hurry(self) -> tuple[str, ...]:
-        """Who does not mind to lose the data with the machine does not wait for its disk here."""
-        return ("--no-sync",) if "fsync=off" in self.settings.options else ()
+    async def _base_backup(
+        self, primary: str, new: Path, tablespaces: list[tuple[str, str, Path]]
+    ) -> None:
+        argv = [
+            *(self._tools.path("pg_basebackup"), "-D", str(new), "-c", "fast", "--no-password"),
+            *("-X", "stream", "--slot", self._slot, "--no-sync"),
+            *("-d", self._server.address_of(primary, password="")),
+        ]
+        wal = self._server.data / "pg_wal"
+        if await self.directory.in_thread(lambda: leads_elsewhere(wal)):
+            staged = await self.directory.stage_external(wal, wal.name)
+            await self.directory.require_room({staged: 0})
+            argv += ["--waldir", str(staged)]
+        for _, *paths in tablespaces:
+            argv += ["-T", "=".join(str(path).replace("=", r"\=") for path in paths)]
+        # Without --no-clean it would free the space before `discard_staged` sees a full disk.
+        (await self._tools.run([*argv, "--no-clean"])).check()
 
-    async def _run(self, program: str, *words: str) -> None:
-        environment = {"PGPASSWORD": self.settings.password, "PGCONNECT_TIMEOUT": str(CONNECT_S)}
-        how = await self._processes.call(self._server._as_account(program, *words), environment)
-        if how != "exit code 0":
-            raise Unavailable(f"{program}: {how}; it said why in this log")
+    def _finish_copy(self, new: Path, identifier: str) -> None:
+        if not (new / POSTGRES.marker).exists() or _control(new).data != identifier:
+            raise StorageError(
+                f"the clone left no copy of the primary's database ({identifier}) in {new}: "
+                f"clone_command must restore it into {{target}}",
+                directory=new,
+            )
+        make_standby(new, self._settings)
+        if self._settings.clone_command:
+            self._keep_restore_command(new)
+
+    def _keep_restore_command(self, new: Path) -> None:
+        """A backup needs the archive. Its restore_command may name the staging directory, and has
+        to get into the member's own postgresql.auto.conf, which stays."""
+        data = self._server.data.resolve()
+        restored, own = new / "postgresql.auto.conf", data / "postgresql.auto.conf"
+        if not restored.exists():
+            return
+        text = restored.read_text().replace(str(new), str(data))
+        files.write(restored, text, self._settings)
+        command = [line for line in text.splitlines() if line.startswith("restore_command")][-1:]
+        if command and own.exists():
+            lines = [line for line in own.read_text().splitlines() if line not in command]
+            files.write(own, "\n".join((*lines, *command, "")), self._settings)
+
+
+def _control(directory: Path) -> Control:
+    return read_control((directory / POSTGRES.marker).read_bytes())

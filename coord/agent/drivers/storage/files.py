@@ -45,6 +45,7 @@ def write(path: Path, text: str, owner: Database | None = None) -> None:
     temporary = path.with_name(f"{path.name}.new")
     temporary.unlink(missing_ok=True)
     with temporary.open("x") as file:
+        os.fchmod(file.fileno(), 0o600 | path.parent.stat().st_mode & 0o040)
         file.write(text)
     if owner:
         owner.give(temporary)

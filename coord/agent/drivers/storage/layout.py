@@ -15,6 +15,8 @@ VACANT: Final = "coord.vacant"
 """The agent has moved the database out: whatever else is in the directory is the member's."""
 REINIT: Final = "coord.reinit"
 """An operator's request to clone. It moves out with the data that it was made for."""
+DISCARD: Final = "discard"
+"""In the reinit request: delete the data instead of keeping them."""
 CONFIGURATION: Final = ("*.conf", "*.cnf", "*.pem", "*.crt", "*.key", "*.crl", "*.flag", "*.my")
 
 
@@ -59,7 +61,9 @@ def _is_configuration(entry: Path) -> bool:
 
 
 def _postgres_owns(entry: Path) -> bool:
-    if _matches(entry, *CONFIGURATION, "pg_*.*", "pg_log", "pg_stat_tmp", "coord.password"):
+    if _matches(entry, *CONFIGURATION, "pg_*.*", "pg_log", "pg_stat_tmp"):
+        return False
+    if _matches(entry, "coord.password", "coord.inherited.*"):
         return False
     return _matches(
         entry,

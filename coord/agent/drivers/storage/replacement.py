@@ -24,6 +24,7 @@ from typing import Final
 from coord.agent.drivers.database import ROOM, Database
 from coord.agent.drivers.storage import files, journal
 from coord.agent.drivers.storage.layout import (
+    DISCARD,
     LOST_AND_FOUND,
     REINIT,
     VACANT,
@@ -45,8 +46,6 @@ SEALED: Final = "sealed"
 """new/ is complete."""
 FINGERPRINT: Final = "fingerprint.json"
 """Of edit/ before the tool started. Absent: edit/ is consistent."""
-DISCARD: Final = "discard"
-"""In the reinit request: delete the data instead of keeping them."""
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -127,6 +126,11 @@ class Replacement:
                     directory=path,
                 )
 
+    def full_disks(self) -> list[Path]:
+        """The volumes that staging has filled."""
+        used = (one.path for one in self._volumes() if files.entries(_at(one, NEW)))
+        return [path for path in used if files.free_bytes(path) < ROOM]
+
     def seal(self) -> None:
         new = self.work / NEW
         if not (new / self.layout.marker).exists():
@@ -170,9 +174,9 @@ class Replacement:
             target = self.stage_volume(volume.path, volume.link, volume.pattern)
             self.require_room({target: sum(one.stat().st_size for one in files.walk(staged))})
             files.copy_tree(staged, target, self.settings)
-        elif staged.is_symlink() and staged.resolve() == volume.path:
+        elif staged.is_symlink() and staged.resolve() != _at(volume, NEW):
             raise StorageError(
-                f"the copy uses {volume.path}, which belongs to the data that it replaces: "
+                f"{volume.link} of the copy is in {staged.resolve()}: "
                 f"clone_command must write only into the directories that it is given",
                 directory=volume.path,
             )
@@ -262,7 +266,8 @@ class Replacement:
                 phase = marking if entry == marker else renames
                 phase.append(("rename", entry, _at(volume, target) / entry.name))
             stays = target == LIVE and "/" not in volume.link
-            linked = volume.link and os.path.lexists(_at(self._main, source) / volume.link)
+            link = _at(self._main, source) / volume.link
+            linked = volume.link and link.resolve() == _at(volume, source)
             if linked and not stays and (moving or _at(volume, target).exists()):
                 links.append(("link", _at(volume, target), _at(self._main, target) / volume.link))
         return [marking, renames, links] if source == LIVE else [renames, links, marking]

@@ -1,0 +1,56 @@
+"""Runs PostgreSQL's command line tools and captures their output."""
+
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from coord.agent.drivers.data_directory import DataDirectory, run_tool
+from coord.agent.drivers.postgres.server import CONNECT_S
+from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.processes import Processes
+from coord.errors import Unavailable
+
+log = logging.getLogger("coord.agent")
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    program: str
+    status: str
+    output: str
+
+    @property
+    def failed(self) -> bool:
+        return self.status != "exit code 0"
+
+    def check(self) -> str:
+        """Returns the output, or raises Unavailable."""
+        if self.failed:
+            last = " ".join(self.output.splitlines()[-4:])
+            raise Unavailable(f"{self.program} failed ({self.status}): {last}")
+        return self.output
+
+
+class Tools:
+    def __init__(self, settings: Postgres, directory: DataDirectory, processes: Processes) -> None:
+        self._settings = settings
+        self._directory = directory
+        self._processes = processes
+        self.environment = {"PGPASSWORD": settings.password, "PGCONNECT_TIMEOUT": str(CONNECT_S)}
+
+    def path(self, program: str) -> str:
+        return str(self._settings.programs / program)
+
+    async def run(self, argv: Sequence[str], *, quiet: bool = False) -> Result:
+        """As the server's account, with messages in English. Empties the scratch directory."""
+        file = await self._directory.scratch() / "output"
+        shell = ("sh", "-c", 'exec "$@" </dev/null >"$0" 2>&1', str(file), *argv)
+        status = await run_tool(
+            self._processes, self._settings.as_account(shell), self.environment | {"LC_ALL": "C"}
+        )
+        output = await self._directory.in_thread(
+            lambda: file.read_text(errors="replace") if file.exists() else ""
+        )
+        for line in () if quiet else output.splitlines():
+            log.info("%s", line)
+        return Result(argv[0].rpartition("/")[2], status, output)
