@@ -14,7 +14,8 @@ The rules:
    fails, the program is stopped, and started again as a standby where it runs always.
 4. A program that ends by itself, or fails its checks, is started again: at once the first time,
    then later each time. The role stays meanwhile: this is quicker than any failover. Beyond the
-   budget the role is given away at once, not when the lease ends.
+   budget the role is given away at once, not when the lease ends. Waiting for the coordinator, and
+   restarts that the role asks for, are not counted.
 5. The slot moves only after all that worked under it has ended.
 
 Each step compares what should be with what is, and does the one thing that comes next: there are no
@@ -46,6 +47,8 @@ MARGIN_MS = 50
 FIRST_DELAY_MS = 100
 """Before the second restart in a row; doubles with each further one."""
 LONGEST_DELAY_MS = 30_000
+RETRY_MS = 500
+"""Before a step is repeated whose failure was not the program's fault."""
 UNFIT_MS = 1000
 """A member that gave its role away is not fit before this time, doubled like the delay."""
 
@@ -78,6 +81,10 @@ class Supervisor:
         self._lease_ms = 0
         self._primary = ""
         self._joined = False
+        self._offline = False
+        """The program may run as a standby although the member has not joined."""
+        self._winding_up = False
+        """The end of `working` has begun. It is completed even if the lease is renewed."""
         self._leaving = False
         self._returning: Tenure | None = None
         """The coordinator waits for the end of the work."""
@@ -91,6 +98,8 @@ class Supervisor:
         self._prepared: Tenure | None = None
         """What the program was, or is being, started under."""
         self._begun_ms = 0
+        self._progressed_ms = 0
+        self._retry_ms = 0
         self._failures = 0
         """In a row, with less than `within_ms` between them."""
         self._resume_ms = 0
@@ -104,9 +113,14 @@ class Supervisor:
         fit = self._joined and not self.trouble and not self._leaving
         return "standby" if fit and (self.phase == Phase.READY or not self.rules.always) else "none"
 
+    def serves(self, now: int) -> bool:
+        """Whether clients should be sent to the program as primary at this instant."""
+        current = self._wanted(now) == self.working and not self._winding_up
+        return self.role == "primary" and current
+
     def wake_at(self, now: int) -> int | None:
         """When to call `tick` if nothing happens before."""
-        times = [self._fence_ms(), self._resume_ms, self._begun_ms + self.rules.start_timeout_ms]
+        times = [self._fence_ms(), self._resume_ms, self._retry_ms, self._start_deadline_ms()]
         if self.trouble:
             times.append(self._begun_ms + UNFIT_MS)
         return min((at_ms for at_ms in times if at_ms > now), default=None)
@@ -115,7 +129,7 @@ class Supervisor:
 
     def memo(self) -> Memo | None:
         """None while something is being ended, or wrong: then nobody should go on from here."""
-        ending = self.phase == Phase.STOPPING or self.turn == Turn.DEMOTE or self._leaving
+        ending = self.phase == Phase.STOPPING or self._winding_up or self._leaving
         # One that has just resumed does not know yet what the member owns; the next may find out.
         changing = self._joined and self.working != self._given
         if ending or changing or self.trouble or self._returning:
@@ -151,8 +165,16 @@ class Supervisor:
         self._joined = True
         return self._settle(now)
 
+    def join_failed(self, now: int, *, refused: bool) -> list[Action]:
+        """For a program that is safe to run as a standby while no coordinator answers. `refused`:
+        one has answered, and another process may be this member."""
+        self._offline = not refused
+        actions = self._stop("the member may not join its group") if refused else []
+        return actions + self._settle(now)
+
     def promoted(self, now: int, tenure: Tenure) -> list[Action]:
         self._given = tenure
+        self._retry_ms = 0
         return self._settle(now)
 
     def demoted(self, now: int, tenure: Tenure) -> list[Action]:
@@ -181,11 +203,27 @@ class Supervisor:
             self.phase = Phase.READY
         return self._settle(now)
 
-    def exited(self, now: int, how: str) -> list[Action]:
-        """The program and all its processes are gone."""
+    def progressed(self, now: int) -> list[Action]:
+        """The program is not ready, but its recovery advances: the start timeout begins again."""
+        self._progressed_ms = now
+        return self._settle(now)
+
+    def restart(self, now: int, why: str) -> list[Action]:
+        """The role wants the program started again."""
+        actions = self._stop(why)
+        if actions:
+            self._retry_ms = self._begun_ms + RETRY_MS if self._there else now + RETRY_MS
+        return actions + self._settle(now)
+
+    def exited(self, now: int, how: str, *, retry: bool = False) -> list[Action]:
+        """The program and all its processes are gone. `retry`: it could not be started, through no
+        fault of its own."""
         asked = self.phase == Phase.STOPPING or self._wanted(now) != self.working
+        asked = asked or self._winding_up
+        if retry and not asked:
+            self._retry_ms = now + RETRY_MS
         self.phase, self._serving, self._followed = Phase.DOWN, False, None
-        actions = [] if asked else self._failed(now, f"the program ended: {how}")
+        actions = [] if asked or retry else self._failed(now, f"the program ended: {how}")
         return actions + self._settle(now)
 
     def checked(self, now: int, name: str, good: bool, detail: str = "") -> list[Action]:
@@ -209,14 +247,17 @@ class Supervisor:
                 actions = [*self._failed(now, why), *self._stop(why)]
         return actions + self._settle(now)
 
-    def told(self, now: int, good: bool, detail: str = "") -> list[Action]:
-        """The role was told its turn, or that failed."""
+    def told(self, now: int, good: bool, detail: str = "", *, retry: bool = False) -> list[Action]:
+        """The role was told its turn, or that failed. `retry`: through no fault of the program."""
         turn, self.turn = self.turn, None
         interrupted, self._interrupted = self._interrupted, False
         if turn is None or interrupted:
             return self._settle(now)
         actions: list[Action] = []
         match turn:
+            case Turn.PROMOTE | Turn.STANDBY if retry:
+                self._retry_ms = now + RETRY_MS
+                self._followed = None
             case Turn.PROMOTE if good:
                 self._serving = True
             case Turn.PROMOTE if self.phase == Phase.READY:
@@ -241,6 +282,9 @@ class Supervisor:
         """Checks of the program that have not passed since it was started."""
         checks = self.rules.checks.items()
         return [name for name, rule in checks if not rule.host and not self._health[name].good]
+
+    def _start_deadline_ms(self) -> int:
+        return max(self._begun_ms, self._progressed_ms) + self.rules.start_timeout_ms
 
     def _wanted(self, now: int) -> Tenure | None:
         """The tenure to work under at this instant."""
@@ -269,7 +313,7 @@ class Supervisor:
     def _settle(self, now: int) -> list[Action]:
         actions: list[Action] = []
         patience_ms = self.rules.start_timeout_ms
-        late = self._there and now >= self._begun_ms + patience_ms
+        late = self._there and now >= self._start_deadline_ms()
         if self.phase == Phase.STARTING and late:
             missing = ", ".join(self._awaited())
             why = f"the program was not ready within {patience_ms} ms (checks: {missing})"
@@ -289,14 +333,16 @@ class Supervisor:
             outdated = self.turn == Turn.PROMOTE and (
                 wanted != self.working or self.phase != Phase.READY
             )
-            outdated |= self.turn == Turn.STANDBY and (self._leaving or wanted is not None)
+            outdated |= self.turn == Turn.STANDBY and (
+                self._leaving or wanted is not None or self.phase != Phase.READY
+            )
             if outdated and not self._interrupted:
                 self._interrupted = True
                 return [Interrupt()]
             return []
         if self.phase == Phase.STOPPING:
             return []
-        if self.working is not None and self.working != wanted:
+        if self.working is not None and (self.working != wanted or self._winding_up):
             return self._wind_up()
         if self._returning is not None:  # What worked under it has been wound up by the step above.
             self._returning = None
@@ -312,6 +358,7 @@ class Supervisor:
 
     def _wind_up(self) -> list[Action]:
         """Ends what works under a tenure that is over (rules 3 and 5)."""
+        self._winding_up = True
         if self._undemoted:
             self._undemoted = False
             self.turn = Turn.DEMOTE
@@ -321,6 +368,7 @@ class Supervisor:
         if self.phase != Phase.DOWN and not (self.rules.always and heard):
             return self._stop("it is no longer primary")
         self.working = None
+        self._winding_up = False
         self._serving = False
         self._followed = None
         return [SetFuse(None)]
@@ -330,7 +378,8 @@ class Supervisor:
         outdated = self.phase == Phase.STARTING and self._prepared != self.working
         if outdated and not self._there and self.rules.prepared_by_role:
             return self._stop("its role has changed")
-        if now < self._resume_ms or self._leaving or not self._joined:
+        allowed = self._joined or (self._offline and self.working is None)
+        if now < max(self._resume_ms, self._retry_ms) or self._leaving or not allowed:
             return []
         if self.phase == Phase.DOWN and (self.rules.always or self.working):
             self.phase = Phase.STARTING
@@ -343,7 +392,7 @@ class Supervisor:
         if self.trouble and self._recovered(now):
             self.trouble = ""
             return [Report(True)]
-        if self.phase != Phase.READY:
+        if self.phase != Phase.READY or not self._joined:
             return []
         if self.working is not None and not self._serving:
             if Turn.PROMOTE in self.rules.turns:
