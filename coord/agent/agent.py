@@ -23,9 +23,10 @@ from coord.agent.actions import (
     Turn,
 )
 from coord.agent.checks import Checks
+from coord.agent.condition import Condition
 from coord.agent.membership import member_of, rules_of, strike
 from coord.agent.processes import Held, Processes, Running
-from coord.agent.roles import Role, Station
+from coord.agent.roles import Driver, RetryLater, Role, Station
 from coord.agent.rules import Memo, Phase
 from coord.agent.settings import Settings
 from coord.agent.supervisor import Supervisor
@@ -35,14 +36,17 @@ from coord.client.company import Company
 from coord.client.inheritance import Inheritance, LastingKeeper
 from coord.client.records import Tenure as Granted
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
-from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated
+from coord.core.replication import Replication, ReplicationState
+from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
 from coord.ports import Clock
 
 log = logging.getLogger("coord.agent")
 
 JOIN_AGAIN_S: Final = 1.0
 """Between tries to join: another agent may be this member, or the cluster may not be up yet."""
-DETAIL_MAX: Final = 200
+STATUS_POLL_S: Final = 0.25
+STARTUP_POLL_S: Final = 1.0
+STARTUP_POLL_TIMEOUT_S: Final = 5.0
 WILL_MS: Final = 10_000
 """For an on_demote that the guardian must run itself."""
 HOPELESS: Final = (InvalidArgument, PermissionDenied, Unauthenticated)
@@ -65,6 +69,7 @@ class Agent:
         """`held`: what the last agent has left. `company`: the agent's connection."""
         self._settings = settings
         self._role = role
+        self._driver = role if isinstance(role, Driver) else None
         self._processes = processes
         self._company = company
         self._clock = clock
@@ -82,8 +87,8 @@ class Agent:
         self._willed: Tenure | None = None
         self._fit, self._detail = True, ""
         self._progress: int | None = None
-        self._unfit = ""
-        """Why the role says that this member cannot be primary now."""
+        self._waiting = ""
+        """Why the role's last step has to be repeated."""
         self._progressing: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._alarm: asyncio.TimerHandle | None = None
@@ -96,6 +101,7 @@ class Agent:
             lambda name, good, why: self._do(
                 self._supervisor.checked(self._now(), name, good, why)
             ),
+            self._driver.check if self._driver else None,
         )
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -105,13 +111,38 @@ class Agent:
         """
         if self._held is not None:
             self._resume(self._held)
+        polling = []
+        if self._driver is not None:
+            self._driver.on_restart = self._restart
+            polling = [
+                asyncio.create_task(self._poll_status()),
+                asyncio.create_task(self._poll_startup(self._driver)),
+            ]
         try:
             if await self._join(stop):
                 await self._work(stop)
         finally:
+            for task in polling:
+                task.cancel()
             self._checks.close()
             if self._alarm is not None:
                 self._alarm.cancel()
+
+    def condition(self) -> Condition:
+        """Reads the lease clock: no timer has to fire for the answer to change."""
+        supervisor, member = self._supervisor, self._member
+        working, primary = supervisor.working, member.primary()
+        leader = working is not None and member.term(working.slot) == working.term
+        return Condition(
+            leader=leader,
+            serving=leader and supervisor.serves(self._now()),
+            standby=working is None,
+            running=supervisor.phase == Phase.READY,
+            connected=member.lease_left_ms() > 0,
+            has_primary=primary is not None,
+            trouble=supervisor.trouble or self._role.trouble,
+            replication=self._replication(),
+        )
 
     def status(self) -> dict[str, object]:
         """For `coord-agent status`."""
@@ -122,10 +153,12 @@ class Agent:
             and self._program.pid.done()
             and not self._program.pid.cancelled()
         )
+        condition = self.condition()
+        unfit = condition.unfit if supervisor.role == "standby" else ""
         return {
             "group": identity.group,
             "member": identity.id,
-            "role": supervisor.role,
+            "role": "none" if unfit and condition.standby else supervisor.role,
             "term": working.term if working else None,
             "slot": working.slot if working else None,
             "program": supervisor.phase.value,
@@ -133,7 +166,8 @@ class Agent:
             "guardian": self._processes.guardian,
             "primary": self._station(None).primary,
             "lease_left_ms": self._member.lease_left_ms(),
-            "trouble": self._trouble or supervisor.trouble,
+            "trouble": self._trouble or condition.trouble or self._waiting or unfit,
+            **condition.replication_fields(),
         }
 
     # ---- the member ----
@@ -152,21 +186,26 @@ class Agent:
                 self._do(self._supervisor.exited(self._now(), held.how))
             await stop.wait()
             log.info("leaving: the program is being stopped")
-            self._do(self._supervisor.leave(self._now()))
             # The lease is kept until the program has ended: nobody works meanwhile, but nobody else
             # must either.
-            while self._supervisor.phase != Phase.DOWN or self._supervisor.working:
-                self._down.clear()
-                await self._down.wait()
+            await self._stop_program()
         finally:
             await self._member.__aexit__(None, None, None)
 
+    async def _stop_program(self) -> None:
+        self._do(self._supervisor.leave(self._now()))
+        while self._supervisor.phase != Phase.DOWN or self._supervisor.working:
+            self._down.clear()
+            await self._down.wait()
+
     async def _join(self, stop: asyncio.Event) -> bool:
         """Tries until there is a session. Before, nothing is started: another agent may be this
-        member."""
+        member. Only a database starts, read-only, if no coordinator answers."""
+        may_start = self._driver is not None and self._held is None
         log.info("joining %s as %s", self._member.group, self._member.member)
         stopping = asyncio.create_task(stop.wait())
         while not stop.is_set():
+            self._report()
             joining = asyncio.create_task(self._member.__aenter__())
             await asyncio.wait({joining, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if not joining.done():
@@ -176,17 +215,26 @@ class Agent:
             try:
                 joining.result()
             except HOPELESS:
+                if may_start:
+                    await self._stop_program()
                 raise
             except CoordError as error:
+                refused = not isinstance(error, Unavailable)
                 if self._trouble != error.message:
                     self._trouble = error.message
-                    log.error("not joined yet, nothing is started: %s", error.message)
+                    offline = may_start and not refused
+                    meanwhile = "the server runs read-only" if offline else "nothing is started"
+                    log.error("not joined yet, %s: %s", meanwhile, error.message)
                 self._member = self._new_member(None)
+                if may_start:
+                    self._do(self._supervisor.join_failed(self._now(), refused=refused))
                 await asyncio.wait({stopping}, timeout=JOIN_AGAIN_S)
             else:
                 stopping.cancel()
                 self._trouble = ""
                 return True
+        if may_start:
+            await self._stop_program()
         return False
 
     def _new_member(self, held: Held | None) -> aio.Member:
@@ -296,7 +344,7 @@ class Agent:
             case StepDown(slot):
                 self._run_aside(self._member.step_down(slot))
             case Report(fit, detail):
-                self._fit, self._detail = fit, detail[:DETAIL_MAX]
+                self._fit, self._detail = fit, detail
                 self._report()
             case Remark(text, bad):
                 log.log(logging.ERROR if bad else logging.INFO, text)
@@ -319,9 +367,10 @@ class Agent:
         def prepared(done: asyncio.Future[None]) -> None:
             self._preparing = None
             why = _failure(done)
+            retry = self._must_retry(done, offline=not self._member.lease_left_ms())
             # A Stop that came after the task was done could not cancel it.
             if why or self._supervisor.phase == Phase.STOPPING:
-                self._do(self._supervisor.exited(self._now(), why))
+                self._do(self._supervisor.exited(self._now(), why, retry=retry))
             else:
                 self._launch(station)
 
@@ -362,9 +411,53 @@ class Agent:
 
         def told(done: asyncio.Future[None]) -> None:
             why = _failure(done)
-            self._do(self._supervisor.told(self._now(), not why, why))
+            retry = self._must_retry(done)
+            self._do(self._supervisor.told(self._now(), not why, why, retry=retry))
 
         telling.add_done_callback(told)
+
+    def _must_retry(self, done: asyncio.Future[None], *, offline: bool = False) -> bool:
+        """Whether a step of the role failed through no fault of the program."""
+        error = None if done.cancelled() else done.exception()
+        retry = isinstance(error, CoordError if offline else RetryLater)
+        waiting = str(error) if retry else ""
+        if waiting and waiting != self._waiting:
+            log.warning("waiting: %s", waiting)
+        self._waiting = waiting
+        return retry
+
+    # ---- a database's driver ----
+
+    def _restart(self, why: str) -> None:
+        self._do(self._supervisor.restart(self._now(), why))
+
+    def _replication(self) -> Replication | None:
+        if self._driver is None:
+            return None
+        known = self._driver.replication() if self._supervisor.phase == Phase.READY else None
+        return known or Replication(state=ReplicationState.STARTING, detail=self._waiting)
+
+    async def _poll_status(self) -> None:
+        while True:
+            await asyncio.sleep(STATUS_POLL_S)
+            self._report()
+
+    async def _poll_startup(self, driver: Driver) -> None:
+        last: object = None
+        interval_s = min(STARTUP_POLL_S, self._settings.program.start_timeout_ms / 4000)
+        while True:
+            await asyncio.sleep(interval_s)
+            if self._supervisor.phase != Phase.STARTING or self._program is None:
+                continue
+            try:
+                async with asyncio.timeout(STARTUP_POLL_TIMEOUT_S):
+                    progress = await driver.startup_progress()
+            except Exception as error:
+                log.warning("cannot read the progress of recovery: %r", error)
+                continue
+            if progress is not None and progress != last:
+                last = progress
+                self._do(self._supervisor.progressed(self._now()))
 
     # ---- small things ----
 
@@ -381,16 +474,20 @@ class Agent:
         )
 
     def _report(self) -> None:
-        fit = self._fit and not self._unfit
-        detail = self._detail or self._unfit
-        self._member.report("healthy" if fit else "failed", detail, progress=self._progress)
+        fit = self._fit and not self._role.trouble
+        # Both: the role's has the advice for the operator.
+        advice = "" if self._role.trouble in self._detail else self._role.trouble
+        detail = "; ".join(filter(None, (self._detail, advice)))
+        self._member.report(
+            "healthy" if fit else "failed",
+            detail,
+            progress=self._progress,
+            replication=self._replication(),
+        )
 
     async def _ask_progress(self) -> None:
-        progress = await self._role.progress()
-        unfit = self._role.trouble[:DETAIL_MAX]
-        if (progress, unfit) != (self._progress, self._unfit):
-            self._progress, self._unfit = progress, unfit
-            self._report()
+        self._progress = await self._role.progress()
+        self._report()
 
     def _run_aside(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import grpc
@@ -25,11 +25,18 @@ Heard = Callable[[str, bool, str], object]
 class Checks:
     """Runs the checks of one program, each in a task of its own."""
 
-    def __init__(self, checks: tuple[Check, ...], processes: Processes, heard: Heard) -> None:
+    def __init__(
+        self,
+        checks: tuple[Check, ...],
+        processes: Processes,
+        heard: Heard,
+        driver_check: Callable[[], Awaitable[str]] | None = None,
+    ) -> None:
         """`heard`: name, whether it is good, and if not, why."""
         self._checks = checks
         self._processes = processes
         self._heard = heard
+        self._driver_check = driver_check
         self._pid = 0
         self._host = self._begin(About.HOST)
         self._program: list[asyncio.Task[None]] = []
@@ -74,6 +81,8 @@ class Checks:
 
     async def _look(self, check: Check) -> str:
         """What is wrong; nothing if all is well."""
+        if check.by_driver and self._driver_check is not None:
+            return await self._driver_check()
         match check.kind:
             case CheckKind.PROCESS:
                 return "the process is stopped" if _stopped(self._pid) else ""

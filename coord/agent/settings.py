@@ -102,6 +102,8 @@ class Check:
     body: str = ""
     """HTTP: must be part of the answer."""
     about: About = About.PROGRAM
+    by_driver: bool = False
+    """The database's driver logs in and runs a query."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,7 +163,9 @@ def read_member(
     checks = _checks(sections)
     if database is not None and all(check.name != kind for check in checks):
         target = database.ready()
-        check = Check(name=kind, kind=CheckKind.COMMAND, target=target, timeout_ms=3000)
+        check = Check(
+            name=kind, kind=CheckKind.COMMAND, target=target, timeout_ms=3000, by_driver=True
+        )
         checks = (*checks, check)
     hooks = _hooks(sections.table("hooks"))
     if program.run == Run.PRIMARY and hooks.on_standby:

@@ -10,6 +10,7 @@ from coord.cli.completion import GROUP, MEMBER
 from coord.cli.endpoints import connect
 from coord.cli.options import Change, Noun, Settings, changes
 from coord.cli.render import BAD, GOOD, WARN, Cell, span, table
+from coord.wire.replication import decode_replication
 
 HEALTH_WORDS = {
     types_pb2.HEALTH_UNSPECIFIED: "healthy",
@@ -67,13 +68,17 @@ def _member(one: types_pb2.Member) -> list[str | Cell]:
     role = "primary" if primary else "standby" if one.role == types_pb2.ROLE_STANDBY else "-"
     live = one.state == "live"
     notes = [HEALTH_WORDS.get(one.health, "?") if live else "-"]
+    if one.unfit and one.health != types_pb2.HEALTH_FAILED:
+        notes = [f"unfit: {one.unfit}"]
     notes += [one.detail] * bool(one.detail)
+    if replication := decode_replication(one.replication):
+        notes.append(replication.summary())
     notes += [f"progress {one.progress}"] * one.HasField("progress")
     notes += [f"{len(one.slots)} slots"] * (len(one.slots) > 1)
     notes += [f"drained: {one.drained}"] * bool(one.drained)
     notes += ["never primary by itself"] * one.nofailover
     notes += [one.probe] * bool(one.probe)
-    ill = one.health == types_pb2.HEALTH_FAILED
+    ill = one.health == types_pb2.HEALTH_FAILED or one.unfit
     colour = BAD if ill else WARN if one.health == types_pb2.HEALTH_DEGRADED or one.drained else ""
     return [
         Cell(one.id, bold=primary),

@@ -24,6 +24,7 @@ from coord.cli.render import (
     table,
     wrapped,
 )
+from coord.wire.replication import decode_replication
 
 SLOW_SYNC_MS = 50
 """Every transition waits for one fsync on a majority of the nodes."""
@@ -70,6 +71,7 @@ def lines(told: admin_pb2.GetStatusResponse) -> Iterator[str]:
     yield ""
     if told.groups:
         yield from groups(told.groups)
+        yield from replication(told.groups)
     else:
         yield "No groups yet. Create one: coordctl group create payments"
     coming = [one for group in told.groups for one in group.appointments]
@@ -154,7 +156,7 @@ def _group(group: types_pb2.Group) -> list[str | Cell]:
     # With many slots every member stands by for all others.
     alone = len(group.slots) == 1
     standbys = [m for m in group.members if m.state != "left" and not (alone and m.slots)]
-    fit = sum(not unfit_because(member, group) for member in standbys)
+    fit = sum(not (member.unfit or unfit_because(member, group)) for member in standbys)
     primary: str | Cell
     if alone:
         primary = group.slots[0].owner or Cell("nobody", BAD, bold=True)
@@ -175,6 +177,26 @@ def _group(group: types_pb2.Group) -> list[str | Cell]:
     ]
 
 
+def replication(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
+    """A table of the members that report on their replication, if there are any."""
+    rows: list[list[str | Cell]] = [
+        [
+            f"{group.name}/{member.id}",
+            Cell(one.state.name.lower(), BAD if member.unfit else ""),
+            one.sync.name.lower() if one.sync else "-",
+            str(one.timeline or "-"),
+            "-" if one.lag is None else str(one.lag),
+            "-" if one.lag_ms is None else span_ms(one.lag_ms),
+        ]
+        for group in all_groups
+        for member in group.members
+        if (one := decode_replication(member.replication))
+    ]
+    if rows:
+        yield ""
+        yield from table(["MEMBER", "REPLICATION", "SYNC", ">TIMELINE", ">LAG", ">LAG TIME"], rows)
+
+
 def state(group: types_pb2.Group) -> Cell:
     """What is special about a group, in a few words."""
     vacant = [slot for slot in group.slots if not slot.owner]
@@ -193,6 +215,8 @@ def state(group: types_pb2.Group) -> Cell:
         return Cell(f"moving to {'the best standby' if to == '*' else to}", WARN)
     if ill:
         return Cell(f"{ill[0].id}: {ill[0].detail}", WARN)
+    if unfit := [member.id for member in group.members if member.unfit]:
+        return Cell(f"unfit: {listed(unfit)}", WARN)
     if group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL:
         return Cell("manual failover")
     return Cell("ok", GOOD)

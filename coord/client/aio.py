@@ -17,9 +17,11 @@ from coord.client.records import HEALTH, Primary, Tenure
 from coord.client.session import UNCONFIRMED_MAX, LeaseKeeper
 from coord.client.stream import Nodes
 from coord.client.witness import VARIABLE, entrust, register
+from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
 from coord.ports import Chance, Clock
 from coord.system import SystemChance, SystemClock
+from coord.wire.replication import encode_replication
 
 __all__ = ["Client", "Member"]
 
@@ -178,17 +180,28 @@ class Member:
             await self._running().step_down(slot)
 
     def report(
-        self, health: str = "healthy", detail: str = "", progress: int | None = None
+        self,
+        health: str = "healthy",
+        detail: str = "",
+        progress: int | None = None,
+        *,
+        replication: Replication | None = None,
     ) -> None:
         """What goes with the heartbeats from now on: "healthy", "degraded" or "failed"; why; and
-        how far the member's data is (a WAL position, say), for choosing the next primary."""
+        how far the member's data is (a WAL position, say), for choosing the next primary.
+        A standby whose `replication` says that it does not replicate gets no clients."""
         if health not in HEALTH:
             raise InvalidArgument(f"health is one of {', '.join(HEALTH)}, not '{health}'")
-        changed = HEALTH[health] != self._report.health
-        self._report = member_pb2.Beat(health=HEALTH[health], detail=detail, progress=progress)
+        before = (self._report.health, self._report.replication.state)
+        self._report = member_pb2.Beat(
+            health=HEALTH[health],
+            detail=shorten(detail),
+            progress=progress,
+            replication=encode_replication(replication),
+        )
         if self._driver is not None:
             self._driver.report = self._report
-            if changed:
+            if before != (self._report.health, self._report.replication.state):
                 self.hurry()
 
     def hurry(self) -> None:

@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from coord.api.v1 import discovery_pb2, types_pb2
+from coord.core.replication import Replication
+from coord.wire.replication import decode_replication
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,9 @@ class MemberStatus:
     slots: tuple[int, ...] = ()
     drained: str = ""
     """Not empty: why it is kept free of slots."""
+    replication: Replication | None = None
+    unfit: str = ""
+    """Not empty: why this standby should get no clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,6 +97,8 @@ def member_status(member: types_pb2.Member) -> MemberStatus:
         progress=member.progress if member.HasField("progress") else None,
         slots=tuple(member.slots),
         drained=member.drained,
+        replication=decode_replication(member.replication),
+        unfit=member.unfit,
     )
 
 

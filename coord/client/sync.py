@@ -17,6 +17,7 @@ from coord.client import aio
 from coord.client.channel import Tls
 from coord.client.records import Change, MemberStatus, Primary, Tenure
 from coord.client.session import LeaseKeeper
+from coord.core.replication import Replication
 from coord.errors import Unavailable
 from coord.ports import Chance, Clock
 
@@ -124,12 +125,17 @@ class Member:
         self._running().run(self._member.entrust(pid))
 
     def report(
-        self, health: str = "healthy", detail: str = "", progress: int | None = None
+        self,
+        health: str = "healthy",
+        detail: str = "",
+        progress: int | None = None,
+        *,
+        replication: Replication | None = None,
     ) -> None:
         """See `coord.Member.report`."""
 
         async def tell() -> None:
-            self._member.report(health, detail, progress)
+            self._member.report(health, detail, progress, replication=replication)
 
         self._running().run(tell())
 

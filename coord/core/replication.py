@@ -6,6 +6,10 @@ once its primary is dead. It is not written to the log.
 
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import Final
+
+DETAIL_BYTES: Final = 1000
+"""Limit for each text in a heartbeat."""
 
 
 class ReplicationState(IntEnum):
@@ -46,3 +50,35 @@ class Replication:
     @property
     def replicating(self) -> bool:
         return self.state in (ReplicationState.STREAMING, ReplicationState.CATCHING_UP)
+
+    def why_unfit(self, *, has_primary: bool) -> str:
+        """Why a standby in this state should get no clients; empty: it may."""
+        if self.replicating or (self.state == ReplicationState.DISCONNECTED and not has_primary):
+            return ""
+        detail = f": {self.detail}" if self.detail else ""
+        return f"it does not replicate ({self.state.name.lower()}){detail}"
+
+    def summary(self) -> str:
+        """Such as "streaming, sync, timeline 2, lag 0"."""
+        parts = [self.state.name.lower()]
+        if self.sync:
+            parts.append(self.sync.name.lower())
+        if self.timeline:
+            parts.append(f"timeline {self.timeline}")
+        if self.lag is not None:
+            parts.append(f"lag {self.lag}")
+        if self.lag_ms:
+            parts.append(f"{self.lag_ms / 1000:.1f} s behind")
+        return ", ".join(parts)
+
+
+def shorten(detail: str) -> str:
+    """One printable line of at most DETAIL_BYTES. Cuts the middle, as the remedy comes last."""
+    encoded = detail.encode(errors="replace")
+    if len(encoded) > DETAIL_BYTES:
+        gap = b" .. "
+        half = (DETAIL_BYTES - len(gap)) // 2
+        detail = (encoded[:half] + gap + encoded[-half:]).decode(errors="ignore")
+    if detail.isprintable():
+        return detail
+    return "".join(char if char.isprintable() else " " for char in detail)

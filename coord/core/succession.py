@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from coord.core.ids import MemberId
+from coord.core.replication import Replication
 from coord.core.state import Group, GroupSpec, Session, State, Verdict, ZonePreference
 from coord.core.transfers import replicated_objection
 
@@ -25,9 +26,23 @@ class Report:
     detail: str = ""
     progress: int = -1
     """In the group's own units; -1: says nothing."""
+    replication: Replication | None = None
 
 
 UNHEARD = Report()
+
+
+def why_unfit(group: Group, report: Report) -> str:
+    """Why a standby with this report should get no clients; empty: it may."""
+    if report.health == FAILED:
+        return _failed(report)
+    if report.replication is None:
+        return ""
+    return report.replication.why_unfit(has_primary=any(slot.owner for slot in group.slots))
+
+
+def _failed(report: Report) -> str:
+    return f"it reports itself failed{': ' + report.detail if report.detail else ''}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +131,7 @@ def objection_to(state: State, spec: GroupSpec, candidate: Candidate, furthest: 
     if objection := replicated_objection(state, candidate.session, candidate.load):
         return objection
     if report.health == FAILED:
-        return f"it reports itself failed{': ' + report.detail if report.detail else ''}"
+        return _failed(report)
     if spec.max_lag and furthest >= 0:
         if report.progress >= 0 and furthest - report.progress > spec.max_lag:
             return f"lag {furthest - report.progress} > {spec.max_lag}"

@@ -17,6 +17,7 @@ from coord.core.leases import LeaseClock
 from coord.core.succession import UNHEARD, Report
 from coord.errors import InvalidArgument, TooMuch
 from coord.store.v1 import peer_pb2
+from coord.wire.replication import decode_replication, encode_replication
 
 WINDOW_SHARE = 40
 """The window is this part of the shortest lease: 25 ms for one of 1 s."""
@@ -130,6 +131,7 @@ class Gathering:
                         health=report.health,
                         detail=report.detail,
                         progress=report.progress,
+                        replication=encode_replication(report.replication),
                         sequence=sequence,
                     ),
                 )
@@ -227,6 +229,12 @@ def window_ms(shortest_lease_ms: int | None) -> int:
 
 def report_of(message: peer_pb2.Report) -> Report:
     """Most members say nothing but that they live: those share one."""
-    if message.progress == UNHEARD.progress and not (message.health or message.detail):
+    said = message.health or message.detail or message.HasField("replication")
+    if message.progress == UNHEARD.progress and not said:
         return UNHEARD
-    return Report(health=message.health, detail=message.detail, progress=message.progress)
+    return Report(
+        health=message.health,
+        detail=message.detail,
+        progress=message.progress,
+        replication=decode_replication(message.replication),
+    )

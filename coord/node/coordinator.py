@@ -24,6 +24,7 @@ from coord.node.alarm import Alarm
 from coord.node.calls import Calls, Handler
 from coord.node.effects import Capture, Effects
 from coord.node.errands import no_majority, outcome_unknown
+from coord.node.fitness import Fitness
 from coord.node.judge import Phase
 from coord.node.port import Header, MemberFacts, MemberStream
 from coord.node.replica import CHECKPOINT_TOKEN, Replica
@@ -40,6 +41,8 @@ from coord.wire.states import encode_state
 log = logging.getLogger("coord.node")
 
 REPORT_EVERY_S = 1.0
+REPORT_GAP_S = 0.1
+"""At least, between reports that are sent early."""
 NOT_BEGUN = EngineStatus(
     role=RaftRole.FOLLOWER,
     leader=None,
@@ -85,6 +88,8 @@ class Coordinator(Steering):
         self._waiters = Waiters()
         self._listeners: list[Listener] = []
         self._reports = Reports(lambda: [node.name for node in self.roster.nodes])
+        self._report_due = asyncio.Event()
+        self._fitness = Fitness(replica.judge)
         self._calls = Calls(self._send, lambda: self.leading)
         self._saving: set[asyncio.Task[None]] = set()
         self._wake = Alarm()
@@ -171,6 +176,9 @@ class Coordinator(Steering):
         if effects.events or effects.installed:
             for listener in tuple(self._listeners):
                 listener(effects.events)
+        if self._replica.judge.fitness_changed:
+            self._replica.judge.fitness_changed = False
+            self._report_due.set()
         if effects.checkpoint is not None:
             self._state_check.submit(effects.checkpoint)
         if effects.capture is not None:
@@ -198,8 +206,12 @@ class Coordinator(Steering):
 
     async def _report(self) -> None:
         while True:
+            self._report_due.clear()
             self._tell(self._others)
-            await asyncio.sleep(REPORT_EVERY_S)
+            await asyncio.sleep(REPORT_GAP_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(REPORT_EVERY_S - REPORT_GAP_S):
+                    await self._report_due.wait()
 
     def _tell(self, peers: Sequence[NodeName]) -> None:
         talk = peer_pb2.Talk(node_report=self.report())
@@ -212,6 +224,8 @@ class Coordinator(Steering):
         report.node = self.name
         report.streams = len(self._waiters.streams)
         self._state_check.describe(report)
+        if report.role == RaftRole.LEADER.value:
+            self._fitness.publish(self.state, report)
         return report
 
     def compare_state(self) -> None:
@@ -225,6 +239,7 @@ class Coordinator(Steering):
         match talk.WhichOneof("kind"):
             case "node_report":
                 self._reports.heard(peer, talk.node_report)
+                self._fitness.receive(talk.node_report)
             case "call":
                 self._calls.heard(peer, talk.call)
             case "answered":
@@ -296,6 +311,9 @@ class Coordinator(Steering):
 
     def facts(self, session: Handle) -> MemberFacts | None:
         return self._replica.judge.facts(session)
+
+    def is_unfit(self, session: Handle) -> bool:
+        return self._fitness.is_unfit(self.state, session)
 
     def note_probe(self, session: Handle, probe: Probe) -> None:
         self._replica.judge.note_probe(self.state, session, probe)

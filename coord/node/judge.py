@@ -28,7 +28,7 @@ from coord.core.nodes import FEATURE_LEVEL
 from coord.core.planner import Planner
 from coord.core.progress import OwnerProgress
 from coord.core.state import Group, Settings, State
-from coord.core.succession import UNHEARD, Probe, Report
+from coord.core.succession import UNHEARD, Probe, Report, why_unfit
 from coord.core.transfers import split
 from coord.core.view import View
 from coord.engine.port import Engine, Leadership
@@ -79,6 +79,8 @@ class Judge:
         self.phase = Phase.FOLLOWING
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
+        self.fitness_changed = False
+        """A member became fit or unfit; cleared by whoever informs the other nodes."""
         self._probes: dict[Handle, Probe] = {}
         self._progress = OwnerProgress()
         self._led_index = LogIndex(0)
@@ -215,12 +217,19 @@ class Judge:
         if known is None and report is UNHEARD:
             return  # As it is taken to be, and as most are.
         self.reports[session.handle] = report
+        group = state.groups[session.group]
+        if bool(why_unfit(group, report)) != bool(why_unfit(group, known or UNHEARD)):
+            self.fitness_changed = True
         if known is None or known.health != report.health:
             self.planner.touch(session.group)
         if report.progress != (known or UNHEARD).progress:
             self._progress.changed(session.group)
-            if state.groups[session.group].spec.max_lag:
+            if group.spec.max_lag:
                 self.planner.progressed(session.group, self._leases.now_ms)
+
+    def has_report(self, session: Handle) -> bool:
+        """Whether this node has received one since it became leader."""
+        return session in self._report_sequence
 
     def note_probe(self, state: State, session: Handle, probe: Probe) -> None:
         if self.phase is Phase.JUDGING and session in state.sessions:

@@ -124,6 +124,10 @@ class Coordinator(Protocol):
         """Complete only on the leader."""
         ...
 
+    def is_unfit(self, session: Handle) -> bool:
+        """As a standby it should get no clients. Followers learn this within a second."""
+        ...
+
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
         """Gets a command applied, through the leader, and waits until THIS node has applied it.
 

@@ -7,9 +7,10 @@ from typing import Final
 from coord.api.v1 import types_pb2
 from coord.core.ids import Handle
 from coord.core.state import Group, State
-from coord.core.succession import UNHEARD, Candidate, objection_to
+from coord.core.succession import UNHEARD, Candidate, objection_to, why_unfit
 from coord.node.port import MemberFacts
 from coord.wire.api import departed_told, length, member_told
+from coord.wire.replication import encode_replication
 
 HEALTH: Final = (
     types_pb2.HEALTH_HEALTHY,
@@ -41,6 +42,8 @@ def members_told(state: State, group: Group, facts: Facts) -> list[types_pb2.Mem
         report = known.report if known else UNHEARD
         candidate = Candidate(session=session, report=report, load=len(live.slots))
         live.ineligible = objection_to(state, group.spec, candidate, furthest)
+        if not live.slots:
+            live.unfit = why_unfit(group, report)
         told.append(live)
     told.sort(key=lambda member: (not member.slots, not member.role, member.id))
     return told
@@ -51,6 +54,8 @@ def _add(told: types_pb2.Member, known: MemberFacts) -> None:
     told.detail = known.report.detail
     if known.report.progress >= 0:
         told.progress = known.report.progress
+    if replication := encode_replication(known.report.replication):
+        told.replication.CopyFrom(types_pb2.Replication(**replication))
     told.probe = known.probe
     told.silent_for.CopyFrom(length(known.silent_ms))
     told.lease_left.CopyFrom(length(known.lease_left_ms))

@@ -4,7 +4,7 @@ Pure: from the state and what the leader knows of the members. CLI, dashboard an
 very sentences, so that nobody has to judge twice.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from coord.api.v1 import types_pb2
@@ -99,13 +99,17 @@ def _standbys(members: Sequence[types_pb2.Member]) -> list[str]:
     return []
 
 
-def _members_unwell(members: Iterable[types_pb2.Member]) -> list[str]:
+def _members_unwell(members: Sequence[types_pb2.Member]) -> list[str]:
     told = {types_pb2.HEALTH_DEGRADED: "degraded", types_pb2.HEALTH_FAILED: "failed"}
     return [
         f"{member.id} reports itself {told[member.health]}"
         f"{': ' + member.detail if member.detail else ''}"
         for member in members
         if member.health in told
+    ] + [
+        f"{member.id} is unfit: {member.unfit}"
+        for member in members
+        if member.unfit and member.health != types_pb2.HEALTH_FAILED
     ]
 
 

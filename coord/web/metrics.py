@@ -1,8 +1,8 @@
 """`/metrics` for Prometheus. Every name stands in this file, with what it means.
 
 What is replicated (groups, sessions, transitions) every node tells alike: take `max by (group)`
-over the nodes, never the sum. Lease margins only the leader knows. Counters start with the process;
-what a node replays from its journal is not counted again.
+over the nodes, never the sum. Lease margins and replication only the leader knows. Counters start
+with the process; what a node replays from its journal is not counted again.
 
 Everything is read from the node when Prometheus asks, or counted from the events of applied
 entries, so that no other room needs to know that there are metrics. The exceptions are `stale_term`
@@ -22,6 +22,7 @@ from prometheus_client.registry import Collector
 
 from coord.core.events import Event, Moved, Renewed, TakenOver
 from coord.core.ids import GroupName
+from coord.core.replication import Replication, SyncMode
 from coord.core.state import Cause, Group, Transition
 from coord.core.transfers import eligible
 from coord.engine.port import RaftRole
@@ -30,6 +31,7 @@ from coord.logqueue import stderr
 from coord.node.port import Coordinator
 from coord.web.standing import standing_of
 
+MEMBER: Final = ("group", "member")
 READ: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     # The node.
     "coord_quorum": ("1: this node has recent contact to a majority. 0: it is cut off.", ()),
@@ -55,6 +57,7 @@ READ: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     # Groups.
     "coord_sessions": ("Live members.", ("group",)),
     "coord_standbys": ("Live members that own nothing and may take over.", ("group",)),
+    "coord_standbys_unfit": ("Standbys that have failed or do not replicate.", ("group",)),
     "coord_slots": ("Slots, each of which should have a primary.", ("group",)),
     "coord_slots_without_primary": ("Slots that nobody owns.", ("group",)),
     "coord_paused": ("1: no automatic failover until an operator resumes the group.", ("group",)),
@@ -66,6 +69,12 @@ READ: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_objective_seconds": ("The failover delay that was promised.", ("group",)),
     "coord_last_failover_seconds": ("How long the newest failover took.", ("group",)),
     "coord_transitions_total": ("How often slots got another owner, and why.", ("group", "cause")),
+    # Members that report on their replication. Only the leader has these.
+    "coord_replication_state": ("1 for the member's present state.", (*MEMBER, "state")),
+    "coord_replication_sync": ("1: synchronous. 0: asynchronous.", MEMBER),
+    "coord_replication_timeline": ("PostgreSQL's timeline.", MEMBER),
+    "coord_replication_lag": ("Not applied yet: bytes of WAL, or transactions.", MEMBER),
+    "coord_replication_lag_seconds": ("The same as a time.", MEMBER),
 }
 """Name -> (meaning, labels), for what is read at the moment of asking."""
 
@@ -246,9 +255,11 @@ def _of_group(coordinator: Coordinator, group: Group) -> Iterator[Reading]:
     owners = {slot.owner for slot in group.slots}
     members = state.members.get(group.name, {}).values()
     live = [(m, state.sessions[m.session]) for m in members if m.session in state.sessions]
-    fit = [s for _, s in live if eligible(state, s)]
+    unfit = {s.handle for _, s in live if coordinator.is_unfit(s.handle)} - owners
+    fit = [s for _, s in live if eligible(state, s) and s.handle not in unfit]
     yield "coord_sessions", labels, len(live)
     yield "coord_standbys", labels, sum(s.handle not in owners for s in fit)
+    yield "coord_standbys_unfit", labels, len(unfit)
     yield "coord_slots", labels, len(group.slots)
     yield "coord_slots_without_primary", labels, sum(not slot.owner for slot in group.slots)
     yield "coord_paused", labels, group.pause is not None
@@ -271,3 +282,19 @@ def _of_group(coordinator: Coordinator, group: Group) -> Iterator[Reading]:
     margins_ms = [known.lease_left_ms for known in facts if known is not None]
     if margins_ms:
         yield "coord_lease_margin_seconds", labels, min(margins_ms) / 1000
+    for member, session in live if coordinator.leading else ():
+        if (known := coordinator.facts(session.handle)) and known.report.replication:
+            yield from _of_replication((group.name, member.id), known.report.replication)
+
+
+def _of_replication(labels: tuple[str, str], status: Replication) -> Iterator[Reading]:
+    """What is unknown has no series."""
+    yield "coord_replication_state", (*labels, status.state.name.lower()), 1
+    if status.sync:
+        yield "coord_replication_sync", labels, status.sync == SyncMode.SYNC
+    if status.timeline:
+        yield "coord_replication_timeline", labels, status.timeline
+    if status.lag is not None:
+        yield "coord_replication_lag", labels, status.lag
+    if status.lag_ms is not None:
+        yield "coord_replication_lag_seconds", labels, status.lag_ms / 1000

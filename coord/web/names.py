@@ -113,7 +113,9 @@ class Names:
         group = _group(state, ".".join(labels))
         if group is None:
             return None
-        sessions = _standbys(state, group) if role == "standby" else _primaries(state, group)
+        sessions = (
+            _standbys(self._coordinator, group) if role == "standby" else _primaries(state, group)
+        )
         places = [place for s in islice(sessions, MEMBERS_MAX) if (place := _place(s.address))]
         if wants_port:
             return _of_kind([_record(SRV, f"0 1 {p.port} {p.target}") for p in places], kind)
@@ -149,10 +151,10 @@ def _primaries(state: State, group: Group) -> Iterator[Session]:
     return (state.sessions[owner] for owner in owners_of(group) if owner in state.sessions)
 
 
-def _standbys(state: State, group: Group) -> Iterator[Session]:
-    owners = owners_of(group)
+def _standbys(coordinator: Coordinator, group: Group) -> Iterator[Session]:
+    state, owners = coordinator.state, owners_of(group)
     for member in state.members.get(group.name, {}).values():
-        if not why_no_standby(state, group, owners, member.id):
+        if not why_no_standby(coordinator, group, owners, member.id):
             yield state.sessions[member.session]
 
 

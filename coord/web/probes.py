@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 
 from coord.core.ids import NOBODY, GroupName, Handle, MemberId
-from coord.core.state import Group, Session, Slot, State
+from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from coord.node.port import Coordinator
 from coord.web.standing import standing_of
@@ -79,7 +79,7 @@ class Probes:
     async def _standby(self, request: web.Request) -> web.Response:
         group = self._group(request)
         member = MemberId(request.match_info["member"])
-        if why := why_no_standby(self._coordinator.state, group, owners_of(group), member):
+        if why := why_no_standby(self._coordinator, group, owners_of(group), member):
             raise Unavailable(why)
         return _yes(f"{member} is standby in {group.name}")
 
@@ -112,9 +112,11 @@ def owners_of(group: Group) -> frozenset[Handle]:
     return frozenset(slot.owner for slot in group.slots if slot.owner != NOBODY)
 
 
-def why_no_standby(state: State, group: Group, owners: frozenset[Handle], member: MemberId) -> str:
-    """Empty: the member is live, in service, and without a slot. Judged by what is replicated, so
-    that every node gives the same answer."""
+def why_no_standby(
+    coordinator: Coordinator, group: Group, owners: frozenset[Handle], member: MemberId
+) -> str:
+    """Empty: the member is live, fit, in service, and without a slot."""
+    state = coordinator.state
     session = state.session_of(group.name, member)
     if session is None or session.refused:
         return f"{member} is not live in {group.name}"
@@ -122,6 +124,8 @@ def why_no_standby(state: State, group: Group, owners: frozenset[Handle], member
         return f"{member} is drained"
     if session.handle in owners:
         return f"{member} is primary of {group.name}, not standby"
+    if coordinator.is_unfit(session.handle):
+        return f"{member} has failed or does not replicate; see: coordctl explain {group.name}"
     return ""
 
 

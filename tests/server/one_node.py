@@ -220,6 +220,9 @@ class OneNode:
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         return self.silent
 
+    def is_unfit(self, session: Handle) -> bool:
+        return False
+
     def facts(self, session: Handle) -> MemberFacts | None:
         if not self.leading:
             return None

@@ -61,6 +61,9 @@ class FakeNode:
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         return self.silent_ms
 
+    def is_unfit(self, session: Handle) -> bool:
+        return False
+
     def facts(self, session: Handle) -> MemberFacts | None:
         left_ms = self.leases_ms.get(session)
         return None if left_ms is None else MemberFacts(lease_left_ms=left_ms)

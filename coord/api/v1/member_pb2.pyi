@@ -124,7 +124,7 @@ class Beats(_message.Message):
     def __init__(self, beats: _Optional[_Iterable[_Union[Beat, _Mapping]]] = ...) -> None: ...
 
 class Beat(_message.Message):
-    __slots__ = ("session_id", "sequence", "health", "detail", "progress", "taken", "roles_mark")
+    __slots__ = ("session_id", "sequence", "health", "detail", "progress", "taken", "roles_mark", "replication")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     HEALTH_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +132,7 @@ class Beat(_message.Message):
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     ROLES_MARK_FIELD_NUMBER: _ClassVar[int]
+    REPLICATION_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     sequence: int
     health: _types_pb2.Health
@@ -139,7 +140,8 @@ class Beat(_message.Message):
     progress: int
     taken: _containers.RepeatedCompositeFieldContainer[SlotTerm]
     roles_mark: int
-    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., health: _Optional[_Union[_types_pb2.Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., roles_mark: _Optional[int] = ...) -> None: ...
+    replication: _types_pb2.Replication
+    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., health: _Optional[_Union[_types_pb2.Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., roles_mark: _Optional[int] = ..., replication: _Optional[_Union[_types_pb2.Replication, _Mapping]] = ...) -> None: ...
 
 class SlotTerm(_message.Message):
     __slots__ = ("slot", "term")

@@ -42,6 +42,22 @@ class ZonePreference(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ZONE_PREFERENCE_NONE: _ClassVar[ZonePreference]
     ZONE_PREFERENCE_SAME: _ClassVar[ZonePreference]
     ZONE_PREFERENCE_OTHER: _ClassVar[ZonePreference]
+
+class ReplicationState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    REPLICATION_STATE_UNSPECIFIED: _ClassVar[ReplicationState]
+    REPLICATION_STATE_STARTING: _ClassVar[ReplicationState]
+    REPLICATION_STATE_PRIMARY: _ClassVar[ReplicationState]
+    REPLICATION_STATE_STREAMING: _ClassVar[ReplicationState]
+    REPLICATION_STATE_CATCHING_UP: _ClassVar[ReplicationState]
+    REPLICATION_STATE_DISCONNECTED: _ClassVar[ReplicationState]
+    REPLICATION_STATE_STOPPED: _ClassVar[ReplicationState]
+
+class SyncMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    SYNC_MODE_UNSPECIFIED: _ClassVar[SyncMode]
+    SYNC_MODE_ASYNC: _ClassVar[SyncMode]
+    SYNC_MODE_SYNC: _ClassVar[SyncMode]
 ROLE_UNSPECIFIED: Role
 ROLE_PRIMARY: Role
 ROLE_STANDBY: Role
@@ -59,6 +75,16 @@ ZONE_PREFERENCE_UNSPECIFIED: ZonePreference
 ZONE_PREFERENCE_NONE: ZonePreference
 ZONE_PREFERENCE_SAME: ZonePreference
 ZONE_PREFERENCE_OTHER: ZonePreference
+REPLICATION_STATE_UNSPECIFIED: ReplicationState
+REPLICATION_STATE_STARTING: ReplicationState
+REPLICATION_STATE_PRIMARY: ReplicationState
+REPLICATION_STATE_STREAMING: ReplicationState
+REPLICATION_STATE_CATCHING_UP: ReplicationState
+REPLICATION_STATE_DISCONNECTED: ReplicationState
+REPLICATION_STATE_STOPPED: ReplicationState
+SYNC_MODE_UNSPECIFIED: SyncMode
+SYNC_MODE_ASYNC: SyncMode
+SYNC_MODE_SYNC: SyncMode
 
 class ResponseHeader(_message.Message):
     __slots__ = ("cluster_id", "node", "applied_index", "raft_term", "leader")
@@ -137,7 +163,7 @@ class Slot(_message.Message):
     def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible")
+    __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -169,6 +195,8 @@ class Member(_message.Message):
     WITNESSED_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
     INELIGIBLE_FIELD_NUMBER: _ClassVar[int]
+    REPLICATION_FIELD_NUMBER: _ClassVar[int]
+    UNFIT_FIELD_NUMBER: _ClassVar[int]
     id: str
     role: Role
     state: str
@@ -193,7 +221,25 @@ class Member(_message.Message):
     witnessed: bool
     probe: str
     ineligible: str
-    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: _Optional[bool] = ..., incarnation: _Optional[str] = ..., drillable: _Optional[bool] = ..., witnessed: _Optional[bool] = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ...) -> None: ...
+    replication: Replication
+    unfit: str
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: _Optional[bool] = ..., incarnation: _Optional[str] = ..., drillable: _Optional[bool] = ..., witnessed: _Optional[bool] = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ...) -> None: ...
+
+class Replication(_message.Message):
+    __slots__ = ("state", "sync", "timeline", "lag", "lag_ms", "detail")
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SYNC_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    LAG_FIELD_NUMBER: _ClassVar[int]
+    LAG_MS_FIELD_NUMBER: _ClassVar[int]
+    DETAIL_FIELD_NUMBER: _ClassVar[int]
+    state: ReplicationState
+    sync: SyncMode
+    timeline: int
+    lag: int
+    lag_ms: int
+    detail: str
+    def __init__(self, state: _Optional[_Union[ReplicationState, str]] = ..., sync: _Optional[_Union[SyncMode, str]] = ..., timeline: _Optional[int] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class Pause(_message.Message):
     __slots__ = ("reason", "actor", "since", "until")

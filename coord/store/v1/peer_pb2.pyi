@@ -189,16 +189,34 @@ class Talk(_message.Message):
     def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ...) -> None: ...
 
 class Report(_message.Message):
-    __slots__ = ("health", "detail", "progress", "sequence")
+    __slots__ = ("health", "detail", "progress", "sequence", "replication")
     HEALTH_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    REPLICATION_FIELD_NUMBER: _ClassVar[int]
     health: int
     detail: str
     progress: int
     sequence: int
-    def __init__(self, health: _Optional[int] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
+    replication: Replication
+    def __init__(self, health: _Optional[int] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., sequence: _Optional[int] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ...) -> None: ...
+
+class Replication(_message.Message):
+    __slots__ = ("state", "sync", "timeline", "lag", "lag_ms", "detail")
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SYNC_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    LAG_FIELD_NUMBER: _ClassVar[int]
+    LAG_MS_FIELD_NUMBER: _ClassVar[int]
+    DETAIL_FIELD_NUMBER: _ClassVar[int]
+    state: int
+    sync: int
+    timeline: int
+    lag: int
+    lag_ms: int
+    detail: str
+    def __init__(self, state: _Optional[int] = ..., sync: _Optional[int] = ..., timeline: _Optional[int] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class StrangeBeat(_message.Message):
     __slots__ = ("session_id", "sequence")
@@ -319,7 +337,7 @@ class Drill(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., kind: _Optional[str] = ..., duration_ms: _Optional[int] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences")
+    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit")
     NODE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -343,6 +361,7 @@ class NodeReport(_message.Message):
     ACK_MS_FIELD_NUMBER: _ClassVar[int]
     CHECKPOINTS_FIELD_NUMBER: _ClassVar[int]
     DIVERGENCES_FIELD_NUMBER: _ClassVar[int]
+    UNFIT_FIELD_NUMBER: _ClassVar[int]
     node: str
     version: str
     applied_index: int
@@ -366,7 +385,8 @@ class NodeReport(_message.Message):
     ack_ms: float
     checkpoints: _containers.RepeatedCompositeFieldContainer[Checkpoint]
     divergences: _containers.RepeatedCompositeFieldContainer[Divergence]
-    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ...) -> None: ...
+    unfit: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Checkpoint(_message.Message):
     __slots__ = ("index", "digest")

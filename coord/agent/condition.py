@@ -1,0 +1,54 @@
+"""What a member can be used for at one instant, as its own agent sees it."""
+
+from dataclasses import dataclass
+
+from coord.core.replication import Replication
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Condition:
+    leader: bool = False
+    """It holds a term, and its lease runs."""
+    serving: bool = False
+    """It is the leader, and its program has been promoted."""
+    standby: bool = False
+    """Nothing works under a term."""
+    running: bool = False
+    """The program has passed its checks."""
+    connected: bool = False
+    """The coordinator renews its lease, so `has_primary` is current."""
+    has_primary: bool = False
+    trouble: str = ""
+    replication: Replication | None = None
+    """None: the program is not a database."""
+
+    @property
+    def unfit(self) -> str:
+        """Why it should get no clients as a standby."""
+        if self.trouble or self.replication is None:
+            return self.trouble
+        return self.replication.why_unfit(has_primary=self.has_primary or not self.connected)
+
+    @property
+    def replica(self) -> bool:
+        return self.standby and self.running and not self.unfit
+
+    @property
+    def readable_offline(self) -> bool:
+        """A read-only server that reaches no coordinator. Its data may be old."""
+        if self.connected or self.trouble or self.replication is None:
+            return False
+        return self.standby and self.running and not self.replication.why_unfit(has_primary=False)
+
+    def replication_fields(self) -> dict[str, object]:
+        """For JSON."""
+        status = self.replication
+        if status is None:
+            return {}
+        return {
+            "replication": status.state.name.lower(),
+            "sync": status.sync.name.lower() if status.sync else None,
+            "timeline": status.timeline or None,
+            "lag": status.lag,
+            "lag_ms": status.lag_ms,
+        }

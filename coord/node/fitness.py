@@ -1,0 +1,41 @@
+"""Which standbys should get no clients, on every node.
+
+Only the leader has the members' reports. It sends its conclusion with each node report, so that
+`/standby` and DNS agree on all nodes without a log entry.
+"""
+
+from coord.core.ids import Handle
+from coord.core.state import State
+from coord.core.succession import UNHEARD, why_unfit
+from coord.engine.port import RaftRole
+from coord.node.judge import Judge
+from coord.store.v1 import peer_pb2
+
+
+class Fitness:
+    def __init__(self, judge: Judge) -> None:
+        self._judge = judge
+        self._unfit: frozenset[Handle] = frozenset()
+        self._raft_term = 0
+
+    def is_unfit(self, state: State, handle: Handle) -> bool:
+        """A new leader keeps its predecessor's conclusion until the member's report arrives."""
+        session = state.sessions.get(handle)
+        if session is None:
+            return False
+        if not self._judge.has_report(handle):
+            return handle in self._unfit
+        report = self._judge.reports.get(handle, UNHEARD)
+        return bool(why_unfit(state.groups[session.group], report))
+
+    def publish(self, state: State, report: peer_pb2.NodeReport) -> None:
+        """Adds the conclusion to the leader's own report."""
+        reports = self._judge.reports.items()
+        doubtful = self._unfit.union(h for h, one in reports if one.health or one.replication)
+        report.unfit.extend(h for h in doubtful if self.is_unfit(state, h))
+        self.receive(report)
+
+    def receive(self, report: peer_pb2.NodeReport) -> None:
+        if report.role == RaftRole.LEADER.value and report.raft_term >= self._raft_term:
+            self._raft_term = report.raft_term
+            self._unfit = frozenset(map(Handle, report.unfit))
