@@ -44,6 +44,7 @@ log = logging.getLogger("coord.agent")
 
 JOIN_AGAIN_S: Final = 1.0
 """Between tries to join: another agent may be this member, or the cluster may not be up yet."""
+INHERITED_MS: Final = 3000
 STATUS_POLL_S: Final = 0.25
 STARTUP_POLL_S: Final = 1.0
 STARTUP_POLL_TIMEOUT_S: Final = 5.0
@@ -77,6 +78,13 @@ class Agent:
         self._session: Inheritance | None = None
         self._bequest = held.bequest if held else None
         self._held = held
+        state = held.bequest.get("replication") if held else None
+        self._inherited = next((Replication(state=s) for s in ReplicationState if s == state), None)
+        """What the last agent reported. It stands until the driver has examined the server."""
+        self.resumed = asyncio.Event()
+        """Set when `condition` knows as much as the last agent did."""
+        if held is None:
+            self.resumed.set()
         self._member = self._new_member(held)
         self._program: Running | None = None
         self._preparing: asyncio.Future[None] | None = None
@@ -115,7 +123,7 @@ class Agent:
         if self._driver is not None:
             self._driver.on_restart = self._restart
             polling = [
-                asyncio.create_task(self._poll_status()),
+                asyncio.create_task(self._poll_status(self._driver)),
                 asyncio.create_task(self._poll_startup(self._driver)),
             ]
         try:
@@ -184,6 +192,8 @@ class Agent:
             self._do(self._supervisor.joined(self._now()))
             if held is not None and held.main is None and held.bequest["program"]["began"]:
                 self._do(self._supervisor.exited(self._now(), held.how))
+            if self._driver is None:
+                self.resumed.set()
             await stop.wait()
             log.info("leaving: the program is being stopped")
             # The lease is kept until the program has ended: nobody works meanwhile, but nobody else
@@ -298,6 +308,8 @@ class Agent:
         if self._session is not None and memo is not None:
             session, program = self._session.told(), memo.told()
             bequest = {"agent": os.getpid(), "session": session, "program": program}
+            if replication := self._replication():
+                bequest["replication"] = int(replication.state)
         if bequest != self._bequest:
             self._bequest = bequest
             self._processes.bequeath(bequest)
@@ -434,12 +446,17 @@ class Agent:
     def _replication(self) -> Replication | None:
         if self._driver is None:
             return None
-        known = self._driver.replication() if self._supervisor.phase == Phase.READY else None
+        ready = self._supervisor.phase == Phase.READY
+        known = (self._driver.replication() or self._inherited) if ready else None
         return known or Replication(state=ReplicationState.STARTING, detail=self._waiting)
 
-    async def _poll_status(self) -> None:
+    async def _poll_status(self, driver: Driver) -> None:
+        inherited_until_ms = self._now() + INHERITED_MS
         while True:
             await asyncio.sleep(STATUS_POLL_S)
+            if driver.replication() is not None or self._now() >= inherited_until_ms:
+                self._inherited = None
+                self.resumed.set()
             self._report()
 
     async def _poll_startup(self, driver: Driver) -> None:

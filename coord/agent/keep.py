@@ -9,6 +9,7 @@ import logging
 import os
 import sys
 from contextlib import AsyncExitStack
+from typing import TYPE_CHECKING
 
 from coord.agent import wards
 from coord.agent.agent import Agent
@@ -31,6 +32,9 @@ from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
 from coord.system import SystemChance, SystemClock, birth_of
 
+if TYPE_CHECKING:
+    from coord.agent.http_server import HttpServer
+
 log = logging.getLogger("coord.agent")
 
 LAST_WORD = (sys.executable, "-m", "coord.agent.last_word")
@@ -42,6 +46,8 @@ def load_roles(plan: Plan) -> None:
     """Loads what `role_of` needs. To be called before a copy of this process is left for later: by
     then, what is on the disk may be another version."""
     for one in plan.members:
+        if one.http:
+            import coord.agent.http_server
         match one.database:
             case Postgres():
                 import coord.agent.drivers.postgres.driver
@@ -81,6 +87,7 @@ class Keeper:
             endpoints=plan.endpoints, tls=plan.tls, token=plan.token or None, clock=self._clock
         )
         self._agents: dict[str, Agent] = {}
+        self._http: dict[str, HttpServer] = {}
         self._troubles: dict[str, str] = {}
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -98,6 +105,8 @@ class Keeper:
         members: list[dict[str, object]] = []
         for one in self._plan.members:
             known = self._agents[one.name].status() if one.name in self._agents else {}
+            if one.name in self._http:
+                known["http"] = self._http[one.name].state
             named = {"group": one.member.group, "member": one.member.id, "role": "none"}
             trouble = self._troubles.get(one.name)
             members.append({**named, **known, **({"trouble": trouble} if trouble else {})})
@@ -135,6 +144,7 @@ class Keeper:
             ),
         )
         held = await processes.open()
+        serving = None
         try:
             # The member's own registration, which comes through the socket, finds this one: it
             # lasts until the guardian says that the program has ended, too.
@@ -146,10 +156,17 @@ class Keeper:
             agent = self._agents[settings.name] = Agent(
                 settings, role, processes, held, company=self._company, clock=clock
             )
+            if settings.http:
+                from coord.agent.http_server import HttpServer
+
+                http = self._http[settings.name] = HttpServer(settings.http, agent)
+                serving = asyncio.create_task(http.run())
             await agent.run(stop)
             self._witness.forget(own)
             processes.set_epitaph(None)
         finally:
+            if serving is not None:
+                serving.cancel()
             processes.bequeath(None)
             processes.close()
 

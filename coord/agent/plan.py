@@ -121,6 +121,7 @@ def _compare(tables: Sequence[Table], found: Sequence[Settings]) -> None:
     addresses: dict[str, str] = {}
     data: dict[Path, str] = {}
     groups: dict[str, str] = {}
+    ports: dict[tuple[str, int], str] = {}
     for table, one in zip(tables, found, strict=True):
         identity = one.member
         if not one.program.command:
@@ -138,6 +139,8 @@ def _compare(tables: Sequence[Table], found: Sequence[Settings]) -> None:
         if one.database is not None and one.database.data in data:
             other = data[one.database.data]
             table.wrong("address", f"{one.database.data} is the data folder of {other}, too")
+        if one.http and (other := ports.setdefault(one.http, one.name)) != one.name:
+            table.wrong("http", f"{other} listens there, too; give each member its own port")
         names.add(one.name)
         groups.setdefault(identity.group, one.name)
         addresses.setdefault(identity.address, one.name)

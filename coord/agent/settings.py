@@ -130,6 +130,8 @@ class Settings:
     """The agent's, where processes register with their witness."""
     database: Postgres | Mariadb | Mysql | None = None
     """The program is a server that the agent knows how to keep."""
+    http: tuple[str, int] | None = None
+    """Host and port of its endpoint for load balancers."""
     shared: bool = False
     """The agent may have other members, too."""
 
@@ -179,8 +181,23 @@ def read_member(
         state=state,
         socket=socket,
         database=database,
+        http=_http(sections, has_program=bool(program.command)),
         shared=sections is table,
     )
+
+
+def _http(sections: Table, *, has_program: bool) -> tuple[str, int] | None:
+    if "http" not in sections:
+        return None
+    table = sections.table("http")
+    host, _, port = table.text("listen").rpartition(":")
+    table.finish()
+    if not (host and "/" not in host and port.isdecimal() and 0 < int(port) < 65_536):
+        table.wrong("listen", "must be host:port", 'such as "10.0.0.1:8008" or "*:8008"')
+        return None
+    if not has_program:
+        table.doubtful("listen", "is not used: the agent has no program")
+    return host.strip("[]"), int(port)
 
 
 def _identity(

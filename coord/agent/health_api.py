@@ -1,0 +1,82 @@
+"""The paths of the agent's HTTP endpoint. They follow Patroni's health checks."""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from coord.agent.condition import Condition
+from coord.core.replication import SyncMode
+from coord.errors import InvalidArgument, NotFound
+
+UNITS: Final = {"": 1, "b": 1, "kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30, "tb": 1 << 40}
+READINESS_LAG: Final = 1 << 20
+"""Patroni's default."""
+_SIZE: Final = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?) *([a-z]*)")
+
+
+def passes(path: str, query: Mapping[str, str], condition: Condition) -> bool:
+    """Whether the answer is 200. Raises NotFound, InvalidArgument."""
+    status, primary = condition.replication, condition.serving
+    matches = _matches(query, condition)
+    replica = condition.replica and matches
+    sync = status is not None and status.sync == SyncMode.SYNC
+    match path.strip("/"):
+        case "" | "primary" | "master" | "read-write":
+            return primary
+        case "leader":
+            return condition.leader
+        case "replica" | "standby":
+            return replica
+        case "read-only":
+            return primary or replica or (condition.readable_offline and matches)
+        case "sync" | "synchronous":
+            return replica and sync
+        case "async" | "asynchronous":
+            return replica and not sync
+        case "read-only-sync" | "read-only-synchronous":
+            return primary or (replica and sync)
+        case "read-only-quorum":
+            return primary
+        case "quorum" | "standby-leader" | "standby_leader":
+            return False  # coord has neither quorum commit nor standby clusters.
+        case "health":
+            return condition.running
+        case "liveness" | "patroni":
+            return True
+        case "readiness":
+            if primary or status is None:
+                return primary or replica
+            near = "lag" in query or (status.lag or 0) <= READINESS_LAG
+            return replica and status.replicating and near
+    raise NotFound("unknown path; try /primary, /replica, /read-only or /health")
+
+
+def document(condition: Condition) -> dict[str, object]:
+    """The body of a GET. It has no error texts, because anybody may ask."""
+    fields = condition.replication_fields()
+    if fields:
+        fields["replication_state"] = fields.pop("replication")
+    return {
+        "state": "running" if condition.running else "stopped",
+        "role": "primary" if condition.serving else "replica",
+        **fields,
+    }
+
+
+def _matches(query: Mapping[str, str], condition: Condition) -> bool:
+    """Whether a standby meets the query's conditions. What is unknown meets none."""
+    status = condition.replication
+    if "lag" in query:
+        limit = _parse_lag(query["lag"])
+        if status is None or status.lag is None or status.lag > limit:
+            return False
+    state = status.state.name.lower() if status else ""
+    tagged = any(name.startswith("tag_") for name in query)
+    return query.get("replication_state", state) == state and not tagged
+
+
+def _parse_lag(text: str) -> float:
+    found = _SIZE.fullmatch(text.strip().lower())
+    if found is None or found[2] not in UNITS:
+        raise InvalidArgument("lag must be a number, optionally with B, kB, MB, GB or TB")
+    return float(found[1]) * UNITS[found[2]]

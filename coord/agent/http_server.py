@@ -1,0 +1,89 @@
+"""A member's HTTP port for load balancers. `health_api` decides the answers."""
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Final
+
+from aiohttp import web
+
+from coord.agent.agent import Agent
+from coord.agent.health_api import document, passes
+from coord.errors import InvalidArgument, NotFound
+
+log = logging.getLogger("coord.agent")
+_protocol_log = logging.Logger("coord.agent.http", logging.CRITICAL)
+"""aiohttp would log a traceback for each malformed request."""
+
+CONNECTIONS_MAX: Final = 128
+"""One more closes the oldest, so idle clients cannot lock a load balancer out."""
+BACKLOG: Final = 64
+BIND_RETRY_S: Final = 1.0
+RESUME_S: Final = 1.0
+"""How long a request waits for an agent that has just replaced another."""
+METHODS: Final = ("GET", "HEAD", "OPTIONS")
+
+
+class HttpServer:
+    def __init__(self, address: tuple[str, int], agent: Agent) -> None:
+        self._address = address
+        self._agent = agent
+        self._http = web.Server(self._handle, access_log=None, logger=_protocol_log)
+        self.state = ""
+        """For `coord-agent status`."""
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        listener = await self._listen()
+        try:
+            await asyncio.Future()
+        finally:
+            listener.close()
+            for connection in self._http.connections:
+                connection.force_close()
+
+    async def _listen(self) -> asyncio.Server:
+        """Retries, because a port that is in use is no reason to stop a database."""
+        host, port = self._address
+        while True:
+            try:
+                listener = await asyncio.get_running_loop().create_server(
+                    self._accept, None if host == "*" else host, port, backlog=BACKLOG
+                )
+            except (OSError, UnicodeError) as error:
+                state = f"cannot listen on {host}:{port}: {error}"
+                if state != self.state:
+                    self.state = state
+                    log.error("%s. Free the port or change [http] listen; retrying", state)
+                await asyncio.sleep(BIND_RETRY_S)
+            else:
+                self.state = f"{host}:{port}"
+                return listener
+
+    def _accept(self) -> asyncio.BaseProtocol:
+        for connection in self._http.connections[: 1 - CONNECTIONS_MAX]:
+            connection.force_close()
+        return self._http()
+
+    async def _handle(self, request: web.BaseRequest) -> web.Response:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RESUME_S):
+                await self._agent.resumed.wait()
+        response = self._respond(request)
+        response.headers["Cache-Control"] = "no-store"
+        response.force_close()
+        return response
+
+    def _respond(self, request: web.BaseRequest) -> web.Response:
+        if request.method not in METHODS:
+            text = "this endpoint is read-only; use coordctl to make changes\n"
+            return web.Response(status=405, text=text, headers={"Allow": ", ".join(METHODS)})
+        condition = self._agent.condition()
+        try:
+            status = 200 if passes(request.path, request.query, condition) else 503
+        except (NotFound, InvalidArgument) as error:
+            status = 404 if isinstance(error, NotFound) else 400
+            return web.Response(status=status, text=f"{error.message}\n")
+        if request.method != "GET":
+            return web.Response(status=status)
+        return web.json_response(document(condition), status=status)
