@@ -41,6 +41,9 @@ if TYPE_CHECKING:
     from coord.client.records import Primary as Primary
     from coord.client.records import Tenure as Tenure
     from coord.core.keys import slot_for as slot_for
+    from coord.core.replication import Replication as Replication
+    from coord.core.replication import ReplicationState as ReplicationState
+    from coord.core.replication import SyncMode as SyncMode
 
 _HOMES = {
     "Change": "coord.client.records",
@@ -49,6 +52,9 @@ _HOMES = {
     "Member": "coord.client.aio",
     "MemberStatus": "coord.client.records",
     "Primary": "coord.client.records",
+    "Replication": "coord.core.replication",
+    "ReplicationState": "coord.core.replication",
+    "SyncMode": "coord.core.replication",
     "Tenure": "coord.client.records",
     "Tls": "coord.client.channel",
     "slot_for": "coord.core.keys",

@@ -116,6 +116,13 @@ def _take_leases(group: types_pb2.Group) -> dict[str, list[int | None]]:
                 member.silent_for.ToMilliseconds(),
                 member.progress if member.HasField("progress") else None,
             ]
+            if member.HasField("replication"):
+                status = member.replication
+                for name in ("lag", "lag_ms"):
+                    leases[member.id].append(
+                        getattr(status, name) if status.HasField(name) else None
+                    )
+                    status.ClearField(name)
         member.ClearField("lease_left")
         member.ClearField("silent_for")
         member.ClearField("progress")

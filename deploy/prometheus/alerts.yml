@@ -35,6 +35,14 @@ groups:
           summary: "coord node {{ $labels.node }} is not heard"
           description: "The cluster works, but survives fewer failures. Look at the node's log."
 
+      - alert: CoordStandbyUnfit
+        expr: max by (job, group) (coord_standbys_unfit and on (job, instance) coord_quorum == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A standby of {{ $labels.group }} has failed or does not replicate"
+          description: "It gets no clients. For the cause, run: coordctl explain {{ $labels.group }}"
+
       - alert: CoordNoStandby
         expr: max by (job, group) (coord_standbys and on (job, instance) coord_quorum == 1) == 0 and max by (job, group) (coord_slots) == 1
         for: 2m

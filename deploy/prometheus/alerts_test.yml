@@ -101,3 +101,18 @@ tests:
             exp_annotations:
               summary: Heartbeats wait 995ms for their acknowledgement
               description: "A third of the shortest lease is gone before a primary may go on. The nodes are overloaded, or the lease is too short for them: coordctl status"
+
+  - name: a standby that stays unfit raises an alert, one that recovers does not
+    interval: 1m
+    input_series:
+      - {series: 'coord_quorum{job="coord", instance="n1"}', values: "1x10"}
+      - {series: 'coord_standbys_unfit{job="coord", instance="n1", group="orders"}', values: "1x10"}
+      - {series: 'coord_standbys_unfit{job="coord", instance="n1", group="mail"}', values: "1x3 0x6"}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: CoordStandbyUnfit
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coord, group: orders}
+            exp_annotations:
+              summary: A standby of orders has failed or does not replicate
+              description: "It gets no clients. For the cause, run: coordctl explain orders"

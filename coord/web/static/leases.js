@@ -1,7 +1,7 @@
 // Leases, running down live.
 
 import { certain, known } from "./cluster.js";
-import { html, ms } from "./elements.js";
+import { html, ms, span } from "./elements.js";
 
 const LOW = 0.34; // Two heartbeats in a row are late: members send one every third of a lease.
 
@@ -21,7 +21,21 @@ function leftMs({ group, member, ms: length }) {
   return Math.max(least, left - (performance.now() - known.at));
 }
 
+// A standby's lag, which arrives with the leases; also set by `countDown`.
+export const lag = (group, member) =>
+  html("span.dim.lag", { "data-group": group.name, "data-member": member.id });
+
+function lagText({ group, member }) {
+  const [units = null, timeMs] = known.head.leases[group]?.[member]?.slice(3) ?? [];
+  if (!certain()) return "lag unknown";
+  const time = timeMs ? `, ${span(timeMs)} behind` : "";
+  return `lag ${units?.toLocaleString("en") ?? "unknown"}${time}`;
+}
+
 export function countDown() {
+  for (const element of document.querySelectorAll(".lag")) {
+    element.textContent = lagText(element.dataset);
+  }
   for (const element of document.querySelectorAll(".lease")) {
     const left = leftMs(element.dataset);
     const part = left === null ? 0 : Math.min(1, left / Number(element.dataset.ms || 1));

@@ -3,7 +3,7 @@
 import { groupActions, memberActions } from "./actions.js";
 import { known, live, newestFailover, owners, sentenceOf, stateOf, vacant } from "./cluster.js";
 import { html, mark, ms, plural, present, span, warnings, when } from "./elements.js";
-import { countDown, lease } from "./leases.js";
+import { countDown, lag, lease } from "./leases.js";
 import { ask, me } from "./session.js";
 
 export class Row {
@@ -62,7 +62,8 @@ export class Row {
     // That each slot has its owner, the table says.
     const asUsual = /, slot \d+: .* is primary under term /;
     const news = group.spec.slots > 1 ? told.summary.filter((one) => !asUsual.test(one)) : told.summary;
-    this.why.textContent = news.filter((one) => !/^\.\.\. and \d+ more/.test(one)).join(" ");
+    const inTable = /^(\.\.\. and \d+ more|\S+: replication state )/;
+    this.why.textContent = news.filter((one) => !inTable.test(one)).join(" ");
     // What is the same stays as it is: somebody may be copying from it.
     const newest = newestFailover(group);
     const { verdicts, successor } = told;
@@ -118,7 +119,12 @@ function memberTable(group, told) {
   let last = "If the primary fails";
   if (group.spec.slots > 1) last = "Health";
   else if (vacant(group).length) last = "Fit to take over";
-  const titles = present(["Member", "Role", "Lease left", "Zone", last, me.may.length > 0 && ""]);
+  const titles = present([
+    ...["Member", "Role", "Lease left", "Zone"],
+    replicates(group) && "Replication",
+    last,
+    me.may.length > 0 && "",
+  ]);
   const table = html(
     "table",
     html(
@@ -157,6 +163,7 @@ function memberRow(group, member, told) {
     ),
     html("td", !away && lease(group, member)),
     html("td", [member.zone, member.region].filter(Boolean).join(", ")),
+    replicates(group) && html("td", member.replication && replication(group, member)),
     html(
       "td",
       health(member),
@@ -173,7 +180,22 @@ function roleOf(group, member) {
   return { left: "Left", lost: "Lost" }[member.state] ?? "Standby";
 }
 
+const replicates = (group) => group.members.some((member) => member.replication);
+
+function replication(group, member) {
+  const { state, sync, timeline } = member.replication;
+  const mode = { SYNC_MODE_SYNC: "sync", SYNC_MODE_ASYNC: "async" }[sync];
+  return [
+    state.replace("REPLICATION_STATE_", "").replace("_", " ").toLowerCase(),
+    html("span.dim", [mode, timeline && `timeline ${timeline}`].filter(Boolean).join(", ")),
+    member.slots.length === 0 && lag(group, member),
+  ];
+}
+
 function health(member) {
+  if (member.unfit && member.health !== "HEALTH_FAILED") {
+    return html("span.health", mark("bad"), "unfit");
+  }
   const [state, word] = {
     HEALTH_DEGRADED: ["warn", "degraded"],
     HEALTH_FAILED: ["bad", "failed"],
@@ -185,7 +207,7 @@ function health(member) {
 function verdict(member, told) {
   const found = told.verdicts.find((one) => one.member === member.id);
   if (!found) return null;
-  const next = member.id === told.successor && html("strong", "Takes over");
+  const next = !member.unfit && member.id === told.successor && html("strong", "Takes over");
   return [next || (found.accepted && "Fit"), html("span.dim", found.reason)];
 }
 
