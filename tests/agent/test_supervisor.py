@@ -323,3 +323,62 @@ def test_whatever_happens_nothing_works_past_its_fuse_nor_after_the_slot_moved(s
             assert stage.fuse < lease_end
         if stage.alive and not always:
             assert stage.fuse is not None
+
+
+def test_a_demotion_is_completed_when_the_lease_is_renewed_meanwhile():
+    stage = primary(turns=frozenset({Turn.PROMOTE, Turn.DEMOTE}))
+    for _ in range(2):
+        assert stage.wait(LEASE_MS * 3 // 4) == [Tell(Turn.DEMOTE, FIRST)]
+        stage.renew()
+        assert stage.do("told", True) == [Tell(Turn.PROMOTE, FIRST)]
+        stage.do("told", True)
+
+
+def test_serving_ends_by_the_clock_without_a_tick():
+    stage = primary()
+    assert stage.supervisor.serves(stage.now)
+    assert not stage.supervisor.serves(stage.now + LEASE_MS * 3 // 4)
+
+
+def test_a_promotion_that_waits_for_the_coordinator_keeps_the_role():
+    stage = Stage(turns=frozenset({Turn.PROMOTE}), restarts=0)
+    stage.do("started")
+    stage.renew()
+    stage.do("promoted", FIRST)
+    for _ in range(10):
+        assert stage.do("told", False, "no node answers", retry=True) == []
+        stage.renew()
+        assert stage.wait(500) == [Tell(Turn.PROMOTE, FIRST)]
+    stage.do("told", True)
+    assert stage.supervisor.role == "primary"
+
+
+def test_retries_and_requested_restarts_use_no_budget_and_are_paced():
+    stage = Stage(restarts=0)
+    for _ in range(10):
+        stage.alive = False
+        assert stage.do("exited", "no node answers", retry=True) == []
+        assert stage.wait(500) == [Start(None)]
+        stage.do("started")
+        assert stage.do("restart", "to rewind") == [Stop("to rewind")]
+        assert stage.exit() == []
+        assert stage.wait(500) == [Start(None)]
+    assert not any(isinstance(action, Report) for action in stage.done)
+
+
+def test_the_start_timeout_counts_from_the_last_progress():
+    stage = Stage(checks={"login": CheckRule()}, start_timeout_ms=1000)
+    stage.do("started")
+    for _ in range(10):
+        assert stage.wait(900) == []
+        stage.do("progressed")
+    assert stage.supervisor.wake_at(stage.now) == stage.now + 1000
+    assert isinstance(stage.wait(1000)[0], Stop)
+
+
+def test_a_server_started_before_joining_follows_nobody_and_stops_if_refused():
+    supervisor = Supervisor(Rules(turns=frozenset(Turn)))
+    assert supervisor.join_failed(1, refused=False) == [Start(None)]
+    assert supervisor.started(2) == []
+    assert isinstance(supervisor.join_failed(3, refused=True)[0], Stop)
+    assert supervisor.exited(4, "exit code 0") == []

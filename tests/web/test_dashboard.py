@@ -202,3 +202,19 @@ async def test_what_the_node_refuses_is_told_before_it_is_done(serving: Any, chr
         await page.until("document.querySelector('.refusal') !== null")
         assert "the standby is not fit" in await page.text(".refusal")
         assert await page.ask("document.querySelector('.go').disabled")
+
+
+async def test_replication_is_shown_and_its_lag_stays_current(serving, chromium):
+    def orders(lag):
+        stopped = {"state": "REPLICATION_STATE_STOPPED", "sync": 2, "timeline": 3, "lag": lag}
+        standby = member("db-2", replication=stopped, unfit="it does not replicate")
+        return group("orders", member("db-1", 0), standby)
+
+    async with serving() as port, tab(chromium) as page:
+        port.api.show(orders(4096))
+        await look(page, port)
+        await page.until("document.body.innerText.includes('lag 4,096')")
+        for text in ("stopped", "sync, timeline 3", "unfit"):
+            assert text in await page.text("tbody")
+        port.api.show(orders(8192))
+        await page.until("document.body.innerText.includes('lag 8,192')")
