@@ -1,27 +1,63 @@
-"""[postgres] in agent.toml: where a member's server lives, and how it is copied."""
+"""The [postgres] table of agent.toml."""
 
-import shutil
+import os
+import pwd
+from contextlib import suppress
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.database import Database, read_database
+from coord.agent.drivers.postgres.binaries import OLDEST, data_version, find_programs
+from coord.agent.drivers.postgres.conf_syntax import parse_option
+from coord.agent.drivers.postgres.parameters import MANAGED
 from coord.config.reading import Table
 
-VERSIONS: Final = "/usr/lib/postgresql"
-"""Where Debian keeps the programs of each version."""
-OLDEST: Final = 13
-"""The first that follows another primary without a restart, and rewinds after a crash by itself."""
+SSL_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+"""From weakest to strongest."""
+SSL_FILES: Final = ("sslrootcert", "sslcrl", "sslcert", "sslkey")
+REDIRECTING_VARIABLES: Final = ("PGHOSTADDR", "PGSERVICE", "PGTARGETSESSIONATTRS", "PGOPTIONS")
+"""libpq applies these even to a connection string that names host, port and user."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Postgres(Database):
     access: tuple[str, ...] = ()
-    """Lines of pg_hba.conf, which is written anew with them; none: the file is left alone."""
+    """Lines that replace pg_hba.conf; none: the file is left alone."""
+    config_file: Path | None = None
+    """The user's postgresql.conf; None: see `Configuration.find`."""
+    tls: tuple[tuple[str, str], ...] = ()
+    """libpq's TLS parameters, for the agent, replication, cloning and rewinding."""
+    upgraded_from: str = ""
+    """The system identifier before pg_upgrade: permits these data to replace that database."""
+    match_version: bool = False
+    """`programs` was not configured, so the data directory's version selects the binaries."""
+
+    @property
+    def parameters(self) -> dict[str, str]:
+        """`options` by name, without those that the agent manages."""
+        parsed = map(parse_option, self.options)
+        return {name: value for name, value in parsed if name not in MANAGED}
+
+    def program(self, name: str) -> Path:
+        """Looked up each time, because a clone can bring data of another version."""
+        version = data_version(self.data) if self.match_version else None
+        return ((find_programs(version) if version else None) or self.programs) / name
+
+    def as_account(self, argv: tuple[str, ...]) -> tuple[str, ...]:
+        """Also sets the account's environment. libpq looks for a client certificate under HOME,
+        and gives up on TLS if it may not look there."""
+        environment = [part for name in REDIRECTING_VARIABLES for part in ("-u", name)]
+        if os.geteuid() == 0 or not os.access(os.environ.get("HOME", ""), os.X_OK):
+            with suppress(KeyError):  # A container may run under a uid without a passwd entry.
+                user = pwd.getpwnam(self.account) if self.account else pwd.getpwuid(os.geteuid())
+                name = user.pw_name
+                environment += (f"HOME={user.pw_dir}", f"USER={name}", f"LOGNAME={name}")
+        return ("env", *environment, *Database.as_account(self, argv))
 
     def ready(self) -> tuple[str, ...]:
-        """A command that succeeds where the server answers."""
+        """A command that succeeds if the server accepts connections."""
         where = ("-h", self.host, "-p", str(self.port), "-t", "2")
         return (str(self.programs / "pg_isready"), "-q", *where)
 
@@ -30,16 +66,54 @@ def read_postgres(table: Table, address: str, folder: Path) -> Postgres:
     """See `read_database`."""
     if find_spec("psycopg") is None:
         table.wrong("data", "the agent needs psycopg for this", "pip install 'psycopg[binary]'")
+    common = read_database(table, address, folder, "postgres")
     settings = Postgres(
-        **read_database(table, address, folder, "postgres"),
-        programs=_programs(table),
+        **common,
+        programs=_read_programs(table),
+        match_version="programs" not in table,
         access=table.texts("access"),
+        config_file=_read_path(table, "config_file", folder),
+        tls=_read_tls(table, folder),
+        upgraded_from=table.text("upgraded_from"),
     )
+    if settings.upgraded_from and not settings.upgraded_from.isdecimal():
+        table.wrong("upgraded_from", "must be the old system identifier, from pg_controldata")
+    _check_options(table, settings.options)
     table.finish()
     return settings
 
 
-def _programs(table: Table) -> Path:
+def _check_options(table: Table, options: tuple[str, ...]) -> None:
+    for option in options:
+        try:
+            name, _ = parse_option(option)
+        except ValueError as error:
+            table.wrong("options", f"{option!r} {error}", "write it as in postgresql.conf")
+            continue
+        if name in MANAGED or name in ("port", "listen_addresses", "data_directory"):
+            table.doubtful("options", f"{name} is ignored, because the agent sets it", "remove it")
+
+
+def _read_path(table: Table, key: str, folder: Path) -> Path | None:
+    name = table.text(key)
+    if name and not os.path.isfile(folder / name):
+        table.wrong(key, f"there is no file {folder / name}")
+    return (folder / name).absolute() if name else None
+
+
+def _read_tls(table: Table, folder: Path) -> tuple[tuple[str, str], ...]:
+    found = {key: str(path) for key in SSL_FILES if (path := _read_path(table, key, folder))}
+    if ("sslcert" in found) != ("sslkey" in found):
+        table.wrong("sslcert" if "sslcert" in found else "sslkey", "set both sslcert and sslkey")
+    implied = "verify-full" if "sslrootcert" in found else "require" if found else ""
+    if mode := table.text("sslmode", implied):
+        found["sslmode"] = mode
+        if mode not in SSL_MODES:
+            table.wrong("sslmode", f"must be one of {', '.join(SSL_MODES)}")
+    return tuple(found.items())
+
+
+def _read_programs(table: Table) -> Path:
     named = table.text("programs")
     folder = Path(named) if named else newest_programs()
     if folder is None or not (folder / "postgres").exists():
@@ -52,11 +126,5 @@ def _programs(table: Table) -> Path:
 
 
 def newest_programs() -> Path | None:
-    """The folder with the newest server's programs that is found on this machine."""
-    kept = Path(VERSIONS)
-    known = [one for one in kept.iterdir() if one.name.isdigit()] if kept.is_dir() else []
-    known = [one for one in known if (one / "bin/initdb").exists()]
-    if known:
-        return max(known, key=lambda one: int(one.name)) / "bin"
-    on_path = shutil.which("initdb")
-    return Path(on_path).parent if on_path else None
+    """The directory with the newest server binaries on this machine."""
+    return find_programs()

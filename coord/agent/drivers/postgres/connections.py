@@ -1,0 +1,106 @@
+"""Connection strings and connections to the group's servers, and the TLS policy for both.
+
+libpq's default, sslmode=prefer, retries in plain text after any failure over TLS. Unless the user
+has chosen a mode, TLS is therefore required of every server that offers it, and of all other
+members' servers if this one has ssl = on.
+"""
+
+import os
+from typing import Any, Final
+
+import psycopg
+from psycopg.conninfo import make_conninfo
+
+from coord.agent.drivers.postgres.conf_syntax import is_true
+from coord.agent.drivers.postgres.configuration import Configuration
+from coord.agent.drivers.postgres.settings import Postgres
+from coord.errors import Unavailable
+
+CONNECT_S: Final = 3
+SESSION_OPTIONS: Final = (
+    # The agent's own writes must not wait for standbys that it is about to configure.
+    "-c synchronous_commit=local -c jit=off -c statement_timeout=0 "
+    "-c default_transaction_read_only=off"
+)
+NO_TLS: Final = "server does not support SSL"
+
+
+class Connector:
+    """Addresses are host:port."""
+
+    def __init__(self, settings: Postgres) -> None:
+        self._settings = settings
+        self.local = f"{settings.host}:{settings.port}"
+        self._offering_tls: set[str] = set()
+
+    def _fixed_mode(self, address: str) -> str:
+        """The sslmode; empty if it depends on what the server offers."""
+        if mode := dict(self._settings.tls).get("sslmode") or os.environ.get("PGSSLMODE"):
+            return mode
+        if address == self.local:  # It may not have loaded a new ssl = on yet.
+            return ""
+        ssl = Configuration(self._settings).configured().get("ssl", "off")
+        return "require" if is_true(ssl) else ""
+
+    def conninfo(self, address: str, **overrides: str) -> str:
+        """An empty override removes the parameter."""
+        host, _, port = address.rpartition(":")
+        offered = "require" if address in self._offering_tls else ""
+        values = {
+            "host": host.strip("[]"),
+            "port": port,
+            "user": self._settings.role,
+            "password": self._settings.password,
+            "connect_timeout": str(CONNECT_S),
+            **dict(self._settings.tls),
+            "sslmode": overrides.get("sslmode") or self._fixed_mode(address) or offered,
+            **overrides,
+        }
+        return make_conninfo("", **{name: value for name, value in values.items() if value})
+
+    async def connect(self, address: str, **overrides: str) -> psycopg.AsyncConnection[Any]:
+        """Raises Unavailable with libpq's message."""
+        if mode := self._fixed_mode(address):
+            return await self._connect(address, sslmode=mode, **overrides)
+        try:
+            connection = await self._connect(address, sslmode="require", **overrides)
+        except Unavailable as error:
+            if NO_TLS not in error.message:
+                raise
+            self._offering_tls.discard(address)
+            return await self._connect(address, sslmode="disable", **overrides)
+        self._offering_tls.add(address)
+        return connection
+
+    async def _connect(self, address: str, **overrides: str) -> psycopg.AsyncConnection[Any]:
+        values = {"dbname": "postgres", "options": SESSION_OPTIONS, "target_session_attrs": "any"}
+        has_certificate = "sslcert" in dict(self._settings.tls) or "PGSSLCERT" in os.environ
+        if not has_certificate and not os.access(os.path.expanduser("~"), os.X_OK):  # noqa: ASYNC240
+            # libpq accepts a missing client certificate, but not an inaccessible HOME.
+            values["sslcert"] = f"{os.devnull}/none"
+        try:
+            return await psycopg.AsyncConnection.connect(
+                self.conninfo(address, **values | overrides), autocommit=True
+            )
+        except psycopg.Error as error:
+            hint = "; set ssl = on there, or [postgres] sslmode here" * (NO_TLS in str(error))
+            raise Unavailable(f"{address}: {one_line(error)}{hint}") from None
+
+    async def query(self, address: str, query: str, *values: object) -> list[Any]:
+        """Runs one query on a new connection. Raises Unavailable."""
+        connection = await self.connect(address)
+        try:
+            return await rows(connection, query, *values)
+        except psycopg.Error as error:
+            raise Unavailable(f"{address}: {one_line(error)}") from None
+        finally:
+            await connection.close()
+
+
+async def rows(connection: psycopg.AsyncConnection[Any], query: str, *values: object) -> list[Any]:
+    cursor = await connection.execute(query, values or None)
+    return await cursor.fetchall() if cursor.description else []
+
+
+def one_line(error: object) -> str:
+    return " ".join(str(error).split())
