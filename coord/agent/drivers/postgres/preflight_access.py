@@ -1,0 +1,148 @@
+"""The part of `coord-agent check` that asks whether agents and standbys will be able to log in."""
+
+import asyncio
+import os
+import re
+import struct
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from coord.agent.drivers.postgres import hba
+from coord.agent.drivers.postgres.adoption import upstream_of
+from coord.agent.drivers.postgres.conf_syntax import is_true, read_text
+from coord.agent.drivers.postgres.configuration import Configuration
+from coord.agent.drivers.postgres.connections import Connector
+from coord.agent.drivers.postgres.files import server_can_read
+from coord.agent.drivers.postgres.settings import SSL_FILES, SSL_MODES, Postgres
+from coord.agent.findings import Finding
+from coord.errors import Unavailable
+
+QUERY_TIMEOUT_S: Final = 10
+PG_AUTHID: Final = 1260
+LOGIN: Final = """
+SELECT current_setting('is_superuser')::bool,
+    array(SELECT host(client_addr) FROM pg_stat_replication WHERE client_addr IS NOT NULL
+        AND pid NOT IN (SELECT coalesce(active_pid, 0) FROM pg_replication_slots
+            WHERE slot_type = 'logical'))"""
+
+
+def _role_remedy(settings: Postgres) -> str:
+    return (
+        f"on the primary, run CREATE ROLE (or ALTER ROLE) {settings.role} SUPERUSER LOGIN PASSWORD "
+        f"'...' with the password in password_file"
+    )
+
+
+async def check_login(settings: Postgres, port: int) -> tuple[list[Finding], list[str]]:
+    """Logs in to the running server. Also returns the addresses of its standbys."""
+    try:
+        async with asyncio.timeout(QUERY_TIMEOUT_S):
+            ((superuser, standbys),) = await Connector(settings).query(
+                f"{settings.host}:{port}", LOGIN
+            )
+    except TimeoutError:
+        return [Finding("the running server does not answer queries", fatal=False)], []
+    except Unavailable as error:
+        message = f"cannot log in as {settings.role}: {error.message}"
+        if re.search(r'authentication failed|role "', error.message):
+            return [Finding(f"{message}; {_role_remedy(settings)}")], []
+        # The agent's `listen`, `access` and `options` may remove other causes.
+        return [Finding(message, fatal="certificate" in error.message)], []
+    if not superuser:
+        return [Finding(f"{settings.role} is not a superuser: {_role_remedy(settings)}")], []
+    return [], standbys
+
+
+def check_stored_role(settings: Postgres, *, complete: bool) -> Iterator[Finding]:
+    """Searches pg_authid's file of a stopped server. Deleted rows match too, so only absence is
+    evidence, and proof only if the files are `complete`: no WAL remains to be replayed."""
+    with suppress(OSError, KeyError, struct.error):
+        mapping = (settings.data / "global/pg_filenode.map").read_bytes()
+        (count,) = struct.unpack_from("=i", mapping, 4)
+        filenode = dict(struct.iter_unpack("=II", mapping[8 : 8 + 8 * count]))[PG_AUTHID]
+        # rolname, rolsuper, three other flags, rolcanlogin
+        row = re.escape(settings.role.encode().ljust(64, b"\0")) + rb"\x01...\x01"
+        if not re.search(row, (settings.data / f"global/{filenode}").read_bytes()):
+            yield Finding(
+                f"found no superuser {settings.role} that can log in: {_role_remedy(settings)}",
+                fatal=complete,
+            )
+
+
+def check_hba(
+    settings: Postgres, configured: Mapping[str, str], peers: Iterable[str]
+) -> Iterator[Finding]:
+    """`peers`: the hosts of other servers that are likely to become members."""
+    source, text = "[postgres] access", "\n".join(settings.access)
+    if not settings.access:
+        path = Configuration(settings).auth_file("hba_file", configured)
+        try:
+            source, text = str(path), read_text(path)
+        except OSError as error:
+            yield Finding(
+                f"cannot read {path}: {error.strerror}; set hba_file, or [postgres] access"
+            )
+            return
+    rules = hba.parse_rules(text)
+    if trusted := [str(rule.line) for rule in rules if rule.method == "trust"]:
+        yield Finding(
+            f"{source}, line {', '.join(trusted)}: `trust` admits TCP connections without a "
+            f"password; use scram-sha-256",
+            fatal=False,
+        )
+    mode = _sslmode(settings)
+    offered = is_true(configured.get("ssl", "off")) and mode != "disable"
+    attempts = {offered, False} if mode in ("allow", "prefer") else {offered}
+    for host in dict.fromkeys((settings.host, *peers)):
+        client = "127.0.0.1" if host.startswith("127.") else host
+        for database in ("postgres", "replication"):
+            methods = {
+                hba.method_for(rules, database, settings.role, client, tls=tls) for tls in attempts
+            }
+            # A server needs no replication connection from its own host, only from some host.
+            replicates = any("replication" in rule.databases for rule in rules)
+            if methods == {"reject"}:
+                yield Finding(
+                    f"{source} rejects {settings.role} from {client} for {database}: add `host "
+                    f"{database} {settings.role} NETWORK scram-sha-256` for all members' addresses",
+                    fatal=host == settings.host and (database == "postgres" or not replicates),
+                )
+
+
+def _sslmode(settings: Postgres) -> str:
+    return dict(settings.tls).get("sslmode") or os.environ.get("PGSSLMODE", "")
+
+
+def check_client_tls(settings: Postgres) -> Iterator[Finding]:
+    for key, name in settings.tls:
+        if key in SSL_FILES and not server_can_read(settings, Path(name)):
+            yield Finding(f"make {key} {name} readable for the server's account")
+        elif key == "sslkey":
+            yield from _check_key(Path(name))
+
+
+def check_server_tls(settings: Postgres, configured: Mapping[str, str]) -> Iterator[Finding]:
+    mode, ssl = _sslmode(settings), is_true(configured.get("ssl", "off"))
+    if not ssl and mode in SSL_MODES[3:]:
+        yield Finding(f"sslmode is {mode}, but this server has ssl = off: set ssl = on")
+    if ssl:
+        for name, default in (("ssl_cert_file", "server.crt"), ("ssl_key_file", "server.key")):
+            path = settings.data / configured.get(name, default)
+            if not server_can_read(settings, path):
+                yield Finding(f"ssl is on, but the server's account cannot read {name} {path}")
+            elif name == "ssl_key_file":
+                yield from _check_key(path)
+    before = upstream_of(configured).get("sslmode", "")
+    if not mode and (before.startswith("verify") or (before == "require" and not ssl)):
+        yield Finding(
+            f"primary_conninfo has sslmode={before}, and the agent replaces it: set sslmode and "
+            f"the certificate files in [postgres]"
+        )
+
+
+def _check_key(path: Path) -> Iterator[Finding]:
+    found = path.stat()
+    if found.st_mode & (0o037 if found.st_uid == 0 else 0o077):
+        yield Finding(f"PostgreSQL refuses a private key that others can read: chmod 600 {path}")
