@@ -56,6 +56,8 @@ REOPEN_MS = 1_000
 this member's id. Such things are mended by people."""
 GATHER_MS = 10
 """Between two messages about released slots. The first leaves at once: others may wait for it."""
+SLOTS_PER_GATHER_MS = 200
+"""An owner of many slots waits longer: the node answers each message with all that it owns."""
 RELEASED_MAX = 1_000
 """Slots in one such message: about 20 KB, where nodes read up to 256 KiB."""
 GOODBYE_MS = 1_000
@@ -187,7 +189,8 @@ class Driver:
         finally:
             self._acting = False
         if self._released and self._telling is None:
-            wait_s = max(0, self._told_at + GATHER_MS - self._now()) / 1000
+            gather_ms = max(GATHER_MS, len(self._keeper.authority.terms) // SLOTS_PER_GATHER_MS)
+            wait_s = max(0, self._told_at + gather_ms - self._now()) / 1000
             self._telling = asyncio.get_running_loop().call_later(wait_s, self._tell_released)
         self._set_alarm()
         while self._unlogged:

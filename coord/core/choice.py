@@ -16,6 +16,7 @@ from coord.core.succession import Candidate, Ranking, objection_to, rank
 from coord.core.transfers import at_capacity, loads
 from coord.core.view import View
 
+FULL = "all fit members are at their capacity"
 FAILOVERS = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY})
 """Causes that count towards the group's bound on automatic failovers."""
 ORDERED = frozenset(
@@ -89,8 +90,7 @@ def choose(
         for member in sorted(forced)
     ]
     if len(grants) < len(free):
-        full = "all fit members are at their capacity"
-        waiting = assignment.waiting or (full if ranking.accepted else "no member is fit")
+        waiting = assignment.waiting or (FULL if ranking.accepted else "no member is fit")
     return Choice(
         grants=grants,
         verdicts=(*overruled, *(v for v in ranking.verdicts if v.member not in forced)),

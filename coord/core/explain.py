@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from coord.core.choice import choose, must_hold, paused, rank_for, why_not
+from coord.core.choice import FULL, Choice, choose, must_hold, paused, rank_for, why_not
 from coord.core.delays import delays
 from coord.core.ids import NOBODY, GroupName, Handle, MemberId, SlotIndex
 from coord.core.leases import judge_wait_ms
@@ -15,9 +15,13 @@ from coord.core.state import (
     Slot,
     Verdict,
 )
+from coord.core.succession import Ranking
 from coord.core.view import View
 from coord.core.wishes import group_named, losses_by
 from coord.errors import InvalidArgument, NotFound
+
+SLOTS_TRIED = 100
+"""Clients poll explanations. Planning every slot of a large group would delay heartbeats."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +51,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
     lost = _lost(view, group, what_if)
     hit = [SlotIndex(place) for place, slot in enumerate(group.slots) if slot.owner in lost]
     ranking = rank_for(view, group, hit or _vacant(group) or [SlotIndex(0)], lost)
-    choice = choose(view, group, dict.fromkeys(hit, Cause.EXPIRED), without=lost)
+    choice = choose(view, group, dict.fromkeys(hit[:SLOTS_TRIED], Cause.EXPIRED), without=lost)
     successor = view.state.sessions[choice.grants[0].to].member if choice.grants else ""
     question = f"we {what_if}" if what_if else "its primary crashed"
     held_back = ""
@@ -71,9 +75,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
             f"If {question}: {successor} would take over within {worst_ms} ms "
             f"({left_ms + group.spec.hold_ms} ms if it happened this instant)."
         )
-        if choice.waiting:
-            left = len(hit) - len(choice.grants)
-            summary.append(f"{left} of its slots would have no owner: {choice.waiting}.")
+        if left := _unplaced(len(hit), choice, ranking):
+            summary.append(f"{left} of its slots would have no owner: {choice.waiting or FULL}.")
     if not hit and what_if and (owner := view.state.owner_of(group.name)) is not None:
         successor = owner.member
     proposed = _proposal(view, group)
@@ -89,6 +92,14 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
         proposal=proposed,
         worst_delay_ms=worst_ms,
     )
+
+
+def _unplaced(count: int, choice: Choice, ranking: Ranking) -> int:
+    """How many of `count` slots get no successor. `choice` covers the first SLOTS_TRIED."""
+    if count <= SLOTS_TRIED or choice.waiting not in ("", FULL):
+        return count - len(choice.grants)
+    room = sum(c.session.capacity - c.load if c.session.capacity else count for c in ranking.fit)
+    return max(0, count - room)
 
 
 def _vacant(group: Group) -> list[SlotIndex]:

@@ -11,6 +11,7 @@ from coord.core import wishes
 from coord.core.commands import (
     DeleteGroup,
     Ending,
+    Grant,
     Open,
     PutGroup,
     RaiseLevel,
@@ -535,3 +536,18 @@ def test_the_largest_group_fails_over_and_is_deleted(monkeypatch):
     s.release()
     s.run(1500)
     assert s.name not in s.state.groups
+
+
+def test_explaining_a_large_group_does_not_plan_every_slot(replicas, monkeypatch):
+    s = Service(replicas, slots=1000)
+    s.join("a")
+    s.join("b", capacity=300)
+    s.run(2000)
+    s.releases = False
+    s.join("c", capacity=250)
+    planned = []
+    monkeypatch.setattr("coord.core.choice.Grant", lambda **g: planned.append(g) or Grant(**g))
+    account = explain(s.view, "g", "lose a")
+    assert account.successor == "c"
+    assert any(line.startswith("450 of its slots would have no owner") for line in account.summary)
+    assert len(planned) <= 100
