@@ -1,8 +1,10 @@
 """A member with thousands of slots: what each costs does not depend on how many there are."""
 
+import time
+
 import coord
 from coord.client.actions import Action, Promote, SendBeat, SendReleased
-from coord.client.driver import RELEASED_MAX
+from coord.client.driver import GATHER_MS, RELEASED_MAX
 from tests.client.cluster import Cluster
 from tests.client.keepers import S1, only, standby
 
@@ -47,10 +49,12 @@ async def test_releases_travel_together_and_do_not_overrun_the_stream() -> None:
     ):
         await member.until_primary(SLOTS - 1)
         cluster.grant = lambda avoid=b"": None  # type: ignore[method-assign]
+        began = time.monotonic()
         for slot in range(SLOTS):
             cluster.ask_release(slot)
         await cluster.until(lambda: not cluster.owners)
         told = [message for _, kind, message in cluster.heard if kind == "released"]
         assert sum(len(message.slot_terms) for message in told) >= SLOTS
-        assert len(told) < SLOTS // 10
+        intervals = 1 + (time.monotonic() - began) * 1000 / (GATHER_MS - 1)  # Whole ms are read.
+        assert sum(len(message.slot_terms) < RELEASED_MAX for message in told) <= intervals
         assert max(len(message.slot_terms) for message in told) <= RELEASED_MAX
