@@ -13,7 +13,7 @@ from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
 from coord.core.ids import NOBODY, Handle, MemberId, MonoMs, SlotIndex, Term
 from coord.core.placement import Seat, spread, surplus
 from coord.core.state import Cause, Failback, FailoverMode, Group
-from coord.core.succession import HEALTHY, UNHEARD, Candidate, rank
+from coord.core.succession import HEALTHY, UNHEARD, Candidate, rank, why_unfit
 from coord.core.transfers import closed_place, eligible
 from coord.core.turns import AGAIN_MS, Turns
 from coord.core.view import View
@@ -204,6 +204,7 @@ def _failback(
         return None, None
     owner = view.state.sessions[group.slots[0].owner]
     healthy = [c for c in _standbys(view, group) if c.report.health == HEALTHY]
+    healthy = [c for c in healthy if not why_unfit(group, c.report)]
     best = max(healthy, key=lambda c: (c.session.priority, -c.session.handle), default=None)
     if best is None or best.session.priority <= owner.priority:
         return None, None

@@ -6,8 +6,9 @@ from dataclasses import replace
 from coord.core.choice import choose, must_hold, rank_for
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex
+from coord.core.replication import ReplicationState
 from coord.core.state import LINEAGE_LEVEL, Cause, Group, Session, Slot
-from coord.core.succession import FAILED, UNHEARD
+from coord.core.succession import FAILED, UNHEARD, why_unfit
 from coord.core.transfers import loads, replicated_objection
 from coord.core.view import View
 from coord.errors import Conflict, NotFound
@@ -126,7 +127,17 @@ def switchover(
             raise Conflict(
                 f"no standby of '{name}' is fit to take over ({why or 'there is none'})", group=name
             )
-        to = ranking.accepted[0].member
+        target = min(ranking.fit, key=lambda c: bool(why_unfit(group, c.report))).session
+        to = target.member
+    # A disconnected standby is accepted: the primary's server may be what has failed.
+    report = view.reports.get(target.handle, UNHEARD)
+    if report.replication and report.replication.state == ReplicationState.STOPPED:
+        raise Conflict(
+            f"'{to}' cannot take over '{name}': {why_unfit(group, report)}; if it must: "
+            f"coordctl failover {name} --to {to}",
+            group=name,
+            member=to,
+        )
     return AskRelease(
         request_id=request_id,
         asked=(AskedRelease(group=name, slot=slot, term=now.term, to=MemberId(to)),),

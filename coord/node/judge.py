@@ -220,6 +220,7 @@ class Judge:
         group = state.groups[session.group]
         if bool(why_unfit(group, report)) != bool(why_unfit(group, known or UNHEARD)):
             self.fitness_changed = True
+            self.planner.touch(session.group)
         if known is None or known.health != report.health:
             self.planner.touch(session.group)
         if report.progress != (known or UNHEARD).progress:

@@ -1,0 +1,37 @@
+"""Planned handovers avoid standbys that do not replicate."""
+
+import pytest
+
+from coord.core import wishes
+from coord.core.replication import Replication, ReplicationState
+from coord.core.state import Failback
+from coord.errors import Conflict
+
+STOPPED = Replication(state=ReplicationState.STOPPED)
+STREAMING = Replication(state=ReplicationState.STREAMING)
+
+
+def with_stopped_standby(rules, **spec):
+    rules.create(**spec)
+    rules.join("a")
+    rules.act()
+    rules.join("b", priority=10)
+    rules.report("b", replication=STOPPED)
+
+
+def test_failback_waits_for_replication(rules):
+    with_stopped_standby(rules, failback=Failback.WHEN_HEALTHY, failback_hold_ms=500)
+    rules.pass_ms(3000, beating=["a", "b"])
+    assert rules.state.groups[rules.group].slots[0].release is None
+    rules.report("b", replication=STREAMING)
+    rules.pass_ms(3000, beating=["a", "b"])
+    assert rules.state.groups[rules.group].slots[0].release.to == "b"
+
+
+def test_switchover_avoids_a_standby_whose_replication_has_stopped(rules):
+    with_stopped_standby(rules)
+    for target in ("b", ""):
+        with pytest.raises(Conflict, match="does not replicate"):
+            wishes.switchover(rules.view, rules.group, 0, target)
+    rules.join("c")
+    assert wishes.switchover(rules.view, rules.group, 0, "").asked[0].to == "c"
