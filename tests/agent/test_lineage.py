@@ -48,7 +48,7 @@ def test_no_order_of_crashes_rollbacks_and_boots_loses_a_commit(database):
         ("mariadb", "self_sufficient", True, LOST),
         ("mariadb", "_diverged", "", "errant transaction promoted"),
         ("mysql", "_diverged", "", "errant transaction promoted"),
-        ("mysql", "_can_fetch", True, "no primary|errant transaction promoted"),
+        ("mysql", "_can_fetch", True, "no primary|only copy discarded"),
     ],
 )
 def test_the_model_fails_without_each_rule(monkeypatch, database, rule, replacement, violation):
@@ -119,6 +119,11 @@ def test_a_copy_loaded_from_a_dump_need_not_list_former_primaries():
     record = replace(RECORD, position=state, confirmed=state)
     decision = lineage.promotion(candidate("0-1-12"), record, {"a": state, "c": gtid("0-7-3")})
     assert decision.action is Action.PROMOTE
+
+
+def test_removing_the_dead_primary_does_not_excuse_a_silent_standby():
+    me = candidate("0-1-12", verified=True)
+    assert lineage.promotion(me, RECORD, {"c": None}).action is Action.WAIT
 
 
 def test_received_transactions_do_not_hide_an_errant_one():

@@ -139,6 +139,8 @@ def _unanswered(me: Candidate, record: Record, holders: Peers) -> str:
     if not silent or self_sufficient(me, record):
         return ""
     unknown = [member for member, history in holders.items() if not history]
+    if record.primary not in ("", me.member, *holders):
+        unknown.append(record.primary)  # It was removed from the group.
     if me.verified:
         enough = me.copies != Copies.STRICT or len(unknown) <= 1
     elif me.unchanged:

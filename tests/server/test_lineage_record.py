@@ -1,0 +1,154 @@
+"""The lineage record, from the agent's tracker through a node and back."""
+
+import asyncio
+from types import SimpleNamespace
+
+import grpc
+import pytest
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Acks, Action
+from coord.agent.drivers.lineage_tracker import REFRESH_MS, LineageTracker
+from coord.agent.drivers.sync_state import SyncState
+from coord.api.v1 import admin_pb2, member_pb2
+from coord.core.commands import RaiseLevel
+from coord.core.restoring import restored
+from coord.core.succession import FAILED, Report
+from coord.errors import Conflict
+from coord.system import SystemClock
+from tests.server.willing import join, refusal
+
+gtid = History.mariadb
+
+
+class Group:
+    """Members a (the owner) and b. A server that is not in `servers` never answers."""
+
+    def __init__(self, world, directory):
+        self.world, self.directory, self.servers = world, directory, {}
+
+    async def start(self, level=3):
+        self.world.node.apply(RaiseLevel(level=level))
+        self.world.node.create("g")
+        self.members = []
+        for name in "ab":
+            self.members += await join(self.world, "g", name, address=f"{name}:1")
+        self.primary = self.tracker("a")
+        await self.primary.open(0, self.term, "db", gtid("0-1-5"), writer="1")
+        return self
+
+    @property
+    def stored(self):
+        return self.world.node.state.groups["g"]
+
+    @property
+    def term(self):
+        return self.stored.slots[0].term
+
+    def tracker(self, member):
+        """As after a reboot."""
+        endpoints = [f"127.0.0.1:{self.world.server.port}"]
+        identity = SimpleNamespace(group="g", id=member, endpoints=endpoints, tls=None, token="")
+        settings = SimpleNamespace(copies=Copies.STRICT, data=self.directory / "absent")
+        self.client = SyncState(identity, SystemClock())
+        clock = self.world.node.clock
+        return LineageTracker(identity, self.client, clock, settings, Acks.ANY, self.read)
+
+    async def read(self, address):
+        await asyncio.sleep(0)
+        return self.servers.get(address[0])
+
+
+async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start()
+        before, requests = group.stored, len(world.node.state.requests)
+        await group.primary.refresh(gtid("0-1-9"), gtid("0-1-8"))
+        assert group.stored == before
+        world.node.pass_ms(REFRESH_MS)
+        await group.primary.refresh(gtid("0-1-7"))
+        record = (await group.client.look()).record
+        assert (str(record.position), str(record.confirmed)) == ("0-1-9", "0-1-8")
+        assert record.promotable == ("a", "b")
+        assert len(world.node.state.requests) == requests
+
+
+async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start()
+        await group.tracker("a").open(0, group.term, "db", gtid("0-1-9"), writer="1")
+        before = group.stored
+        with pytest.raises(Conflict, match="newer lineage"):
+            await group.primary.refresh(promotable=("a",))
+        assert group.stored == before
+
+
+async def test_below_level_3_only_the_members_are_recorded(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start(level=0)
+        assert (group.stored.heirs, group.stored.lineage) == (("a", "b"), None)
+        request = member_pb2.HeirsRequest(
+            group="g", slot_term={"term": group.term}, data="db", lineage={"sequence": 1}
+        )
+        assert not (await world.members.Heirs(request)).HasField("lineage")
+        assert group.stored.lineage is None
+        request.data, request.replaces_data = "new", "db"
+        assert "has the data db" in (await refusal(world.members.Heirs(request)))[1]
+        await world.admin.Failover(admin_pb2.FailoverRequest(group="g", to="b"))
+        assert not group.stored.slots[0].forced
+
+
+async def test_an_older_agent_and_a_restore_clear_the_record(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start()
+        assert group.stored.lineage
+        assert restored(world.node.state, "other", 1).groups["g"].lineage is None
+        await group.client.name(0, group.term, "db", ())
+        assert group.stored.lineage is None
+
+
+async def test_the_identifier_changes_only_if_the_old_one_is_named(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start()
+        for wrong in ("", "other"):
+            with pytest.raises(Conflict):
+                await group.primary.open(0, group.term, "new", gtid("0-1-1"), replaces=wrong)
+        await group.primary.open(0, group.term, "new", gtid("0-1-1"), replaces="db")
+        left = await group.client.look()
+        assert (left.data, str(left.record.confirmed)) == ("new", "0-1-1")
+
+
+async def test_an_operator_can_overrule_an_owner_that_waits(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start()
+        tracker, stale = group.tracker("a"), gtid("0-1-2")
+        assert (await tracker.promotion(stale, group.term)).action is Action.WAIT
+        failover = admin_pb2.FailoverRequest(group="g", to="a")
+        assert "primary of 'g' already" in (await refusal(world.admin.Failover(failover)))[1]
+        world.node.said.update(dict.fromkeys(world.node.state.sessions, Report(health=FAILED)))
+        await world.admin.Failover(failover)
+        assert (await tracker.promotion(stale, group.term)).action is Action.PROMOTE
+        await tracker.open(0, group.term, "db", stale, writer="1")
+        # The override ends once the copy that it was meant for has been recorded.
+        assert (await tracker.promotion(gtid("0-1-1"), group.term)).action is Action.WAIT
+
+
+async def test_a_standby_is_trusted_only_after_it_has_caught_up(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start()
+        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+        tracker = group.tracker("b")
+        tracker.observe(gtid("0-1-5"), gtid("0-1-8"))
+        assert "a may have newer commits" in await tracker.objection(gtid("0-1-5"))
+        tracker.observe(gtid("0-1-8"), gtid("0-1-9"))
+        assert await tracker.objection(gtid("0-1-8")) == ""
+        group.servers["a"] = gtid("0-1-9")
+        assert (await tracker.promotion(gtid("0-1-8"), group.term)).source == "a"
+
+
+async def test_an_oversized_record_is_refused(serving):
+    async with serving() as world:
+        request = member_pb2.HeirsRequest(group="g", lineage={"position": "x" * 300_000})
+        code, _ = await refusal(world.members.Heirs(request))
+        assert code == grpc.StatusCode.INVALID_ARGUMENT
