@@ -12,7 +12,7 @@ from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.semisync import first_answers
-from coord.agent.drivers.mysql.semisync_server import CREATED, NAME, Server
+from coord.agent.drivers.mysql.semisync_server import NAME, Server
 from coord.agent.processes import Processes
 from coord.system import SystemChance, SystemClock
 
@@ -58,10 +58,13 @@ async def test_a_database_whose_making_broke_off_is_made_anew(tmp_path: Path, ki
         if kind == "mariadb"
         else MysqlServer(Mysql(**common, server=tmp_path), *tools)
     )
-    half = tmp_path / f"data{CREATED}"
+    half = tmp_path / "data.created"
     (half / "mysql").mkdir(parents=True)
+    await server.prepare()
     await server.finish_creation("shop")
     assert server.name() == ""
+    half.mkdir(exist_ok=True)
     (half / NAME).write_text("shop")
+    await server.prepare()
     await server.finish_creation("shop")
     assert server.name() == "shop"

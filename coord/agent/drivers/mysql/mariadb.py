@@ -19,7 +19,7 @@ from coord.agent.drivers.mysql.mariadb_server import MariadbServer
 from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.relay_logs import received
 from coord.agent.drivers.mysql.semisync import CATCH_UP_S, KEEP_S, SemisyncRole
-from coord.agent.drivers.mysql.semisync_server import EMPTY, Row, quoted
+from coord.agent.drivers.mysql.semisync_server import Row, quoted
 from coord.agent.processes import Processes
 from coord.agent.roles import HookRole, Station
 from coord.agent.settings import Identity
@@ -67,10 +67,9 @@ class MariadbRole(SemisyncRole[MariadbServer]):
         return last_of(one) > last_of(other)
 
     async def _begin_copy(self, data: str) -> None:
-        server = self._server
-        if not (server.name() and server.marked(EMPTY)):
-            await server.create(data)
-            await server.finish_creation(data)
+        primary = await self._open_primary()
+        log.info("copying the data of %s", primary)
+        await self._server.clone(primary, data, reason="it cannot follow the primary")
 
     async def _take_over(self, station: Station) -> None:
         server = self._server
@@ -127,7 +126,7 @@ class MariadbRole(SemisyncRole[MariadbServer]):
             await server.ask("STOP SLAVE")
         file, at = status["Relay_Log_File"], int(status["Relay_Log_Pos"])
         applied = (await server.ask(APPLIED))[0]["at"] or ""
-        rest = await asyncio.to_thread(received, server.data, file, at, applied)
+        rest = await asyncio.to_thread(received, server.relay_log_index(), file, at, applied)
         if rest is None:
             return True
         if not goes_on:
@@ -212,14 +211,10 @@ class MariadbRole(SemisyncRole[MariadbServer]):
 
     async def _replicate_from(self, primary: str) -> None:
         server = self._server
-        if server.marked(EMPTY):
-            log.info("copying the data of %s", primary)
-            await server.copy(primary)
-        host, _, port = primary.rpartition(":")
         status = await self._slave()
         if (
             status
-            and (status["Master_Host"], str(status["Master_Port"])) == (host.strip("[]"), port)
+            and server.uses_source(status, primary)
             and _applies(status)
             and status["Slave_IO_Running"] != "No"
         ):
@@ -235,9 +230,7 @@ class MariadbRole(SemisyncRole[MariadbServer]):
             f"SET GLOBAL rpl_semi_sync_slave_enabled = {semi}",
             # Where it was primary itself, its own log says how far it is.
             "SET GLOBAL gtid_slave_pos = @@gtid_current_pos",
-            f"CHANGE MASTER TO MASTER_HOST = {quoted(host.strip('[]'))}, "
-            f"MASTER_PORT = {int(port)}, MASTER_USER = {quoted(server.settings.role)}, "
-            f"MASTER_PASSWORD = {quoted(server.settings.password)}, "
+            f"CHANGE MASTER TO {server.source_options(primary)}, "
             "MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 2",
             "START SLAVE",
         )

@@ -1,60 +1,81 @@
-"""One MariaDB server on this host: how it is made, started, and filled from the primary's."""
+"""A MariaDB server. It is cloned by loading a dump."""
 
-import shlex
-import shutil
+import re
 from pathlib import Path
+from typing import Final
 
-from coord.agent.drivers.database import Copies
-from coord.agent.drivers.mysql.semisync_server import EMPTY, SOCKET, Server
+from coord.agent.drivers.mysql.configuration import write_private
+from coord.agent.drivers.mysql.connections import split_address
+from coord.agent.drivers.mysql.layout import log_base
+from coord.agent.drivers.mysql.options import quoted
+from coord.agent.drivers.mysql.provisioning import Provisioner, Staging
+from coord.agent.drivers.mysql.semisync_server import Server
+from coord.errors import StorageError
+
+POSITION: Final = "position"
+"""In the scratch directory: the GTIDs of the copy, one per line."""
+
+
+class MariadbProvisioner(Provisioner):
+    temporary_options = ("--skip-slave-start", "--innodb-flush-log-at-trx-commit=0")
+
+    async def _initialize(self, staging: Staging, target: Path) -> None:
+        # Binary tarballs have it in scripts/.
+        programs, name = self._settings.programs, "mariadb-install-db"
+        script = programs / name if (programs / name).exists() else programs / "../scripts" / name
+        await self._run(str(script), staging.defaults_file, f"--datadir={target}", "--skip-test-db")
+
+    async def _copy(self, staging: Staging, source: str) -> None:
+        settings, dump = self._settings, staging.scratch / "dump.sql"
+        host, port = split_address(source)
+        client = ("--no-defaults", f"--user={settings.role}", "--max-allowed-packet=1G")
+        tls: tuple[str, ...] = ("--skip-ssl-verify-server-cert",)
+        if settings.tls_ca:
+            tls = (f"--ssl-ca={settings.tls_ca}", "--ssl-verify-server-cert")
+        await self._initialize(staging, staging.data)
+        await self._run(
+            *(str(settings.programs / "mariadb-dump"), *client, f"--result-file={dump}"),
+            *(f"--host={host}", f"--port={port}", "--protocol=tcp", "--ssl", *tls),
+            *("--all-databases", "--single-transaction", "--master-data=1", "--gtid"),
+            *("--routines", "--events", "--hex-blob"),
+        )
+        async with self._temporary_server(staging, staging.data) as socket:
+            load = (str(settings.programs / "mariadb"), *client, f"--socket={socket}")
+            await self._run("sh", "-c", 'exec "$@" < "$0"', str(dump), *load)
+            await self._reset_replication(staging, socket)
+
+    async def _reset_replication(self, staging: Staging, socket: str) -> None:
+        (row,) = await self._query(socket, "SELECT @@gtid_slave_pos, @@gtid_binlog_pos")
+        applied, logged = row.values()
+        # mariadb-backup copies no binary log, and records the position in a file.
+        logged += "".join(f" {file.read_text()}" for file in staging.data.glob("*_binlog_info"))
+        if self._settings.clone_command and not logged:
+            raise StorageError(
+                "the backup that clone_command restored has no GTID position: include the "
+                "binary logs and their index, or the *_binlog_info file of mariadb-backup"
+            )
+        gtids = re.findall(r"(?<![^\s,])(\d+)-(\d+)-(\d+)", f"{applied} {logged}")
+        newest = {gtid[0]: "-".join(gtid) for gtid in sorted(gtids, key=lambda one: int(one[2]))}
+        await self._query(
+            socket,
+            "SET sql_log_bin = 0",
+            "RESET SLAVE ALL",
+            f"SET GLOBAL gtid_slave_pos = {quoted(','.join(newest.values()))}",
+            # As for events that arrive by replication. They would write errant transactions.
+            "UPDATE mysql.event SET status = 'SLAVESIDE_DISABLED' WHERE status = 'ENABLED'",
+        )
+        await self._remove(staging.data, "*_binlog_info")
+        (staging.scratch / POSITION).write_text("".join(f"{gtid}\n" for gtid in newest.values()))
+
+    async def _complete(self, staging: Staging, name: str) -> None:
+        if (staging.scratch / POSITION).exists():
+            # A server without binary logs reads gtid_binlog_state from this file.
+            state = f"{log_base(staging.data, staging.options, 'log-bin').name}.state"
+            position = (staging.scratch / POSITION).read_text()
+            write_private(staging.data / state, position, self._settings)
+        await super()._complete(staging, name)
 
 
 class MariadbServer(Server):
-    """See `semisync_server.Server`."""
-
-    async def _install(self, folder: Path) -> None:
-        install = ("mariadb-install-db", "--no-defaults", f"--datadir={folder}", "--skip-test-db")
-        await self._run("--auth-root-authentication-method=normal", first=install)
-
-    def command(self) -> tuple[str, ...]:
-        settings = self.settings
-        options = (
-            *self._usual_options(),
-            "log-slave-updates=ON",
-            "gtid-strict-mode=ON",
-            "skip-slave-start=ON",
-            # Until it is promoted.
-            "read-only=ON",
-            f"rpl-semi-sync-master-timeout={self._alone_ms}",
-            # Stopping replication from a dead primary takes so long (in s).
-            "rpl-semi-sync-slave-kill-conn-timeout=1",
-            # What a standby has acknowledged is on its disk (measured: 6 ms more for a commit).
-            f"sync-relay-log={10_000 if settings.copies == Copies.OFF else 1}",
-            # Read after a restart: see relay_logs.py.
-            "max-relay-log-size=64M",
-            # Nobody sees a commit that might still be lost.
-            "rpl-semi-sync-master-wait-point=AFTER_SYNC",
-            *settings.options,
-        )
-        program = shutil.which("mariadbd", path=str(settings.programs)) or "/usr/sbin/mariadbd"
-        return settings.as_account((program, "--no-defaults", *(f"--{one}" for one in options)))
-
-    async def copy(self, primary: str) -> None:
-        """Loads all of the primary's tables into this (empty) server, and from where to go on."""
-        host, _, port = primary.rpartition(":")
-        programs, role = self.settings.programs, self.settings.role
-        dump = (
-            *(str(programs / "mariadb-dump"), "--no-defaults", f"--host={host}", f"--port={port}"),
-            *(f"--user={role}", "--all-databases", "--single-transaction", "--master-data=1"),
-            *("--gtid", "--routines", "--events", "--flush-privileges"),
-        )
-        load = (
-            *(str(programs / "mariadb"), "--no-defaults", f"--socket={self.data / SOCKET}"),
-            *(f"--user={role}", "--init-command=SET sql_log_bin=0"),
-        )
-        # sh has no pipefail everywhere: a dump that broke off lacks its last line.
-        file = shlex.quote(str(self.data / "coord.dump"))
-        script = f"{shlex.join(dump)} > {file} && {shlex.join(load)} < {file}; how=$?; rm -f {file}"
-        await self.ask("RESET MASTER")
-        await self._run("-c", f"{script}; exit $how", first=("sh",))
-        self.mark(EMPTY, on=False)
-        await self.forget_last()
+    provisioner = MariadbProvisioner
+    source_keyword = "Master"

@@ -1,16 +1,19 @@
-"""[mariadb] in agent.toml: where a member's server lives, and how it is copied."""
+"""The [mariadb] table of agent.toml."""
 
-import shutil
 from dataclasses import dataclass
-from importlib.util import find_spec
 from pathlib import Path
 
-from coord.agent.drivers.database import Database, read_database
+from coord.agent.drivers.mysql.semisync_settings import (
+    ServerSettings,
+    find_program,
+    find_server,
+    read_server_settings,
+)
 from coord.config.reading import Table
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mariadb(Database):
+class Mariadb(ServerSettings):
     def ready(self) -> tuple[str, ...]:
         """A command that succeeds where the server answers."""
         where = (f"--host={self.host}", f"--port={self.port}", "--connect-timeout=2")
@@ -26,18 +29,22 @@ class Mariadb(Database):
 
 def read_mariadb(table: Table, address: str, folder: Path) -> Mariadb:
     """See `read_database`."""
-    if find_spec("pymysql") is None:
-        table.wrong("data", "the agent needs PyMySQL for this", "pip install PyMySQL")
     named = table.text("programs")
-    # Debian has the server where only root looks.
-    found = shutil.which("mariadbd", path=named or None) or shutil.which(
-        "mariadbd", path="/usr/sbin"
-    )
-    if found is None or not shutil.which("mariadb-install-db", path=named or None):
-        table.wrong("programs", "MariaDB's server (10.5 or newer) is not installed, or not there")
+    server = find_server("mariadbd", named)
+    client = find_program("mariadb-admin", named or None)
+    if named and client is None:
+        # Earlier releases took the parent of `programs`, so a subdirectory or sbin may be named.
+        parent = Path(named).parent
+        client = find_program("mariadb-admin", f"{parent}:{parent / 'bin'}")
+    if server is None or client is None:
+        table.wrong(
+            "programs",
+            f"MariaDB 10.5 or newer was not found in {named or 'PATH'}",
+            "install it, or name the directory that contains mariadb-admin",
+        )
     settings = Mariadb(
-        **read_database(table, address, folder, "mysql"),
-        programs=Path(named or shutil.which("mariadb-admin") or "/usr/bin/x").parent,
+        **read_server_settings(table, address, folder, server, generates_certificate=False),
+        programs=client.parent if client else Path(),
     )
     table.finish()
     return settings

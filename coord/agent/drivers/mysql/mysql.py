@@ -88,17 +88,11 @@ class MysqlRole(SemisyncRole[MysqlServer]):
     # ---- before the server starts ----
 
     async def _begin_copy(self, data: str) -> None:
-        async with self._server.copier() as copier:
-            await self._copy(copier, data)
-        await self._server.finish_creation(data)
-        await self._server.forget_last()
-
-    async def _copy(self, copier: str, data: str) -> None:
         while True:
             try:
                 if primary := await self._promoted_primary():
                     log.info("copying the data of %s", primary.place)
-                    return await self._server.copy(copier, primary.place, data)
+                    return await self._server.clone(primary.place, data, reason="it cannot follow")
             except CoordError as error:
                 log.warning("not copied yet: %s", error.message)
             await asyncio.sleep(KEEP_S)
@@ -219,7 +213,7 @@ class MysqlRole(SemisyncRole[MysqlServer]):
             self._give_up_data("it has something that the primary never had", detail)
             raise StorageError(self.trouble, directory=self._server.data)
         status = await self._replica()
-        if status and _source(status) == other.place:
+        if status and self._server.uses_source(status, other.place):
             # What was received from there, and is not applied yet, may be the only copy.
             await self._server.ask("START REPLICA")
         else:
@@ -227,13 +221,10 @@ class MysqlRole(SemisyncRole[MysqlServer]):
 
     async def _replicate_anew(self, place: str) -> None:
         """What was received, and is not applied yet, is forgotten."""
-        host, _, port = place.rpartition(":")
-        settings = self._server.settings
         await self._server.ask(
             "STOP REPLICA",
-            f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = {quoted(host.strip('[]'))}, "
-            f"SOURCE_PORT = {int(port)}, SOURCE_USER = {quoted(settings.role)}, "
-            f"SOURCE_PASSWORD = {quoted(settings.password)}, GET_SOURCE_PUBLIC_KEY = 1, "
+            f"CHANGE REPLICATION SOURCE TO {self._server.source_options(place)}, "
+            "GET_SOURCE_PUBLIC_KEY = 1, "
             "SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 0, "
             "SOURCE_HEARTBEAT_PERIOD = 2",
             "START REPLICA",

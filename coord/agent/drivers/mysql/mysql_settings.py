@@ -1,19 +1,19 @@
-"""[mysql] in agent.toml: where a member's server lives, and how it is copied."""
+"""The [mysql] table of agent.toml."""
 
-import shutil
 from dataclasses import dataclass
-from importlib.util import find_spec
 from pathlib import Path
 
-from coord.agent.drivers.database import Database, read_database
+from coord.agent.drivers.mysql.semisync_settings import (
+    ServerSettings,
+    find_program,
+    find_server,
+    read_server_settings,
+)
 from coord.config.reading import Table
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mysql(Database):
-    server: Path
-    """mysqld."""
-
+class Mysql(ServerSettings):
     def ready(self) -> tuple[str, ...]:
         """A command that succeeds where the server answers."""
         # Access denied is an answer, too. Of an unknown user, the server would complain in its log.
@@ -24,28 +24,18 @@ class Mysql(Database):
 
 def read_mysql(table: Table, address: str, folder: Path) -> Mysql:
     """See `read_database`."""
-    if find_spec("pymysql") is None:
-        table.wrong("data", "the agent needs PyMySQL for this", "pip install PyMySQL")
-    named = table.text("programs") or None
-    # Packages have the server where only root looks.
-    server = _genuine("mysqld", named) or _genuine("mysqld", "/usr/sbin")
-    admin = _genuine("mysqladmin", named)
-    if server is None or admin is None:
+    named = table.text("programs")
+    server = find_server("mysqld", named) or find_program("mysqld", "/usr/sbin")
+    client = find_program("mysqladmin", named or None)
+    if server is None or client is None:
         table.wrong(
             "programs",
             "MySQL's server (8.4 or newer) is not installed, or not there",
             "for MariaDB, the table is called [mariadb]",
         )
     settings = Mysql(
-        **read_database(table, address, folder, "mysql"),
-        programs=(admin or Path("/usr/bin/x")).parent,
-        server=server or Path("/usr/sbin/mysqld"),
+        **read_server_settings(table, address, folder, server, generates_certificate=True),
+        programs=client.parent if client else Path(),
     )
     table.finish()
     return settings
-
-
-def _genuine(program: str, where: str | None) -> Path | None:
-    """MariaDB's packages call their programs by MySQL's names, too."""
-    found = shutil.which(program, path=where)
-    return Path(found) if found and "maria" not in Path(found).resolve().name else None

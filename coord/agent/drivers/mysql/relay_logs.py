@@ -47,27 +47,27 @@ class Transaction(NamedTuple):
     server: int
 
 
-def received(data: Path, file: str, at: int, applied: str) -> Received | None:
+def received(index: Path, file: str, at: int, applied: str) -> Received | None:
     """Reads on from a place that is not behind the first one in question; None: there are none.
     `applied` is a GTID position. Raises StorageError if the files are encrypted."""
     known = {int(one.split("-")[0]): int(one.split("-")[2]) for one in applied.split(",") if one}
     first, last = None, {}
-    for one in _transactions(data, file, at):
+    for one in _transactions(index, file, at):
         if one.number > known.get(one.domain, 0):
             first = first or one
             last[one.domain] = f"{one.domain}-{one.server}-{one.number}"
     return Received(first.file, first.at, ",".join(last.values())) if first else None
 
 
-def _transactions(data: Path, file: str, at: int) -> Iterator[Transaction]:
+def _transactions(index: Path, file: str, at: int) -> Iterator[Transaction]:
     """Those that are whole. One may go on in the next file."""
     begun: Transaction | None = None
     alone = False
-    names = [Path(line).name for line in (data / "coord-relay.index").read_text().splitlines()]
+    names = [Path(line).name for line in index.read_text().splitlines()]
     for name in names[names.index(file) if file in names else 0 :]:
-        for place, kind, event in _events(data / name, at if name == file else MAGIC):
+        for place, kind, event in _events(index.parent / name, at if name == file else MAGIC):
             if kind == ENCRYPTION:
-                raise StorageError("its relay logs are encrypted", directory=data)
+                raise StorageError("its relay logs are encrypted", directory=index.parent)
             if kind == BEGIN:
                 number, domain, flags = GTID.unpack_from(event, HEADER.size)
                 alone = bool(flags & ALONE)

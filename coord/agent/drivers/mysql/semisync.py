@@ -136,6 +136,7 @@ class SemisyncRole(ABC, Generic[Kind]):
         self._sole.begin()
         self._begin_to_keep()
         await self._room()
+        await self._server.prepare()
         server, left = self._server, await self._sync_state.look()
         if left.data and not server.name():
             await server.finish_creation(left.data)
@@ -159,6 +160,7 @@ class SemisyncRole(ABC, Generic[Kind]):
             data = await self._named()
             self.trouble = "it has no data yet"
             await self._begin_copy(data)
+        await server.prepare()
 
     async def _room(self) -> None:
         """Waits for some on the disk. The server would wait, too, and go on a minute too late."""
@@ -212,6 +214,8 @@ class SemisyncRole(ABC, Generic[Kind]):
             server.mark(FIRST, on=False)
         # Not before: a standby would wait for standbys of its own, and there may be none yet.
         waits = "OFF" if server.settings.copies == Copies.OFF else "ON"
+        if server.settings.copies == Copies.ON:
+            await server.ask(f"SET GLOBAL {self.waits.replace('enabled', 'timeout')} = 1000")
         await server.ask(f"SET GLOBAL {self.waits} = {waits}")
         await self._open()
         self.trouble = ""
@@ -272,6 +276,7 @@ class SemisyncRole(ABC, Generic[Kind]):
             if not self._server.marked(PID_FILE) or self._server.marked(EMPTY):
                 continue
             try:
+                await self._server.apply_settings()
                 here = await self._position(self._server.place)
                 if here is not None:
                     self._progress = self.order(here)[1]

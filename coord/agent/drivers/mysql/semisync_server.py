@@ -1,221 +1,196 @@
-"""One server of the MySQL family on this host: its files, its programs, and how to ask it.
+"""The driver's interface to the MariaDB or MySQL server on this host."""
 
-These servers give a database no name of its own, so the agent does: a file beside the tables, the
-same in all copies.
-"""
-
-import asyncio
-import hashlib
 import os
-import shutil
 import signal
-from abc import ABC, abstractmethod
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import ClassVar, Final
 
-import pymysql
-from pymysql.cursors import DictCursor
-
-from coord.agent.drivers.database import Copies, Database
+from coord.agent.drivers.data_directory import MYSQL, DataDirectory
+from coord.agent.drivers.mysql.accounts import replication_credentials
+from coord.agent.drivers.mysql.configuration import NAME, NEVER_MS, PID_FILE, Configuration
+from coord.agent.drivers.mysql.connections import QUERY_TIMEOUT_S, Connections, Row, split_address
+from coord.agent.drivers.mysql.layout import log_index
+from coord.agent.drivers.mysql.options import quoted
+from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner
+from coord.agent.drivers.mysql.reload import Reloader
+from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.agent.drivers.storage import files
 from coord.agent.processes import Processes
 from coord.errors import StorageError, Unavailable
 from coord.ports import Chance
 
-PID_FILE: Final = "server.pid"
-SOCKET: Final = "server.sock"
-NAME: Final = "coord.database"
-FIRST: Final = "coord.first"
-"""Is there while a new database has not had its first SQL yet."""
+__all__ = ["ASTRAY", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
+
 EMPTY: Final = "coord.empty"
-"""Is there until the primary's tables have been copied."""
+"""Marks a MariaDB clone that an earlier release left unfinished."""
 ASTRAY: Final = "coord.astray"
-"""Is there when these data cannot follow the primary."""
-CREATED, LAST = ".created", ".last"
-"""Endings of the folders beside the data: one being made, and the one that a copy replaced."""
-CONNECT_S: Final = 3
-ANSWER_S: Final = 90
-NEVER_MS: Final = 2**31
-"""How long a strict primary waits for a standby before it goes on alone: 25 days."""
-ALONE_MS: Final = 1000
-
-Row = dict[str, Any]
+"""Marks data that cannot follow the primary."""
 
 
-class Server(ABC):
+class Server:
     """Methods raise CoordError."""
 
+    provisioner: ClassVar[type[Provisioner]]
+    source_keyword: ClassVar[str]
+    """What replication statements and status columns call the source."""
+
     def __init__(
-        self, settings: Database, member: str, processes: Processes, chance: Chance
+        self, settings: ServerSettings, member: str, processes: Processes, chance: Chance
     ) -> None:
         self.settings = settings
         self.data = settings.data
         self.place = f"{settings.host}:{settings.port}"
-        self._processes = processes
+        self.directory = DataDirectory(settings, MYSQL)
         self._chance = chance
-        self._number = int(hashlib.sha256(member.encode()).hexdigest()[:7], 16) + 1
+        self._configuration = Configuration(settings, member)
+        self._connections = Connections(settings)
+        self._reloader = Reloader(settings, self._configuration)
+        self._provisioner = self.provisioner(
+            settings, self._configuration, self.directory, processes
+        )
+        self._command: tuple[str, ...] = ()
 
-    @abstractmethod
-    def command(self) -> tuple[str, ...]:
-        """The server, with its arguments. It starts read-only."""
+    @contextmanager
+    def _file_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, ValueError) as error:
+            raise StorageError(f"cannot use {self.data}: {error}", directory=self.data) from None
 
-    @abstractmethod
-    async def _install(self, folder: Path) -> None:
-        """Makes a database without tables in an empty folder."""
-
-    # ---- files ----
+    # ---- data ----
 
     def name(self) -> str:
-        """Of the database; empty: there are no data."""
-        return self._name_of(self.data)
-
-    def _name_of(self, folder: Path) -> str:
-        try:
-            return (folder / NAME).read_text().strip()
-        except FileNotFoundError:
-            if folder.is_dir() and any(folder.iterdir()):
-                raise StorageError(
-                    f"{folder} holds something that no coord-agent made; move it away. Or, to take "
-                    f"over the database there, write a name for it into {folder / NAME}",
-                    directory=folder,
-                ) from None
-            return ""
-        except OSError as error:
-            raise StorageError(f"{folder} cannot be read: {error}", directory=folder) from None
+        """Return the database's name, or nothing if there is no database."""
+        with self._file_errors():
+            name = (self.data / NAME).read_text().strip() if self.marked(NAME) else ""
+            if name or self.directory.is_empty():
+                return name
+        raise StorageError(
+            f"{self.data} holds something that no coord-agent made; move it away. Or, to take "
+            f"over the database there, write a name for it into {self.data / NAME}",
+            directory=self.data,
+        )
 
     def marked(self, name: str) -> bool:
         return (self.data / name).exists()
 
     def mark(self, name: str, *, on: bool = True) -> None:
-        if on:
-            (self.data / name).touch()
-        else:
-            (self.data / name).unlink(missing_ok=True)
+        with self._file_errors():
+            if not on:
+                files.remove(self.data / name)
+            elif not self.marked(name):
+                files.write(self.data / name, "", self.settings)
 
-    def _beside(self, ending: str) -> Path:
-        return self.data.with_name(self.data.name + ending)
+    def relay_log_index(self) -> Path:
+        with self._file_errors():
+            return log_index(self.data, self._reloader.applied().options, "relay-log")
 
-    async def _new_folder(self, ending: str) -> Path:
-        """Beside the data, empty, and the servers' user's."""
-        fresh = self._beside(ending)
-        await asyncio.to_thread(shutil.rmtree, fresh, ignore_errors=True)
-        os.makedirs(fresh, mode=0o700)
-        self.settings.give(fresh)
-        return fresh
-
-    async def create(self, name: str = "") -> str:
-        """A new database without tables, beside the data until `finish_creation`. Returns its name;
-        with one given, it is to become a copy of that one."""
-        fresh = await self._new_folder(CREATED)
-        await self._install(fresh)
-        (fresh / (EMPTY if name else FIRST)).touch()
-        name = name or self._chance.token(8).hex()
-        (fresh / NAME).write_text(name)
+    async def create(self) -> str:
+        """Stage a new database and return its name."""
+        name = self._chance.token(8).hex()
+        with self._file_errors():
+            await self._provisioner.create(name)
         return name
 
     async def finish_creation(self, name: str) -> None:
-        """Takes the database that `create` made, if it is this one. What it replaces is kept until
-        it is whole."""
-        fresh = self._beside(CREATED)
-        try:
-            # Its last file: without it, `create` broke off, and begins anew.
-            made = (fresh / NAME).read_text().strip()
-        except FileNotFoundError:
-            return
-        if made == name:
-            if self.data.exists():
-                await asyncio.to_thread(shutil.rmtree, self._beside(LAST), ignore_errors=True)
-                os.replace(self.data, self._beside(LAST))
-            os.replace(fresh, self.data)
+        """Install the staged database if it has this name and the member has none."""
+        staged = self.directory.staged()
+        with self._file_errors():
+            if staged and not self.name() and (staged / NAME).read_text().strip() == name:
+                await self.directory.install("a new database was created")
 
-    async def forget_last(self) -> None:
-        """The copy is whole: what it replaced is deleted."""
-        await asyncio.to_thread(shutil.rmtree, self._beside(LAST), ignore_errors=True)
+    async def clone(self, source: str, name: str, *, reason: str, expendable: bool = False) -> None:
+        """Replace the data of the stopped server. See `DataDirectory` for `expendable`."""
+        with self._file_errors():
+            await self._provisioner.clone(source, name, reason, expendable=expendable)
+
+    # ---- process ----
+
+    async def prepare(self) -> None:
+        """Finish an interrupted replacement, and write the files that the server starts with."""
+        await self.directory.recover()
+        with self._file_errors():
+            if self.marked(NAME):
+                self._configuration.write_files()
+                self._reloader.record_start()
+            self._command = self.settings.as_account(self._configuration.command())
+
+    def command(self) -> tuple[str, ...]:
+        """Valid after `prepare`. The server starts read-only and does not replicate."""
+        return self._command
 
     def signal(self, number: signal.Signals) -> None:
         with suppress(OSError, ValueError):
             os.kill(int((self.data / PID_FILE).read_text()), number)
 
-    # ---- programs ----
-
-    def _usual_options(self) -> tuple[str, ...]:
-        """What all servers of the family understand."""
-        settings = self.settings
-        return (
-            f"datadir={self.data}",
-            f"port={settings.port}",
-            f"bind-address={settings.listen}",
-            f"socket={self.data / SOCKET}",
-            f"pid-file={self.data / PID_FILE}",
-            f"init-file={self._write_account(self.data)}",
-            f"server-id={self._number}",
-            "log-bin=coord-bin",
-            "relay-log=coord-relay",
-            "sync-binlog=1",
-            "skip-name-resolve=ON",
-        )
+    async def apply_settings(self) -> bool:
+        """Apply what a reload has changed. Return whether `source_options` has changed."""
+        with self._file_errors():
+            return await self._reloader.apply()
 
     @property
-    def _alone_ms(self) -> int:
-        """How long commits wait for a standby."""
-        return NEVER_MS if self.settings.copies == Copies.STRICT else ALONE_MS
+    def pending_restart(self) -> tuple[str, ...]:
+        """The changed options that take effect at the next start."""
+        return self._reloader.pending_restart
 
-    def _write_account(self, folder: Path) -> Path:
-        """A file with SQL that makes the agents' user. Run at each start, and not told to standbys:
-        each has its own."""
-        file, account = folder / "coord.sql", f"'{self.settings.role}'@'%'"
-        file.write_text(
-            "SET sql_log_bin=0;\n"
-            f"CREATE USER IF NOT EXISTS {account};\n"
-            f"ALTER USER {account} IDENTIFIED BY {quoted(self.settings.password)};\n"
-            f"GRANT ALL ON *.* TO {account} WITH GRANT OPTION;\n"
-        )
-        file.chmod(0o600)
-        self.settings.give(file)
-        return file
-
-    async def _run(self, *words: str, first: tuple[str, ...]) -> None:
-        environment = {"MYSQL_PWD": self.settings.password}
-        how = await self._processes.call(self.settings.as_account((*first, *words)), environment)
-        if how != "exit code 0":
-            raise Unavailable(f"{first[0]}: {how}; it said why in this log")
-
-    # ---- asking ----
+    # ---- SQL ----
 
     async def ask(
-        self, *queries: str, place: str = "", patience_s: int | None = ANSWER_S
+        self, *queries: str, place: str = "", timeout_s: float | None = QUERY_TIMEOUT_S
     ) -> list[Row]:
-        """Asks this member's own server, or another one: host:port, or a socket's path. Returns the
-        last query's answer."""
-        return await asyncio.to_thread(self._ask, place or self.place, queries, patience_s)
+        """Log in to this member's server, or to another, and return the last query's rows."""
+        return await self._connections.query(
+            await self._route(place), *queries, timeout_s=timeout_s
+        )
 
-    def _ask(self, place: str, queries: tuple[str, ...], patience_s: int | None) -> list[Row]:
-        host, _, port = place.rpartition(":")
-        if place.startswith("/"):
-            where: dict[str, Any] = {"unix_socket": place}
-        else:
-            where = {"host": host.strip("[]"), "port": int(port)}
+    async def ask_each(
+        self, *queries: str, place: str = "", timeout_s: float | None = QUERY_TIMEOUT_S
+    ) -> list[list[Row]]:
+        """Return every query's rows. Reuses a connection, and may run the queries twice."""
+        return await self._connections.poll(await self._route(place), *queries, timeout_s=timeout_s)
+
+    async def _route(self, place: str) -> str:
+        """Return where to connect. With TLS the local server is reached by its socket, so that an
+        expired or not yet loaded certificate does not look like a failed server."""
+        if place not in ("", self.place):
+            return place
         try:
-            connection = pymysql.connect(
-                **where,
-                user=self.settings.role,
-                password=self.settings.password,
-                connect_timeout=CONNECT_S,
-                # As replication itself. Reading this system's certificates would take 40 ms of CPU
-                # for each question (measured), and several seconds of a failover under load.
-                ssl_disabled=True,
-                read_timeout=patience_s,
-                autocommit=True,
-                cursorclass=DictCursor,
-            )
-            with connection, connection.cursor() as cursor:
-                for query in queries:
-                    cursor.execute(query)
-                return list(cursor.fetchall())
-        except (pymysql.Error, OSError) as error:
-            raise Unavailable(f"{place}: {error}") from None
+            if self._reloader.credentials_pending():
+                await self._reloader.update_accounts()
+            return self._reloader.socket() if self.settings.tls else self.place
+        except (OSError, ValueError) as error:
+            raise Unavailable(f"no running server is known in {self.data}: {error}") from None
 
+    def source_options(self, place: str) -> str:
+        """Return the connection clauses of CHANGE MASTER or CHANGE REPLICATION SOURCE."""
+        host, port = split_address(place)
+        user, password = replication_credentials(self.settings)
+        clauses = {
+            "HOST": quoted(host),
+            "PORT": port,
+            "USER": quoted(user),
+            "PASSWORD": quoted(password),
+            "SSL": int(self.settings.tls),
+            "SSL_CA": quoted(str(self.settings.tls_ca or "")),
+            "SSL_VERIFY_SERVER_CERT": int(bool(self.settings.tls_ca)),
+        }
+        prefix = self.source_keyword.upper()
+        return ", ".join(f"{prefix}_{name} = {value}" for name, value in clauses.items())
 
-def quoted(text: str) -> str:
-    """As a text in SQL."""
-    return "'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
+    def uses_source(self, status: Row, place: str) -> bool:
+        """Whether a row of SHOW REPLICA STATUS matches `source_options` and positions by GTID."""
+        host, port = split_address(place)
+        expected = {
+            "Host": host,
+            "Port": port,
+            "User": replication_credentials(self.settings)[0],
+            "SSL_Allowed": "Yes" if self.settings.tls else "No",
+            "SSL_CA_File": self.settings.tls_ca or "",
+        }
+        by_gtid = status.get("Auto_Position") == 1 or status.get("Using_Gtid") == "Slave_Pos"
+        return by_gtid and all(
+            str(status[f"{self.source_keyword}_{name}"]) == str(value)
+            for name, value in expected.items()
+        )

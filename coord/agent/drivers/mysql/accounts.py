@@ -1,0 +1,75 @@
+"""The accounts that the agent maintains. Each server gets them locally, not by replication."""
+
+import hashlib
+from typing import Final
+
+from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.mysql.options import quoted
+from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+
+SESSION: Final = ("SET sql_log_bin = 0", "SET NAMES utf8mb4", "SET sql_mode = ''")
+NO_PASSWORD: Final = (
+    "authentication_string = '' AND "
+    "plugin IN ('', 'mysql_native_password', 'caching_sha2_password', 'sha256_password')"
+)
+"""A condition on mysql.user."""
+
+
+def replication_credentials(settings: ServerSettings) -> tuple[str, str]:
+    """The agent's own, unless the server cannot store that password for a replication source.
+    Then there is a second account, with a password that every member derives from the first."""
+    limit = 32 if isinstance(settings, Mysql) else 96
+    if len(settings.password) <= limit and settings.password.isascii():
+        return settings.role, settings.password
+    return _replication_user(settings), _derive(settings.password)
+
+
+def _replication_user(settings: ServerSettings) -> str:
+    return f"{settings.role[:24]}.replica"
+
+
+def _derive(password: str) -> str:
+    digest = hashlib.sha256(b"coord replication\0" + password.encode()).hexdigest()
+    return f"{digest[:28]}-aA1"  # The suffix satisfies password validation plugins.
+
+
+def account_statements(settings: ServerSettings) -> list[str]:
+    """Idempotent statements, one line each."""
+    statements = [*SESSION, *_create(settings, settings.role, settings.password)]
+    statements.append(f"GRANT ALL ON *.* TO {quoted(settings.role)}@'%' WITH GRANT OPTION")
+    user, password = replication_credentials(settings)
+    if user == settings.role:
+        statements.append(f"DROP USER IF EXISTS {quoted(_replication_user(settings))}@'%'")
+    else:
+        statements += _create(settings, user, password)
+        statements.append(f"GRANT REPLICATION SLAVE ON *.* TO {quoted(user)}@'%'")
+
+    # Installers leave root and anonymous accounts without a password. An anonymous account also
+    # takes precedence over the agent's for local connections.
+    if isinstance(settings, Mysql):
+        socket_only = (
+            "IF(EXISTS(SELECT 1 FROM information_schema.plugins WHERE plugin_name = 'auth_socket'),"
+            " ' IDENTIFIED WITH auth_socket', ' IDENTIFIED BY RANDOM PASSWORD')"
+        )
+    else:
+        socket_only = "' IDENTIFIED VIA unix_socket'"
+    statements += _for_passwordless("root", "ALTER USER", socket_only)
+    return statements + _for_passwordless("", "DROP USER", "''")
+
+
+def _create(settings: ServerSettings, user: str, password: str) -> list[str]:
+    account = f"{quoted(user)}@'%' IDENTIFIED BY {quoted(password)} ACCOUNT UNLOCK"
+    account += " PASSWORD EXPIRE NEVER"
+    if isinstance(settings, Mysql):
+        account += " PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY"
+    return [f"CREATE USER IF NOT EXISTS {account}", f"ALTER USER {account}"]
+
+
+def _for_passwordless(user: str, verb: str, suffix: str) -> list[str]:
+    accounts = f"GROUP_CONCAT(QUOTE(user), '@', QUOTE(host), {suffix})"
+    return [
+        f"SET @coord = (SELECT IFNULL(CONCAT('{verb} ', {accounts}), 'DO 0') "
+        f"FROM mysql.user WHERE user = '{user}' AND {NO_PASSWORD})",
+        "PREPARE coord FROM @coord",
+        "EXECUTE coord",
+    ]

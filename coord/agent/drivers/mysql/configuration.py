@@ -1,0 +1,183 @@
+"""The options that a server runs with. From lowest to highest precedence:
+
+1. the agent's defaults
+2. inherited options: detected in an adopted data directory, or taken from a clone's source
+3. `config_file`
+4. options that durability depends on
+5. `options` in agent.toml
+6. managed options, which make the server start read-only and without replication
+"""
+
+import hashlib
+import json
+import logging
+import os
+from pathlib import Path
+from typing import Final
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.mysql.accounts import account_statements
+from coord.agent.drivers.mysql.layout import LOGS, detect_options
+from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.mysql.options import PLUGINS, Options, canonical, parse, remove_persisted
+from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+
+log = logging.getLogger("coord.agent")
+
+NAME: Final = "coord.database"
+"""Holds the name that identifies a database. It is the same in all copies."""
+PID_FILE: Final = "server.pid"
+SOCKET: Final = "server.sock"
+INIT_FILE: Final = "coord.sql"
+INHERITED: Final = "coord.options"
+PERSISTED: Final = "mysqld-auto.cnf"
+NEVER_MS: Final = 2**31
+"""The semi-synchronous timeout, 25 days. The agent decides when commits stop waiting."""
+MYSQL_PLUGINS: Final = ("mysql_clone", "semisync_source", "semisync_replica", "auth_socket")
+
+
+def write_private(path: Path, text: str, settings: ServerSettings) -> Path:
+    """Atomically write a file that only the server's user can read."""
+    if not path.exists() or path.read_bytes() != text.encode():
+        temporary = path.with_name(f"{path.name}.new")
+        temporary.unlink(missing_ok=True)
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(text.encode())
+            file.flush()
+            os.fsync(file.fileno())
+        settings.give(temporary)
+        temporary.replace(path)
+    return path
+
+
+class Configuration:
+    """Methods raise OSError, or ValueError for a damaged file."""
+
+    def __init__(self, settings: ServerSettings, member: str) -> None:
+        self._settings = settings
+        self._member = member
+        self._data = settings.data
+        self._mysql = isinstance(settings, Mysql)
+        self.from_file = parse(settings.file_options)
+        self.explicit = parse(settings.options)
+
+    def _defaults(self) -> Options:
+        server_id = int(hashlib.sha256(self._member.encode()).hexdigest()[:7], 16) + 1
+        base = self.from_file.get("log-basename")
+        options = {
+            "socket": str(self._data / SOCKET),
+            "server-id": str(server_id),
+            "log-bin": f"{base}-bin" if base else "coord-bin",
+            "relay-log": f"{base}-relay-bin" if base else "coord-relay",
+        }
+        if not self._settings.config_file:
+            options["skip-name-resolve"] = "ON"
+            if self._mysql:
+                options["mysqlx"] = "OFF"
+        if not self._mysql:
+            options["max-relay-log-size"] = "64M"  # relay_logs.py reads them after a restart.
+        return options
+
+    def inherited(self) -> Options:
+        if (self._data / INHERITED).exists():
+            saved = json.loads((self._data / INHERITED).read_text())
+            options: Options = saved["options"]
+            if saved["member"] != self._member:  # Restored from another member's backup.
+                options.pop("server-id", None)
+            return options
+        if not self.adopting():
+            return {}
+        # Existing accounts may be defined by host name.
+        return {"skip-name-resolve": "OFF", **detect_options(self._data)}
+
+    def adopting(self) -> bool:
+        """Whether there is a database that no agent has started yet."""
+        known = any((self._data / name).exists() for name in (INHERITED, INIT_FILE))
+        return (self._data / "mysql").is_dir() and not known
+
+    def save_inherited(self, directory: Path, options: Options) -> None:
+        text = json.dumps({"member": self._member, "options": options})
+        write_private(directory / INHERITED, text, self._settings)
+
+    def required(self) -> Options:
+        settings = self._settings
+        options = {"port": str(settings.port), "bind-address": settings.listen, "sync-binlog": "1"}
+        if settings.copies != Copies.OFF:
+            # A standby acknowledges only what is on its disk.
+            options |= {"sync-relay-log": "1", "innodb-flush-log-at-trx-commit": "1"}
+        if not self._mysql:
+            options["gtid-strict-mode"] = "ON"
+            # Bounds STOP SLAVE when the primary's host is down.
+            options["rpl-semi-sync-slave-kill-conn-timeout"] = "1"
+        return options
+
+    def managed(self) -> Options:
+        source, replica = ("source", "replica") if self._mysql else ("master", "slave")
+        options = {
+            "datadir": str(self._data),
+            "pid-file": str(self._data / PID_FILE),
+            "init-file": str(self._data / INIT_FILE),
+            "read-only": "ON",
+            f"skip-{replica}-start": "ON",
+            f"log-{replica}-updates": "ON",
+            # It would discard acknowledged transactions that are not applied yet.
+            "relay-log-recovery": "OFF",
+            f"rpl-semi-sync-{source}-enabled": "OFF",
+            f"rpl-semi-sync-{source}-timeout": str(NEVER_MS),
+            f"rpl-semi-sync-{source}-wait-no-{replica}": "ON",
+            # No client sees a commit that could still be lost.
+            f"rpl-semi-sync-{source}-wait-point": "AFTER_SYNC",
+        }
+        if not self._mysql:
+            # With either of these, crash recovery truncates the binary log (MDEV-33465).
+            return options | {"rpl-semi-sync-slave-enabled": "OFF", "init-rpl-role": "MASTER"}
+        acknowledges = self._settings.copies != Copies.OFF and not self._settings.nosync
+        return options | {
+            "rpl-semi-sync-replica-enabled": "ON" if acknowledges else "OFF",
+            "super-read-only": "ON",
+            "gtid-mode": "ON",
+            "enforce-gtid-consistency": "ON",
+        }
+
+    def effective(self, inherited: Options | None = None) -> Options:
+        options = self._defaults() | (self.inherited() if inherited is None else inherited)
+        for layer in (self.from_file, self.required(), self.explicit, self.managed()):
+            # A log's default name depends on the host name or the pid file: keep the known one.
+            options |= {name: value for name, value in layer.items() if value or name not in LOGS}
+        plugins = [layer[PLUGINS] for layer in (self.from_file, self.explicit) if PLUGINS in layer]
+        return options | ({PLUGINS: ";".join(plugins)} if plugins else {})
+
+    def command(self) -> tuple[str, ...]:
+        """The contents of my.cnf stay off the command line: they may include secrets."""
+        settings, effective, managed = self._settings, self.effective(), self.managed()
+        names = (
+            self._defaults() | self.inherited() | self.required()
+        ).keys() - self.explicit.keys()
+        options = [f"{name}={effective[name]}" for name in sorted(names) if effective[name]]
+        if self._mysql:
+            loaded = effective.get(PLUGINS, "") + effective.get("plugin-load", "")
+            options += [f"{PLUGINS}={name}.so" for name in MYSQL_PLUGINS if name not in loaded]
+        else:
+            options += ["ignore-db-dirs=.coord", "ignore-db-dirs=lost+found"]
+        options += [option for option in settings.options if canonical(option) not in managed]
+        options += [f"{name}={value}" for name, value in managed.items()]
+        file = f"defaults-file={settings.config_file}" if settings.config_file else "no-defaults"
+        return (str(settings.server), *(f"--{option}" for option in (file, *options)))
+
+    def write_files(self) -> None:
+        """Call before each start."""
+        self.save_inherited(self._data, self.inherited())
+        own = (self.from_file | self.explicit).get("init-file")
+        extra = f"SET sql_mode = DEFAULT;\n{(self._data / own).read_text()}" if own else ""
+        self.write_init_file(self._data, extra)
+        if self._mysql and (self._data / PERSISTED).exists():
+            # SET PERSIST would take precedence over the command line.
+            persisted = json.loads((self._data / PERSISTED).read_text())
+            overridden = self.required() | self.explicit | self.managed()
+            if removed := remove_persisted(persisted, overridden):
+                log.warning("removed from %s, since the agent sets them: %s", PERSISTED, removed)
+                write_private(self._data / PERSISTED, json.dumps(persisted), self._settings)
+
+    def write_init_file(self, directory: Path, extra: str = "") -> Path:
+        text = "".join(f"{statement};\n" for statement in account_statements(self._settings))
+        return write_private(directory / INIT_FILE, text + extra, self._settings)

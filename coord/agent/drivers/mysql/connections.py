@@ -1,0 +1,153 @@
+"""SQL connections to MariaDB and MySQL servers. A place is HOST:PORT or the path of a socket."""
+
+import asyncio
+import ssl
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from typing import Any, Final
+
+import pymysql
+from pymysql.constants import CLIENT, CR, SERVER_STATUS
+from pymysql.cursors import DictCursor
+
+from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.errors import Unavailable
+
+CONNECT_TIMEOUT_S: Final = 3
+QUERY_TIMEOUT_S: Final = 90
+MAX_IDLE: Final = 16
+MAX_ACTIVE_PER_PLACE: Final = 16
+
+Row = dict[str, Any]
+
+
+def split_address(address: str) -> tuple[str, int]:
+    host, _, port = address.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
+def error_number(error: Unavailable) -> int:
+    """Return MySQL's error number, or 0."""
+    return int(error.facts.get("errno", 0))
+
+
+def rejected(error: Unavailable) -> bool:
+    """Whether the server answered with an error, as opposed to a connection failure."""
+    number = error_number(error)
+    return number >= 1000 and not 2000 <= number < 3000
+
+
+class Connections:
+    """Logs in as the agent's account. Methods raise Unavailable."""
+
+    def __init__(self, settings: ServerSettings) -> None:
+        self._settings = settings
+        self._idle: dict[tuple[str, float | None], Any] = {}
+        self._slots: dict[str, threading.Semaphore] = {}
+        self._tls: ssl.SSLContext | None = None
+        if settings.tls:
+            self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            if settings.tls_ca:
+                self._tls.load_verify_locations(settings.tls_ca)
+            else:
+                self._tls.check_hostname = False
+                self._tls.verify_mode = ssl.CERT_NONE
+
+    async def query(
+        self, place: str, *statements: str, timeout_s: float | None = QUERY_TIMEOUT_S
+    ) -> list[Row]:
+        """Run statements on a new connection and return the rows of the last."""
+
+        def run() -> list[list[Row]]:
+            with self._connect(place, timeout_s) as connection:
+                return _execute(connection, statements)
+
+        results = await self._in_thread(place, run)
+        return results[-1] if results else []
+
+    async def poll(self, place: str, *queries: str, timeout_s: float | None) -> list[list[Row]]:
+        """Run repeatable queries on a connection that stays open, and return every result."""
+        key = (place, timeout_s)
+
+        def use(connection: Any) -> list[list[Row]]:
+            keep = False
+            try:
+                results = _execute(connection, queries)
+                keep = (
+                    len(self._idle) < MAX_IDLE
+                    and self._idle.setdefault(key, connection) is connection
+                )
+                return results
+            finally:
+                if not keep:
+                    connection.close()
+
+        def run() -> list[list[Row]]:
+            if idle := self._idle.pop(key, None):
+                try:
+                    return use(idle)
+                except pymysql.OperationalError as error:  # The server may have restarted.
+                    if isinstance(error.__context__, TimeoutError):
+                        raise
+            return use(self._connect(place, timeout_s))
+
+        return await self._in_thread(place, run)
+
+    async def _in_thread(self, place: str, run: Callable[[], list[list[Row]]]) -> list[list[Row]]:
+        """A cancelled query keeps its thread until it times out. In a shared pool, one hung peer
+        would therefore block the queries to all other servers, and the agent's exit."""
+        slots = self._slots.setdefault(place, threading.Semaphore(MAX_ACTIVE_PER_PLACE))
+        if not slots.acquire(blocking=False):
+            raise Unavailable(f"{place}: {MAX_ACTIVE_PER_PLACE} earlier queries are unanswered")
+        future: Future[list[list[Row]]] = Future()
+
+        def work() -> None:
+            try:
+                if future.set_running_or_notify_cancel():
+                    future.set_result(run())
+            except Exception as error:
+                future.set_exception(error)
+            finally:
+                slots.release()
+
+        threading.Thread(target=work, daemon=True).start()
+        try:
+            return await asyncio.wrap_future(future)
+        except pymysql.Error as error:
+            number = error.args[0] if error.args and isinstance(error.args[0], int) else 0
+            raise Unavailable(f"{place}: {error}", errno=number) from None
+        except OSError as error:
+            raise Unavailable(f"{place}: {error}") from None
+
+    def _connect(self, place: str, timeout_s: float | None) -> Any:
+        if place.startswith("/"):
+            where: dict[str, Any] = {"unix_socket": place, "ssl_disabled": True}
+        else:
+            host, port = split_address(place)
+            where = {"host": host, "port": port, "ssl": self._tls, "ssl_disabled": not self._tls}
+        connection: Any = pymysql.connect(
+            **where,
+            user=self._settings.role,
+            password=self._settings.password.encode(),  # PyMySQL would encode it as Latin-1.
+            connect_timeout=CONNECT_TIMEOUT_S,
+            read_timeout=timeout_s,
+            autocommit=True,
+            cursorclass=DictCursor,
+        )
+        if where.get("ssl") and not connection.server_capabilities & CLIENT.SSL:
+            connection.close()  # Older versions of PyMySQL continue without TLS.
+            raise pymysql.OperationalError(CR.CR_SSL_CONNECTION_ERROR, "the server offers no TLS")
+        if connection.server_status & SERVER_STATUS.SERVER_STATUS_NO_BACKSLASH_ESCAPES:
+            # `quoted` relies on backslash escapes.
+            connection.query("SET sql_mode = REPLACE(@@sql_mode, 'NO_BACKSLASH_ESCAPES', '')")
+        return connection
+
+
+def _execute(connection: Any, statements: Sequence[str]) -> list[list[Row]]:
+    results = []
+    with connection.cursor() as cursor:
+        for statement in statements:
+            cursor.execute(statement)
+            results.append(list(cursor.fetchall()))
+    return results

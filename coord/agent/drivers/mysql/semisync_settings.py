@@ -1,0 +1,93 @@
+"""What [mariadb] and [mysql] in agent.toml have in common."""
+
+import shutil
+import ssl
+from dataclasses import dataclass
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+from coord.agent.drivers.database import Database, read_database
+from coord.agent.drivers.mysql.options import is_on, parse, read_option_file
+from coord.config.reading import Table
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerSettings(Database):
+    server: Path = Path("/usr/sbin/mariadbd")
+    """The server binary."""
+    config_file: Path | None = None
+    """The server's my.cnf. Without it, the server reads no option file."""
+    file_options: tuple[str, ...] = ()
+    """The contents of `config_file`."""
+    tls: bool = False
+    """Connections to other members' servers require TLS."""
+    tls_ca: Path | None = None
+    """Verifies their certificates and host names."""
+
+
+def find_server(name: str, programs: str) -> Path | None:
+    """Packages install the server in sbin or libexec, next to the tools' directory."""
+    prefix = Path(programs).parent if programs else Path("/usr")
+    for directory in (programs or None, prefix / "sbin", prefix / "libexec"):
+        if found := find_program(name, directory):
+            return found
+    return None
+
+
+def find_program(name: str, directory: Path | str | None) -> Path | None:
+    """Ignores the links that MariaDB installs under MySQL's names."""
+    found = shutil.which(name, path=directory)
+    if found and ("maria" in name or "maria" not in Path(found).resolve().name):
+        return Path(found)
+    return None
+
+
+def read_server_settings(
+    table: Table, address: str, folder: Path, server: Path | None, *, generates_certificate: bool
+) -> dict[str, Any]:
+    """Return the arguments of `ServerSettings`, except `programs`. See `read_database`."""
+    if find_spec("pymysql") is None:
+        table.wrong("data", "the agent needs PyMySQL for this", "pip install PyMySQL")
+    common = read_database(table, address, folder, "mysql")
+    config_file = _file(table, "config_file", folder)
+    file_options: tuple[str, ...] = ()
+    if config_file and server:
+        try:
+            file_options = read_option_file(server, config_file)
+        except ValueError as error:
+            table.wrong("config_file", f"the server cannot read {config_file}: {error}")
+    options = parse((*file_options, *common["options"]))
+    if "listen" not in table:
+        common["listen"] = options.get("bind-address", common["listen"])
+
+    required = is_on(options.get("require-secure-transport"))
+    has_certificate = bool(options.get("ssl-cert")) or (
+        generates_certificate and is_on(options.get("auto-generate-certs", "ON"))
+    )
+    disabled = options.get("tls-version") == "" or "skip-ssl" in options
+    tls_ca = _file(table, "tls_ca", folder)
+    tls = table.flag("tls", bool(tls_ca) or required or (has_certificate and not disabled))
+    if not tls and (tls_ca or required):
+        table.wrong("tls", "cannot be false with tls_ca or require-secure-transport")
+    if tls_ca:
+        try:
+            ssl.create_default_context(cafile=tls_ca)
+        except OSError as error:
+            table.wrong("tls_ca", f"{tls_ca} is not a readable PEM certificate: {error}")
+    return {
+        **common,
+        "server": server or Path(),
+        "config_file": config_file,
+        "file_options": file_options,
+        "tls": tls,
+        "tls_ca": tls_ca,
+    }
+
+
+def _file(table: Table, key: str, folder: Path) -> Path | None:
+    name = table.text(key)
+    if name and not (folder / name).is_file():
+        table.wrong(key, f"there is no file {folder / name}")
+        return None
+    return (folder / name).absolute() if name else None
