@@ -15,7 +15,7 @@ from coord.core.state import (
     Slot,
     Verdict,
 )
-from coord.core.succession import Ranking
+from coord.core.succession import Ranking, why_unfit
 from coord.core.view import View
 from coord.core.wishes import group_named, losses_by
 from coord.errors import InvalidArgument, NotFound
@@ -82,12 +82,15 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
     proposed = _proposal(view, group)
     if proposed and not any(proposed in line for line in summary):
         summary.append(f"{proposed[0].upper()}{proposed[1:]}")
+    unfit = _unfit(group, ranking)
+    summary += [_unfit_line(member, why) for member, why in unfit.items()][:8]
+    summary += _replication(view, group)[:8]
     summary += _seen(view, group)
     if promise := _promise(view, group):
         summary.append(promise)
     return Account(
         summary=tuple(summary),
-        verdicts=ranking.verdicts,
+        verdicts=_verdicts(ranking, unfit),
         successor=successor if (hit or what_if) and not held_back else "",
         proposal=proposed,
         worst_delay_ms=worst_ms,
@@ -100,6 +103,33 @@ def _unplaced(count: int, choice: Choice, ranking: Ranking) -> int:
         return count - len(choice.grants)
     room = sum(c.session.capacity - c.load if c.session.capacity else count for c in ranking.fit)
     return max(0, count - room)
+
+
+def _unfit(group: Group, ranking: Ranking) -> dict[MemberId, str]:
+    """Eligible standbys that do not replicate although there is a primary."""
+    owners = {slot.owner for slot in group.slots} - {NOBODY}
+    return {
+        one.session.member: why
+        for one in ranking.fit
+        if owners and one.session.handle not in owners and (why := why_unfit(group, one.report))
+    }
+
+
+def _unfit_line(member: str, why: str) -> str:
+    return f"{member} is unfit: {why}. It gets no clients, but a failover may still promote it."
+
+
+def _verdicts(ranking: Ranking, unfit: dict[MemberId, str]) -> tuple[Verdict, ...]:
+    verdicts = [verdict for verdict in ranking.verdicts if verdict.member not in unfit]
+    return (*verdicts, *(Verdict(member=m, reason=f"unfit: {why}") for m, why in unfit.items()))
+
+
+def _replication(view: View, group: Group) -> list[str]:
+    return [
+        f"{member.id}: replication state {report.replication.summary()}."
+        for member in view.state.members.get(group.name, {}).values()
+        if (report := view.reports.get(member.session)) and report.replication
+    ]
 
 
 def _vacant(group: Group) -> list[SlotIndex]:
@@ -159,7 +189,10 @@ def about_member(view: View, name: GroupName, member: str) -> Account:
     lost = frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NOBODY)
     ranking = rank_for(view, group, _vacant(group) or [SlotIndex(0)], lost)
     verdict = next(v for v in ranking.verdicts if v.member == member)
-    if not verdict.accepted:
+    unfit = _unfit(group, ranking)
+    if known.id in unfit:
+        told = [_now(view, group, 0), _unfit_line(member, unfit[known.id])]
+    elif not verdict.accepted:
         told = [f"{member} is not primary and could not become it: {verdict.reason}."]
     else:
         place = [s.member for s in ranking.accepted].index(MemberId(member))
@@ -169,9 +202,10 @@ def about_member(view: View, name: GroupName, member: str) -> Account:
         else:
             ahead = ", ".join(s.member for s in ranking.accepted[:place][:4])
             told.append(f"{member} is fit, and stands behind {ahead} ({verdict.reason}).")
-    told += [line for line in _seen(view, group) if line.startswith(f"{member}:")]
+    seen = _replication(view, group) + _seen(view, group)
+    told += [line for line in seen if line.startswith(f"{member}:")]
     successor = ranking.accepted[0].member if ranking.accepted else ""
-    return Account(summary=tuple(told), verdicts=ranking.verdicts, successor=successor)
+    return Account(summary=tuple(told), verdicts=_verdicts(ranking, unfit), successor=successor)
 
 
 def _owns(slot: Slot, session: Session) -> bool:
