@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from coord.agent.plan import Plan, WatchdogMode, load, socket_of
+from coord.agent.preflight import findings_of
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
@@ -107,7 +108,7 @@ def _failed(error: CoordError) -> int:
 @agent.command()
 @click.pass_obj
 def check(given: tuple[Path, tuple[str, ...]]) -> None:
-    """Reads the file as an agent would, and tells every mistake with its line."""
+    """Lists every mistake in the file, and every obstacle in its databases. Changes nothing."""
     path, command = given
     try:
         plan = load(path, command)
@@ -115,6 +116,15 @@ def check(given: tuple[Path, tuple[str, ...]]) -> None:
         _refuse(error)
     for warning in plan.warnings:
         click.echo(f"warning: {warning}")
+    obstacles = []
+    for member in plan.members:
+        for finding in asyncio.run(findings_of(member)):
+            if finding.fatal:
+                obstacles.append(f"  {member.name}: {finding.message}")
+            else:
+                click.echo(f"warning: {member.name}: {finding.message}")
+    if obstacles:
+        _refuse(ConfigError("\n".join([f"{path} cannot be used yet:", *obstacles])))
     names = ", ".join(one.name for one in plan.members)
     click.echo(f"{path} is right: {names or 'a witness only'}")
 
