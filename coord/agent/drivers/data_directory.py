@@ -61,10 +61,12 @@ class DataDirectory:
             await self.require_room({path: free})
         return new
 
-    async def stage_external(self, path: Path, link: str = "", pattern: str = "*") -> Path:
+    async def stage_external(
+        self, path: Path, link: str = "", only: Sequence[str] = ("*",)
+    ) -> Path:
         """After `stage`: returns an empty directory whose entries will replace those of `path`
-        that match `pattern`. `link`: see `Volume`."""
-        return await self._do(lambda disk: disk.stage_volume(path, link, pattern))
+        that match the globs `only`. `link`: see `Volume`."""
+        return await self._do(lambda disk: disk.stage_volume(path, link, only))
 
     async def require_room(self, sizes: dict[Path, int]) -> None:
         """Deletes expendable data if these directories cannot take so many bytes otherwise."""

@@ -143,7 +143,7 @@ class Cloner:
                 local = await self.directory.in_thread(
                     partial(self._local_tablespace, oid, Path(location), version)
                 )
-                staged = await self.directory.stage_external(local, f"pg_tblspc/{oid}", version)
+                staged = await self.directory.stage_external(local, f"pg_tblspc/{oid}", (version,))
                 found.append((oid, location, staged))
             sizes[staged] = sizes.get(staged, 0) + size
         await self.directory.require_room(sizes)

@@ -1,7 +1,7 @@
 """Which files make up a database, and on which disks they are."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -18,6 +18,19 @@ REINIT: Final = "coord.reinit"
 DISCARD: Final = "discard"
 """In the reinit request: delete the data instead of keeping them."""
 CONFIGURATION: Final = ("*.conf", "*.cnf", "*.pem", "*.crt", "*.key", "*.crl", "*.flag", "*.my")
+POSTGRES_FILES: Final = (
+    *("base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify"),
+    *("pg_replslot", "pg_serial", "pg_snapshots", "pg_stat", "pg_subtrans", "pg_tblspc", "pg_wal"),
+    *("pg_twophase", "pg_xact", "PG_VERSION", "postmaster.pid", "postmaster.opts", "*.signal"),
+    *("backup_label*", "backup_manifest", "tablespace_map*", "coord.*"),
+    *("pg_tde", "orioledb_*", "cstore_fdw"),  # Extensions that store data at the top level.
+)
+WAL_FILES: Final = ("[0-9A-F]" * 8 + "*", "archive_status", "summaries", "xlogtemp*", "RECOVERY*")
+MYSQL_FILES: Final = (
+    *("*.ibd", "*.frm", "*.sdi", "db.opt", "*.index", "*.sst"),
+    *("#*", "ibdata*", "ib_*", "undo*", "aria_log*"),
+)
+"""A subdirectory with one of these is the server's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +58,8 @@ class Volume:
     """For staged and replaced files; on the same mount."""
     link: str = ""
     """The link or mount point that leads here, relative to the data directory."""
-    pattern: str = "*"
-    """The database's entries. Major versions may share a tablespace directory."""
+    only: Sequence[str] = ("*",)
+    """Globs for the database's entries. Major versions may share a tablespace directory."""
 
 
 def _matches(entry: Path, *patterns: str) -> bool:
@@ -61,21 +74,22 @@ def _is_configuration(entry: Path) -> bool:
 
 
 def _postgres_owns(entry: Path) -> bool:
-    if _matches(entry, *CONFIGURATION, "pg_*.*", "pg_log", "pg_stat_tmp"):
-        return False
-    if _matches(entry, "coord.password", "coord.inherited.*"):
-        return False
-    return _matches(
-        entry,
-        *("base", "global", "pg_*", "PG_VERSION", "postmaster.pid", "postmaster.opts", "*.signal"),
-        *("backup_label*", "backup_manifest", "tablespace_map*", "coord.*"),
-    )
+    configuration = _matches(entry, *CONFIGURATION, "coord.password", "coord.inherited.*")
+    return _matches(entry, *POSTGRES_FILES) and not configuration
+
+
+def _mysql_owns(entry: Path) -> bool:
+    """Schemas and log files may have any name."""
+    if not entry.is_dir():
+        return not _is_configuration(entry)
+    inside = [one for one in entries(entry) if not _matches(one, LOST_AND_FOUND, ".coord")]
+    return _matches(entry, "#*") or not inside or any(_matches(one, *MYSQL_FILES) for one in inside)
 
 
 # pg_basebackup skips names that begin with pgsql_tmp; pg_rewind does so only below the top level.
 POSTGRES: Final = Layout("global/pg_control", "pgsql_tmp.coord/pgsql_tmp", _postgres_owns, 0o027)
 # InnoDB does not look for tablespaces in hidden directories.
-MYSQL: Final = Layout("coord.database", ".coord", lambda entry: not _is_configuration(entry))
+MYSQL: Final = Layout("coord.database", ".coord", _mysql_owns)
 
 
 def leads_elsewhere(entry: Path) -> bool:
@@ -98,7 +112,9 @@ def work_directories(path: Path, layout: Layout) -> tuple[Path, Path]:
     return path.with_name(f"{path.name}.coord"), path / layout.inner_work
 
 
-def volume_at(path: Path, data: Path, layout: Layout, link: str = "", pattern: str = "*") -> Volume:
+def volume_at(
+    path: Path, data: Path, layout: Layout, link: str = "", only: Sequence[str] = ("*",)
+) -> Volume:
     path = path.resolve()
     beside, inside = work_directories(path, layout)
     usable = (
@@ -107,7 +123,7 @@ def volume_at(path: Path, data: Path, layout: Layout, link: str = "", pattern: s
         and same_mount(path, path.parent)
         and os.access(beside if beside.exists() else path.parent, os.W_OK)
     )
-    return Volume(path, beside if usable else inside, link, pattern)
+    return Volume(path, beside if usable else inside, link, only)
 
 
 def linked_volumes(data: Path, layout: Layout) -> list[Volume]:
@@ -122,8 +138,8 @@ def linked_volumes(data: Path, layout: Layout) -> list[Volume]:
                 directory=data,
             )
         if leads_elsewhere(entry):
-            pattern = "*"
+            only = WAL_FILES if entry.name == "pg_wal" else ("*",)
             if entry.parent != data:
-                pattern = f"PG_{(data / 'PG_VERSION').read_text().strip()}_*"
-            found.append(volume_at(entry, data, layout, str(entry.relative_to(data)), pattern))
+                only = (f"PG_{(data / 'PG_VERSION').read_text().strip()}_*",)
+            found.append(volume_at(entry, data, layout, str(entry.relative_to(data)), only))
     return found

@@ -17,7 +17,7 @@ import stat
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import astuple
+from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Final
 
@@ -97,13 +97,15 @@ class Replacement:
         self.aside.check_limit(DATA, adding=occupied and not expendable)
         return self._directory(self._main, NEW)
 
-    def stage_volume(self, path: Path, link: str, pattern: str) -> Path:
+    def stage_volume(self, path: Path, link: str, only: Sequence[str]) -> Path:
         files.make_directory(path, self.settings)
-        volume = volume_at(path, self.data, self.layout, link, pattern)
-        known = self._volumes()
-        if volume.path not in (one.path for one in known):
-            self._save_volumes([*known, volume])
+        volume = volume_at(path, self.data, self.layout, link, only)
+        known = {one.path: one for one in self._volumes()}
+        if earlier := known.get(volume.path):
+            volume = replace(earlier, only=(*earlier.only, *only))
+        else:
             files.remove(_at(volume, NEW))
+        self._save_volumes(list((known | {volume.path: volume}).values()))
         return self._directory(volume, NEW)
 
     def scratch(self) -> Path:
@@ -144,6 +146,8 @@ class Replacement:
         old = self._live()
         for volume in old[1:]:
             self._relocate(volume)
+            if "/" not in volume.link and not (self.work / NEW / volume.link).exists():
+                expendable = False  # Perhaps no part of the database, but a link to a backup.
         new, live = self._volumes(), {one.path for one in old}
         old += [one for one in new if not one.link and one.path not in live]
         phases = self._set_aside(old, LIVE, reason, expendable=expendable)
@@ -171,7 +175,7 @@ class Replacement:
         """Copies a staged directory to the disk on which the member keeps it."""
         staged = self.work / NEW / volume.link
         if staged.is_dir() and not staged.is_symlink():
-            target = self.stage_volume(volume.path, volume.link, volume.pattern)
+            target = self.stage_volume(volume.path, volume.link, volume.only)
             self.require_room({target: sum(one.stat().st_size for one in files.walk(staged))})
             files.copy_tree(staged, target, self.settings)
         elif staged.is_symlink() and staged.resolve() != _at(volume, NEW):
@@ -248,7 +252,7 @@ class Replacement:
         """The entries that move."""
         found = self.layout.contents(_at(volume, place))
         if volume != self._main:
-            return [one for one in found if one.match(volume.pattern)]
+            return [one for one in found if any(map(one.match, volume.only))]
         return [
             one
             for one in found
