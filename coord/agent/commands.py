@@ -13,6 +13,7 @@ import click
 
 from coord.agent.plan import Plan, WatchdogMode, load, socket_of
 from coord.agent.preflight import findings_of
+from coord.agent.reinit import reinit
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
@@ -51,6 +52,7 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
     coord-agent --config agent.toml status          exit code 8 primary, 0 standby, 7 neither
     coord-agent --config agent.toml reload          a new agent, with the file as it is now;
                                                     programs run on
+    coord-agent --config agent.toml reinit          replace a standby's data by a new clone
     """
     command: tuple[str, ...] = context.obj
     context.obj = (config, command)
@@ -61,6 +63,9 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
     )
     if context.invoked_subcommand is None:
         sys.exit(_run(config.absolute(), command))
+
+
+agent.add_command(reinit)
 
 
 def _run(path: Path, command: tuple[str, ...]) -> int:

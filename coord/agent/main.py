@@ -21,7 +21,7 @@ BECOME_PARENT = (
     "from coord.agent.parent import main; main(sys.argv[2])"
 )
 """Without the site's packages it is there in a few hundredths of a second, and stays small."""
-ASKING = ("status", "check", "reload", "--help")
+ASKING = ("status", "check", "reload", "reinit", "--help")
 
 
 def main() -> None:

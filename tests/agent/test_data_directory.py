@@ -142,6 +142,9 @@ async def test_clone_survives_a_crash_at_every_step(tmp_path, work_directory):
     async for member in crashes(tmp_path, Member.clone):
         outcomes |= read(member.data)
         if read(member.data) == {"old"}:
+            if not member.directory.staged():
+                assert not list(member.root.rglob("new"))
+                continue
             await member.clone()
         assert read(member.data, (*DATABASE, "pg_hba.conf")) == {"new"}
         assert [read(path) for path in member.set_aside()] == [{"old"}]

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from coord.agent.drivers.database import Database
-from coord.agent.drivers.storage.files import free_bytes
+from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import (
     MYSQL,
     POSTGRES,
@@ -108,7 +108,7 @@ class DataDirectory:
         def discard(disk: Replacement) -> None:
             full = disk.full_disks()
             disk.discard_staged()
-            self._too_small |= {path: free_bytes(path) for path in full}
+            self._too_small |= {path: files.free_bytes(path) for path in full}
 
         await self._do(discard)
 

@@ -104,7 +104,7 @@ class Cloner:
                 variables = self._tools.environment | {"COORD_CLONE_TABLESPACES": pairs}
                 await directory.run_clone_command(self._processes, new, primary, variables)
             else:
-                await self._base_backup(primary, new, tablespaces)
+                await self._base_backup(primary, int(version.split("_")[1]), new, tablespaces)
             await directory.in_thread(lambda: self._finish_copy(new, identifier))
         except CoordError:
             await directory.discard_staged()
@@ -161,11 +161,11 @@ class Cloner:
         return local
 
     async def _base_backup(
-        self, primary: str, new: Path, tablespaces: list[tuple[str, str, Path]]
+        self, primary: str, major: int, new: Path, tablespaces: list[tuple[str, str, Path]]
     ) -> None:
         argv = [
-            *(self._tools.path("pg_basebackup"), "-D", str(new), "-c", "fast", "--no-password"),
-            *("-X", "stream", "--slot", self._slot, "--no-sync"),
+            *(self._tools.path("pg_basebackup", major), "-D", str(new), "-c", "fast"),
+            *("-X", "stream", "--slot", self._slot, "--no-sync", "--no-password"),
             *("-d", self._server.address_of(primary, password="")),
         ]
         wal = self._server.data / "pg_wal"

@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from coord.agent.drivers.data_directory import DataDirectory, run_tool
-from coord.agent.drivers.postgres.server import CONNECT_S
+from coord.agent.drivers.postgres.binaries import find_programs
+from coord.agent.drivers.postgres.connections import CONNECT_S
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.processes import Processes
 from coord.errors import Unavailable
@@ -38,8 +39,11 @@ class Tools:
         self._processes = processes
         self.environment = {"PGPASSWORD": settings.password, "PGCONNECT_TIMEOUT": str(CONNECT_S)}
 
-    def path(self, program: str) -> str:
-        return str(self._settings.programs / program)
+    def path(self, program: str, version: int = 0) -> str:
+        """`version`: the major version, where it is not that of the member's data."""
+        if version and self._settings.match_version:
+            return str((find_programs(version) or self._settings.programs) / program)
+        return str(self._settings.program(program))
 
     async def run(self, argv: Sequence[str], *, quiet: bool = False) -> Result:
         """As the server's account, with messages in English. Empties the scratch directory."""

@@ -99,10 +99,13 @@ def leads_elsewhere(entry: Path) -> bool:
 
 def is_empty(data: Path, layout: Layout) -> bool:
     """Whether there is neither a database, nor a part of one, nor anything unexpected."""
+    vacant = (data / VACANT).exists()
     for entry in layout.contents(data):
-        if entry.name == REINIT or (leads_elsewhere(entry) and not layout.contents(entry)):
+        if entry.name == REINIT:
             continue
-        if layout.owns(entry) or not ((data / VACANT).exists() or _is_configuration(entry)):
+        if leads_elsewhere(entry) and (vacant or not layout.contents(entry)):
+            continue
+        if layout.owns(entry) or not (vacant or _is_configuration(entry)):
             return False
     return True
 

@@ -74,7 +74,7 @@ class Replacement:
 
     def recover(self) -> None:
         journal.finish(self.work / JOURNAL, self.settings)
-        if self._database(self._main, EDIT):
+        if self._occupied(EDIT):
             self._recover_edit()
         if not (self.work / SEALED).exists() or not (self.work / NEW / self.layout.marker).exists():
             self._clean()
@@ -88,13 +88,12 @@ class Replacement:
 
     def stage(self, *, expendable: bool) -> Path:
         self.discard_staged()
-        request = self.data / REINIT
+        volumes, request = self._live(), self.data / REINIT
         if request.exists() and request.read_text() == DISCARD:
             files.write(self.data / VACANT, "", self.settings)
-            self._run(self._set_aside(self._live(), LIVE, "reinit --discard", expendable=True))
+            self._run(self._set_aside(volumes, LIVE, "reinit --discard", expendable=True))
             self.aside.prune(keep_newest=False)
-        occupied = bool(self._database(self._main, LIVE))
-        self.aside.check_limit(DATA, adding=occupied and not expendable)
+        self.aside.check_limit(DATA, adding=self._occupied(LIVE) and not expendable)
         return self._directory(self._main, NEW)
 
     def stage_volume(self, path: Path, link: str, only: Sequence[str]) -> Path:
@@ -209,9 +208,7 @@ class Replacement:
             before, expendable = json.loads((self.work / FINGERPRINT).read_text())
             intact = before == self._fingerprint()
         volumes = self._volumes()
-        if intact and all(one.name == REINIT for one in self._database(self._main, LIVE)):
-            if (self.data / REINIT).exists():
-                files.remove(self.work / EDIT / REINIT)
+        if intact and not self._occupied(LIVE):
             self._run(self._move(volumes, EDIT, LIVE))
         else:
             reason = "a rewind was interrupted; do not start this copy"
@@ -259,6 +256,9 @@ class Replacement:
             if self.layout.owns(one) and not leads_elsewhere(self.data / one.name)
         ]
 
+    def _occupied(self, place: str) -> bool:
+        return any(entry.name != REINIT for entry in self._database(self._main, place))
+
     def _move(self, volumes: list[Volume], source: str, target: str) -> list[journal.Phase]:
         marker = _at(self._main, source) / Path(self.layout.marker).parts[0]
         marking: journal.Phase = []
@@ -267,6 +267,8 @@ class Replacement:
         for volume in volumes:
             moving = self._database(volume, source)
             for entry in moving:
+                if entry.name == REINIT and EDIT in (source, target):
+                    continue
                 phase = marking if entry == marker else renames
                 phase.append(("rename", entry, _at(volume, target) / entry.name))
             stays = target == LIVE and "/" not in volume.link

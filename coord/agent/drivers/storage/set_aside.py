@@ -6,9 +6,9 @@ stops and asks. Of the rest (expendable data) the newest of each kind is kept wh
 
 import json
 import logging
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
@@ -48,8 +48,8 @@ class SetAside:
     def new_name(self, kind: str) -> str:
         used = (path.name.partition("-")[0] for path in self._listing())
         number = max((int(one) for one in used if one.isdigit()), default=0) + 1
-        now = time.gmtime(SystemClock().wall_ms() // 1000)
-        return f"{number:04}-{kind}-{time.strftime('%Y%m%dT%H%M%SZ', now)}"
+        now = datetime.fromtimestamp(SystemClock().wall_ms() // 1000, UTC)
+        return f"{number:04}-{kind}-{now:%Y%m%dT%H%M%SZ}"
 
     def record(self, name: str, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
         """Call before the files move there."""
