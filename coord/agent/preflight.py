@@ -14,6 +14,10 @@ async def findings_of(member: Settings) -> list[Finding]:
             from coord.agent.drivers.postgres import preflight as postgres
 
             return await postgres.preflight(database)
+        if database is not None:
+            from coord.agent.drivers.mysql import preflight as mysql
+
+            return await mysql.preflight(database)
     except (CoordError, OSError) as error:
         return [Finding(f"the database could not be examined: {error}")]
     return []
