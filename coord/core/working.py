@@ -266,6 +266,7 @@ class Working:
             )
             for slot, old in before.items()
             if old.owner != slots[slot].owner
+            or (slots[slot].forced and old.term != slots[slot].term)
         ]
         if not moves:
             return
