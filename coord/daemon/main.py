@@ -97,9 +97,24 @@ def main(
 async def _live(path: Path, name: str, first_start: bool, joins: bool) -> int:
     """Ends the process here: asyncio would now start a thread, only to end the others, and a node
     that stops for want of memory might wait for it for ever."""
+    asyncio.get_running_loop().set_exception_handler(_exit_if_out_of_memory)
     code = await _serve(path, name, first_start, joins)
     logging.shutdown()
     os._exit(code)
+
+
+def _exit_if_out_of_memory(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """The task that failed may be the one that accepts connections. A node that ran on without it
+    would look alive to its service manager and never be restarted."""
+    error = context.get("exception")
+    if not isinstance(error, MemoryError):
+        loop.default_exception_handler(context)
+        return
+    try:
+        _failed(error)
+        logging.shutdown()
+    finally:
+        os._exit(FAILED)
 
 
 async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
