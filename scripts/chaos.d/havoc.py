@@ -129,6 +129,27 @@ async def agree(town: Town) -> bool:
     return await verify.wait() == 0
 
 
+async def inject(
+    campaign: Campaign, town: Town, faults: dict[str, dict[str, Fault]], seed: int
+) -> None:
+    """Injects faults until the time is up, then waits for everything to recover."""
+    await asyncio.gather(
+        *(
+            campaign.trouble(town.nodes, faults["nodes"], random.Random(f"{seed} nodes {n}"))
+            for n in range((len(town.nodes) - 1) // 2)
+        ),
+        campaign.trouble(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
+        campaign.trouble(AGENTS, faults["agents"], random.Random(f"{seed} agents")),
+    )
+    try:
+        await town.complete()
+        if not campaign.stranded:
+            await town.agents_ready()
+        await town.close_doors()
+    except (CoordError, TimeoutError) as error:
+        campaign.stranded.append(f"the end: {error!r}")
+
+
 async def run(chosen: argparse.Namespace) -> int:
     seed = chosen.seed
     agent = None if chosen.no_agents else Path(chosen.agent)
@@ -147,21 +168,7 @@ async def run(chosen: argparse.Namespace) -> int:
         campaign = Campaign(town, time.monotonic() + chosen.minutes * 60, quiet=chosen.json)
         for what, why in town.left_out.items():
             campaign.tell(f"nothing happens to {what}: {why}")
-        await asyncio.gather(
-            *(
-                campaign.trouble(town.nodes, faults["nodes"], random.Random(f"{seed} nodes {n}"))
-                for n in range((chosen.nodes - 1) // 2)
-            ),
-            campaign.trouble(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
-            campaign.trouble(AGENTS, faults["agents"], random.Random(f"{seed} agents")),
-        )
-        try:
-            await town.complete()
-            if not campaign.stranded:
-                await town.agents_ready()
-            await town.close_doors()
-        except (CoordError, TimeoutError) as error:
-            campaign.stranded.append(f"the end: {error!r}")
+        await inject(campaign, town, faults, seed)
         ended_ns = time.monotonic_ns()
         agreed = campaign.stranded or await agree(town)
         for task in tasks:

@@ -96,7 +96,7 @@ async def test_what_an_older_node_cannot_follow_waits_for_it_and_later_refuses_i
         await cluster.stop("n3")
         cluster.nodes["n3"].place = running(former)
         await cluster.start("n3")
-        refused = f"uses features of level {FEATURE_LEVEL}, and node 'n3' knows 1: upgrade it"
+        refused = "knows 1: upgrade"  # From a peer or from its own log, whichever is first.
         async with asyncio.timeout(PATIENCE_S):
             while refused not in (cluster.folder / "n3.log").read_text():  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
