@@ -1,6 +1,6 @@
 """A member's replication status, as it reports it with its heartbeats.
 
-It decides whether clients are sent to a standby, and never who is promoted: no standby replicates
+It decides whether clients are sent to a standby, but never bars a failover: no standby replicates
 once its primary is dead. It is not written to the log.
 """
 

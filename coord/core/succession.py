@@ -1,16 +1,16 @@
 """Who is next? Deterministic, explainable, pure.
 
-In this order: heard lately, healthy, highest progress (where the group asks for it), past its
-starting grace, priority, zone preference, longest-lived session, id. Whoever is not eligible is
-named too, with the reason: the sentences are recorded with the transition and shown everywhere as
-they are.
+In this order: heard lately, healthy, highest progress (where the group asks for it), replication
+not stopped, past its starting grace, priority, zone preference, replicating, longest-lived session,
+id. Whoever is not eligible is named too, with the reason: the sentences are recorded with the
+transition and shown everywhere as they are.
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from coord.core.ids import MemberId
-from coord.core.replication import Replication
+from coord.core.replication import Replication, ReplicationState
 from coord.core.state import Group, GroupSpec, Session, State, Verdict, ZonePreference
 from coord.core.transfers import replicated_objection
 
@@ -147,6 +147,7 @@ def _standing(
     """A sort key, lowest first, and what there is to say for it."""
     session, report = candidate.session, candidate.report
     silent = candidate.silent
+    replication = report.replication
     zone = 0
     if spec.zone_preference != ZonePreference.NONE and last_zone:
         same = session.zone == last_zone
@@ -168,11 +169,14 @@ def _standing(
         silent,
         report.health,
         -report.progress if spec.by_progress else 0,
+        replication is not None and replication.state == ReplicationState.STOPPED,
         candidate.young,
         -session.priority,
         zone,
         # Between equals the nearer one: another region is a longer way for everybody.
         spec.zone_preference != ZonePreference.NONE and session.region != last_region,
+        # Only a tie-break: standbys notice the death of their primary at different times.
+        replication is not None and not replication.replicating,
         session.opened_index,
         session.member,
     ), ", ".join(praise)

@@ -35,3 +35,13 @@ def test_switchover_avoids_a_standby_whose_replication_has_stopped(rules):
             wishes.switchover(rules.view, rules.group, 0, target)
     rules.join("c")
     assert wishes.switchover(rules.view, rules.group, 0, "").asked[0].to == "c"
+
+
+@pytest.mark.parametrize(("progress", "successor"), [(5, "c"), (6, "b")])
+def test_a_stopped_standby_is_preferred_only_if_it_has_more_data(rules, progress, successor):
+    with_stopped_standby(rules, by_progress=True)
+    rules.join("c")
+    rules.report("b", replication=STOPPED, progress=progress)
+    rules.report("c", replication=STREAMING, progress=5)
+    rules.pass_ms(1100, beating=["b", "c"])
+    assert rules.primary() == successor

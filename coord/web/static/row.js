@@ -206,8 +206,8 @@ function health(member) {
 
 function verdict(member, told) {
   const found = told.verdicts.find((one) => one.member === member.id);
-  if (!found) return null;
-  const next = !member.unfit && member.id === told.successor && html("strong", "Takes over");
+  if (!found || member.unfit) return null; // The group's warnings say why it is unfit.
+  const next = member.id === told.successor && html("strong", "Takes over");
   return [next || (found.accepted && "Fit"), html("span.dim", found.reason)];
 }
 
