@@ -10,6 +10,9 @@ What each command does to a slot:
        ^                |                        |
        +---- Ending ----+------- Ending ---------+   (expired, closed, witnessed, asserted)
 
+Text that apply writes into the state or into events (errors, audit entries) is compared between
+nodes. Changing it, like changing a rule, needs a new `State.feature_level`.
+
 All steps of one entry happen together, in the order releases, endings, grants.
 """
 

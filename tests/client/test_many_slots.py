@@ -44,7 +44,8 @@ def test_slots_that_are_asked_back_one_by_one_are_released_once_each() -> None:
 async def test_releases_travel_together_and_do_not_overrun_the_stream() -> None:
     """A message for each would fill the stream's queue, end the stream, and begin again."""
     async with (
-        Cluster(slots=SLOTS, heartbeat_ms=3000, lease_ms=60_000) as cluster,
+        # One node: unlike real ones, these do not repeat release requests on another stream.
+        Cluster(nodes=1, slots=SLOTS, heartbeat_ms=3000, lease_ms=60_000) as cluster,
         coord.Member("payments", "a", endpoints=cluster.endpoints) as member,
     ):
         await member.until_primary(SLOTS - 1)
