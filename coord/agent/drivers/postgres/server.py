@@ -211,8 +211,8 @@ class Server:
         """The libpq connection string."""
         return self._connector.conninfo(address, **overrides)
 
-    async def connect(self, address: str) -> psycopg.AsyncConnection[Any]:
-        return await self._connector.connect(address)
+    async def connect(self, address: str, **overrides: str) -> psycopg.AsyncConnection[Any]:
+        return await self._connector.connect(address, **overrides)
 
     async def ask(self, query: str, *values: object) -> list[Any]:
         """Queries this member's server over a persistent connection."""
