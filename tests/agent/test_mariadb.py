@@ -2,7 +2,6 @@
 
 import shutil
 
-from coord.agent.drivers.mysql.mariadb import last_of
 from maria import MariaPayer, MariaTrio
 from trio import until
 
@@ -45,7 +44,7 @@ async def test_a_copy_that_broke_off_is_made_again() -> None:
         await pair.revive(second)
 
         async def broke_off() -> bool:
-            return "not following yet" in pair.log(second)
+            return "cloning failed" in pair.log(second)
 
         await until(broke_off)
         pair.ask(first, "DROP VIEW shop.broken")
@@ -127,7 +126,7 @@ async def test_a_standby_that_is_ahead_of_the_new_primary_shares_what_it_has_and
         assert await trio.primary(but=first) == second
         await payer.more()
         assert await payer.lost() == set()
-        assert "copied anew" not in trio.log("db-3")
+        assert "re-cloning" not in trio.log("db-3")
 
 
 async def test_what_another_standby_received_and_never_applied_outlives_all_hosts() -> None:
@@ -151,8 +150,3 @@ async def test_what_another_standby_received_and_never_applied_outlives_all_host
         assert await trio.primary(but=first) == second
         await payer.more()
         assert await payer.lost() == set()
-
-
-def test_the_newest_transaction_s_number_tells_who_is_ahead() -> None:
-    assert last_of("0-1-15,1-1-7") == 15
-    assert last_of("") == 0

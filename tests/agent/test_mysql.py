@@ -46,6 +46,6 @@ async def test_what_was_acknowledged_is_kept_and_what_nobody_else_has_is_given_u
         # standby, and must not hold up that it is made one.
         await pair.revive(first)
         await payer.more()
-        assert "it has something that the primary never had" in pair.log(first)
+        assert "it has transactions that the primary never had" in pair.log(first)
         assert await pair.complete() == second
         assert await payer.lost() == set()

@@ -1,10 +1,9 @@
-"""What a MariaDB standby has received, read from its files.
+"""Finds the unapplied transactions in a MariaDB relay log.
 
-After a restart the server itself says nothing of it, and deletes the files as soon as it replicates
-by GTID again (`start_slave_threads` in its sql/slave.cc): it expects to get everything anew. But
-the primary may be gone, and this be the only copy.
+After a restart the server does not report them, and deletes the files when replication by GTID
+starts (`start_slave_threads` in its sql/slave.cc).
 
-Source: https://mariadb.com/kb/en/replication-protocol/
+Format: https://mariadb.com/kb/en/replication-protocol/
 """
 
 import mmap
@@ -15,82 +14,89 @@ from typing import Final, NamedTuple
 
 from coord.errors import StorageError
 
-MAGIC: Final = 4
-"""Where a file's first event begins."""
+FIRST_EVENT: Final = 4
 HEADER: Final = struct.Struct("<4xB4xI6x")
-"""Of an event: its kind and its length."""
+"""An event's type and length."""
 GTID: Final = struct.Struct("<QIB")
-"""After the header of a transaction's first event: its number, its domain, and flags."""
-ALONE: Final = 1
+"""The body of a transaction's first event: sequence number, domain and flags."""
+STANDALONE: Final = 1
 """The flag of a transaction that is one statement, without a COMMIT."""
 CHECKSUM: Final = 4
 QUERY, XID, XA_PREPARE, BEGIN, ENCRYPTION, COMPRESSED_QUERY = 2, 16, 38, 162, 164, 165
-"""Kinds of events."""
-ENDS: Final = (b"COMMIT", b"ROLLBACK")
+"""Event types."""
+ENDS: Final = (b"\0COMMIT", b"\0ROLLBACK")
 
 
-class Received(NamedTuple):
-    """Transactions that are not applied yet. The last one is whole."""
-
+class Unapplied(NamedTuple):
     file: str
-    at: int
-    """Where the first one begins."""
+    offset: int
+    """Where the first transaction begins."""
     last: str
-    """The newest GTID of each domain."""
+    """The newest complete transaction of each domain."""
 
 
 class Transaction(NamedTuple):
     file: str
-    at: int
+    offset: int
     domain: int
     number: int
     server: int
 
 
-def received(index: Path, file: str, at: int, applied: str) -> Received | None:
-    """Reads on from a place that is not behind the first one in question; None: there are none.
-    `applied` is a GTID position. Raises StorageError if the files are encrypted."""
+def unapplied(index: Path, file: str, offset: int, applied: str) -> Unapplied | None:
+    """Search from `file` and `offset` for transactions after the GTID position `applied`. Raises
+    StorageError if the relay log cannot be read."""
     known = {int(one.split("-")[0]): int(one.split("-")[2]) for one in applied.split(",") if one}
     first, last = None, {}
-    for one in _transactions(index, file, at):
-        if one.number > known.get(one.domain, 0):
-            first = first or one
-            last[one.domain] = f"{one.domain}-{one.server}-{one.number}"
-    return Received(first.file, first.at, ",".join(last.values())) if first else None
+    try:
+        for one in _transactions(index, file, offset):
+            if one.number > known.get(one.domain, 0):
+                first = first or one
+                last[one.domain] = f"{one.domain}-{one.server}-{one.number}"
+    except (OSError, struct.error) as error:
+        raise StorageError(f"cannot read its relay log: {error}", directory=index.parent) from None
+    return Unapplied(first.file, first.offset, ",".join(last.values())) if first else None
 
 
-def _transactions(index: Path, file: str, at: int) -> Iterator[Transaction]:
-    """Those that are whole. One may go on in the next file."""
+def _transactions(index: Path, file: str, offset: int) -> Iterator[Transaction]:
+    """Yield the complete transactions. One may continue in the next file."""
     begun: Transaction | None = None
-    alone = False
-    names = [Path(line).name for line in index.read_text().splitlines()]
-    for name in names[names.index(file) if file in names else 0 :]:
-        for place, kind, event in _events(index.parent / name, at if name == file else MAGIC):
+    standalone = False
+    entries = index.read_text().splitlines()
+    names = [Path(entry).name for entry in entries]
+    for entry in entries[names.index(file) if file in names else 0 :]:
+        path = index.parent / entry
+        for start, kind, event in _events(path, offset if path.name == file else FIRST_EVENT):
             if kind == ENCRYPTION:
-                raise StorageError("its relay logs are encrypted", directory=index.parent)
+                raise StorageError("its relay log is encrypted", directory=index.parent)
             if kind == BEGIN:
                 number, domain, flags = GTID.unpack_from(event, HEADER.size)
-                alone = bool(flags & ALONE)
+                standalone = bool(flags & STANDALONE)
                 server = int.from_bytes(event[5:9], "little")
-                begun = Transaction(name, place, domain, number, server)
+                begun = Transaction(entry, start, domain, number, server)
             elif begun and (
                 kind in (XID, XA_PREPARE)
-                or (alone and kind in (QUERY, COMPRESSED_QUERY))
-                or (kind == QUERY and event[:-CHECKSUM].endswith(ENDS))
+                or (standalone and kind in (QUERY, COMPRESSED_QUERY))
+                or (kind == QUERY and (event[:-CHECKSUM].endswith(ENDS) or event.endswith(ENDS)))
             ):
                 yield begun
                 begun = None
 
 
-def _events(file: Path, at: int) -> Iterator[tuple[int, int, bytes]]:
-    """Place, kind and bytes. After a crash, the last event may be half there."""
+def _events(file: Path, start: int) -> Iterator[tuple[int, int, bytes]]:
+    """Yield offset, type and bytes from `start` on, and an encryption event before it. After a
+    crash the last event may be truncated."""
+    offset = FIRST_EVENT
     try:
         with file.open("rb") as opened, mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ) as log:
-            while at + HEADER.size <= len(log):
-                kind, length = HEADER.unpack_from(log, at)
-                if length < HEADER.size or at + length > len(log):
+            while offset + HEADER.size <= len(log):
+                kind, length = HEADER.unpack_from(log, offset)
+                end = offset + length
+                if length < HEADER.size or end > len(log):
                     return
-                yield at, kind, log[at : at + length] if kind in (BEGIN, QUERY) else b""
-                at += length
-    except (FileNotFoundError, ValueError):  # Applied, and deleted meanwhile; or empty.
+                if offset >= start or kind == ENCRYPTION:
+                    yield offset, kind, log[offset:end] if kind in (BEGIN, QUERY) else b""
+                # Only a file's second event can start encryption.
+                offset = end if offset == FIRST_EVENT else max(end, start)
+    except (FileNotFoundError, ValueError):  # Purged after it was applied, or empty.
         return

@@ -1,0 +1,98 @@
+"""What the parts of one MariaDB or MySQL driver share."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Acks
+from coord.agent.drivers.lineage_tracker import LineageTracker
+from coord.agent.drivers.mysql.control import Control
+from coord.agent.drivers.mysql.state import ServerState
+from coord.agent.drivers.sync_state import Left, SyncState
+from coord.agent.settings import Identity
+from coord.errors import CoordError, Unavailable
+from coord.ports import Clock
+
+log = logging.getLogger("coord.agent")
+
+
+class Source(NamedTuple):
+    """A primary whose promotion is complete."""
+
+    address: str
+    term: int
+    state: ServerState
+
+
+class Context:
+    def __init__(
+        self, identity: Identity, control: Control, clock: Clock, restart: Callable[[str], None]
+    ) -> None:
+        self.group = identity.group
+        self.member = identity.id
+        self.address = identity.address
+        self.control = control
+        self.server = control.server
+        self.settings = control.server.settings
+        self.now = clock.member_ms
+        self.restart = restart
+        self.sync_state = SyncState(identity, clock)
+        self.tracker = LineageTracker(
+            identity, self.sync_state, clock, self.settings, Acks.ANY, self._read_peer
+        )
+        self.peer_states: dict[str, ServerState] = {}
+        """By address: the answers that the tracker was given."""
+        self.objection = ""
+        """Why this copy must not be promoted."""
+
+    def object(self, reason: str) -> None:
+        """Set or clear the objection."""
+        if reason and reason != self.objection:
+            log.warning("not promotable: %s", reason)
+        self.objection = reason
+
+    async def _read_peer(self, address: str) -> History | None:
+        state = self.peer_states[address] = await self.control.read(address)
+        return state.history
+
+    async def peers(self) -> dict[str, str]:
+        """Return the addresses of all other members."""
+        members = await self.sync_state.client.members(self.group)
+        return {one.member: one.address for one in members if one.member != self.member}
+
+    async def try_read(self, address: str) -> ServerState | None:
+        try:
+            return await self.control.read(address) if address else None
+        except Unavailable as error:
+            log.debug("cannot read the state of a peer: %s", error)
+            return None
+
+    async def source(self, left: Left) -> Source | None:
+        """Return the primary, if it is another member. One that is still being promoted does not
+        count: it may have to fetch transactions from this very server."""
+        primary = await self.sync_state.client.primary(self.group)
+        if primary is None or primary.member == self.member:
+            return None
+        state = await self.control.read(primary.address)
+        if left.record.term:
+            promoted = left.record.term == primary.term
+        else:
+            promoted = state.writable or state.term == primary.term
+        return Source(primary.address, primary.term, state) if promoted else None
+
+
+async def repeat(cycle: Callable[[], Awaitable[None]], interval_s: Callable[[], float]) -> None:
+    """Run `cycle` until cancelled. An error is logged once, when it has occurred twice in a row."""
+    last, count = "", 0
+    while True:
+        try:
+            await cycle()
+            last = ""
+        except CoordError as error:
+            last, count = error.message, count + 1 if error.message == last else 1
+            log.log(logging.WARNING if count == 2 else logging.DEBUG, "monitoring: %s", last)
+        except Exception:
+            log.exception("unexpected error while monitoring the server")
+        await asyncio.sleep(interval_s())

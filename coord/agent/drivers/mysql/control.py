@@ -1,0 +1,175 @@
+"""Reads and changes the replication of a running server. Subclasses supply the SQL dialect."""
+
+import asyncio
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from typing import ClassVar, Final
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.history import History
+from coord.agent.drivers.mysql.connections import error_number
+from coord.agent.drivers.mysql.options import canonical, sql_value
+from coord.agent.drivers.mysql.semisync_server import NEVER_MS, Server
+from coord.agent.drivers.mysql.state import ServerState
+from coord.errors import StorageError, Unavailable
+from coord.ports import Clock
+
+log = logging.getLogger("coord.agent")
+
+POLL_S: Final = 0.05
+READ_TIMEOUT_S: Final = 3
+NO_SOURCE_MS: Final = 5000
+"""How long `fetch` waits for a source that sends nothing."""
+LOCK_WAIT_TIMEOUT: Final = 1205
+SEMISYNC_STATUS: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'"
+
+Variables = Mapping[str, int | str]
+
+
+class Control(ABC):
+    """Methods raise CoordError."""
+
+    read_only: ClassVar[str]
+    """The variable that rejects the writes of as many accounts as possible."""
+    source_word: ClassVar[str]
+    replica_word: ClassVar[str]
+    """As in the names of variables."""
+    required: ClassVar[Variables]
+    """Further variables that failover depends on."""
+    commits_block_clones: ClassVar[bool] = False
+    """A commit that waits for a standby blocks the cloning of one."""
+
+    def __init__(self, server: Server, clock: Clock) -> None:
+        self.server = server
+        self.wait_variable = f"rpl_semi_sync_{self.source_word}_enabled"
+        self.ack_variable = f"rpl_semi_sync_{self.replica_word}_enabled"
+        self._clock = clock
+        self._executing = asyncio.Lock()
+
+    @abstractmethod
+    async def read(self, place: str = "") -> ServerState:
+        """Query this member's server, or the one at `place`."""
+
+    @abstractmethod
+    async def change_source(self, place: str) -> None:
+        """Replicate from `place`. Discards the relay log."""
+
+    @abstractmethod
+    async def start_applier(self) -> ServerState:
+        """Have the relay log applied, and return once the server's history is known. Raises
+        StorageError if it cannot be."""
+
+    @abstractmethod
+    async def begin_term(self, term: int) -> None:
+        """Write what a new primary's binary log must have before its standbys connect."""
+
+    async def execute(self, *statements: str) -> None:
+        """Run statements in the order of the calls. A cancelled call continues on the server, and
+        must not take effect after those of the member's next role."""
+        await self._executing.acquire()
+        task = asyncio.create_task(self.server.ask(*statements))
+
+        def finished(_: object) -> None:
+            self._executing.release()
+            if not task.cancelled():
+                task.exception()  # The caller may be gone.
+
+        task.add_done_callback(finished)
+        await asyncio.shield(task)
+
+    # ---- variables ----
+
+    def durability(self) -> Variables:
+        """The variables that every member needs, whatever its role."""
+        settings = self.server.settings
+        defaults: dict[str, int | str] = {"sync_binlog": 1, f"{self.replica_word}_net_timeout": 10}
+        defaults |= self.required
+        fixed: Variables = {}
+        if settings.copies != Copies.OFF:
+            defaults["innodb_flush_log_at_trx_commit"] = 1
+            if not settings.nosync:
+                defaults["sync_relay_log"] = 1
+            prefix = f"rpl_semi_sync_{self.source_word}"
+            fixed = {
+                f"{prefix}_timeout": NEVER_MS,
+                f"{prefix}_wait_no_{self.replica_word}": 1,
+                f"{prefix}_wait_point": "AFTER_SYNC",
+            }
+        chosen = set(map(canonical, settings.options))
+        return {**{k: v for k, v in defaults.items() if canonical(k) not in chosen}, **fixed}
+
+    async def enforce(self, wanted: Variables) -> None:
+        """Set the variables that have another value."""
+        columns = ", ".join(f"@@GLOBAL.{name} AS {name}" for name in wanted)
+        ((found,),) = await self.server.ask_each(f"SELECT {columns}", timeout_s=READ_TIMEOUT_S)
+        for name, value in wanted.items():
+            if {"OFF": 0, "ON": 1}.get(found[name], found[name]) != value:
+                log.info("setting %s to %s (it was %s)", name, value, found[name])
+                await self.execute(*self._assignment(name, sql_value(str(value))))
+
+    def _assignment(self, name: str, value: str) -> tuple[str, ...]:
+        return (f"SET GLOBAL {name} = {value}",)
+
+    async def reject_writes(self, timeout_s: int) -> bool:
+        """False: running statements or waiting commits have prevented it."""
+        try:
+            await self.execute(
+                f"SET lock_wait_timeout = {timeout_s}", f"SET GLOBAL {self.read_only} = ON"
+            )
+        except Unavailable as error:
+            if error_number(error) != LOCK_WAIT_TIMEOUT:
+                raise
+            return False
+        return True
+
+    # ---- replication ----
+
+    async def reconnect(self) -> None:
+        """Restart replication from the same source. Keeps the relay log, which MariaDB does only
+        while one thread runs."""
+        await self.execute(
+            "START REPLICA SQL_THREAD", "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"
+        )
+
+    async def detach(self) -> None:
+        """Forget the source and discard the relay log."""
+        await self.execute("STOP REPLICA", "RESET REPLICA ALL")
+
+    async def drain(self) -> ServerState:
+        """Stop receiving and apply the relay log, however long that takes. Raises StorageError if
+        it cannot be applied."""
+        state = await self.read()
+        if state.replica is None:
+            return state
+        if state.replica.delayed:
+            raise StorageError("it is a delayed standby", directory=self.server.data)
+        await self.start_applier()
+        await self.execute("STOP REPLICA IO_THREAD")
+        return await self.wait_applied((await self.read()).history or History())
+
+    async def wait_applied(self, target: History) -> ServerState:
+        while not (state := await self.read()).applied.contains(target):
+            if state.replica is None or not state.replica.applying:
+                # The applier may have reached the target between the queries of one read.
+                if (state := await self.read()).applied.contains(target):
+                    break
+                cause = (state.replica and state.replica.apply_error) or "replication was stopped"
+                raise StorageError(
+                    f"it cannot apply what it had received: {cause}", directory=self.server.data
+                )
+            await asyncio.sleep(POLL_S)
+        return state
+
+    async def fetch(self, place: str, target: History) -> None:
+        """Receive `target` from another standby. Discards the relay log."""
+        await self.change_source(place)
+        last, moved_ms = None, self._clock.member_ms()
+        while not ((state := await self.read()).history or state.applied).contains(target):
+            replica, now = state.replica, self._clock.member_ms()
+            if replica is None or not replica.running or now - moved_ms > NO_SOURCE_MS:
+                cause = replica and (replica.apply_error or replica.receive_error)
+                raise Unavailable(f"cannot replicate from {place}: {cause or 'it sends nothing'}")
+            if (offset := replica.row[f"Read_{self.source_word.title()}_Log_Pos"]) != last:
+                last, moved_ms = offset, now
+            await asyncio.sleep(POLL_S)

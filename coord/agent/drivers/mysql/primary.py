@@ -1,0 +1,221 @@
+"""Runs a primary: verifies its settings, and records its position and promotable standbys.
+
+The server never falls back to asynchronous replication by itself. With `on` the agent does that,
+in an order that is safe if it is interrupted:
+
+    last standby lost    record that none is promotable, THEN stop waiting
+    first standby back   start waiting, THEN record it with the position that it must reach
+"""
+
+import asyncio
+import logging
+import signal
+from typing import Final
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.history import History
+from coord.agent.drivers.mysql.context import Context, repeat
+from coord.agent.drivers.mysql.control import POLL_S
+from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
+from coord.agent.drivers.mysql.promotable import Promotable, eligible
+from coord.agent.drivers.mysql.semisync_server import FIRST
+from coord.agent.drivers.mysql.state import ServerState
+from coord.agent.drivers.sync_state import Left
+from coord.agent.roles import Station
+from coord.core.replication import Replication, ReplicationState, SyncMode
+
+log = logging.getLogger("coord.agent")
+
+CYCLE_S: Final = 0.4
+PROBE_S: Final = 0.2
+"""How long a cycle waits for the standbys. A later answer counts in the next cycle."""
+DEMOTE_LOCK_S: Final = 10
+DEMOTE_CATCH_UP_MS: Final = 2500
+
+
+class Primary:
+    """For one term and one run of the server. Methods raise CoordError."""
+
+    def __init__(self, context: Context, station: Station) -> None:
+        self._context = context
+        self._control = context.control
+        self._server = context.server
+        self._copies = context.settings.copies
+        self._station = station
+        self._promotable: Promotable | None = None
+        self._recorded: tuple[str, ...] | None = None
+        """The standbys in the coordinator's record. None: the last write has no known outcome."""
+        self._peers: dict[str, str] = {}
+        self._probes: dict[str, asyncio.Task[ServerState | None]] = {}
+        self._confirmed = History()
+        """Seen in the last cycle, so that it has reached the disk by the time it is recorded."""
+
+    def replication(self) -> Replication:
+        return Replication(
+            state=ReplicationState.PRIMARY,
+            sync=SyncMode.SYNC if self._waits() else SyncMode.ASYNC,
+            detail="read-only until a standby is cloned" if self._server.marked(CLOSED) else "",
+        )
+
+    async def open(self) -> None:
+        """Record this server as the primary, and make it writable."""
+        control, server = self._control, self._server
+        await control.detach()
+        await control.enforce({control.wait_variable: 0})
+        if server.marked(FIRST):
+            await self._run_first_sql()
+        await control.begin_term(self._station.term)
+        await self._record(await self._context.sync_state.look(), resumed=False)
+        server.mark(BEHIND, on=False)
+        await self._verify()
+
+    async def _run_first_sql(self) -> None:
+        if (file := self._context.settings.first_sql) is not None:
+            statements = [one for one in file.read_text().split(";\n") if one.strip()]
+            if self._control.read_only != "read_only":
+                statements.insert(0, f"SET GLOBAL {self._control.read_only} = OFF")
+            await self._control.execute(*statements)
+        self._server.mark(FIRST, on=False)
+
+    async def _record(self, left: Left, *, resumed: bool) -> None:
+        context, station = self._context, self._station
+        self._peers = await context.peers()
+        if left.record.primary == context.member:
+            names = set(left.heirs)  # Its standbys reconnect by themselves.
+        elif resumed or (not left.heirs and self._copies == Copies.STRICT):
+            names = set(self._peers)  # Older agents kept no list.
+        else:
+            names = {
+                name
+                for name, address in self._peers.items()
+                if context.tracker.peers.get(name)
+                and (state := context.peer_states.get(address))
+                and eligible(self._copies, state)
+            }
+        names &= self._peers.keys()
+        promotable = Promotable(self._copies, context.address, names, context.now())
+        own = await self._control.read()
+        await context.tracker.open(
+            station.slot,
+            station.term,
+            self._server.name(),
+            own.applied,
+            promotable=(context.member, *promotable.listed),
+            writer=own.writer,
+        )
+        self._promotable = promotable
+        self._set_recorded(promotable.listed)
+
+    def _set_recorded(self, listed: tuple[str, ...]) -> None:
+        self._recorded = listed
+        log.info("who may follow: %s", ", ".join(listed) or "nobody")
+
+    def _waits(self) -> bool:
+        return self._copies == Copies.STRICT or (self._copies == Copies.ON and self._recorded != ())
+
+    async def run(self) -> None:
+        try:
+            await repeat(self._cycle, lambda: CYCLE_S)
+        finally:
+            for probe in self._probes.values():
+                probe.cancel()
+
+    async def _cycle(self) -> None:
+        context = self._context
+        if self._promotable is None:
+            await self._resume()
+            return
+        standbys = await self._probe()
+        own = await self._verify()
+        listed = self._promotable.update(context.now(), own, standbys)
+        if listed != self._recorded:
+            await self._change_list(listed)
+        position = own.history or own.applied
+        for name in listed:
+            received = (standby := standbys[name]) and standby.history
+            if received and position.contains(received):
+                self._confirmed |= received
+        await context.tracker.refresh(position, self._confirmed)
+        if not own.waiting:
+            self._confirmed = own.applied
+        if self._control.commits_block_clones and self._copies == Copies.STRICT:
+            await self._allow_first_clone(own)
+        self._peers = await context.peers()
+
+    async def _resume(self) -> None:
+        """Take over from the previous agent, if it had completed the promotion."""
+        left, own = await self._context.sync_state.look(), await self._control.read()
+        term = self._station.term
+        completed = own.writable or term in (left.record.term, own.term)
+        if completed and not self._server.marked(FIRST):
+            await self._record(left, resumed=True)
+
+    async def _probe(self) -> dict[str, ServerState | None]:
+        self._probes = probes = {
+            name: self._probes.get(name) or asyncio.create_task(self._context.try_read(address))
+            for name, address in self._peers.items()
+        }
+        if probes:
+            await asyncio.wait(probes.values(), timeout=PROBE_S)
+        return {n: probes.pop(n).result() if probes[n].done() else None for n in self._peers}
+
+    async def _change_list(self, listed: tuple[str, ...]) -> None:
+        """What was committed under the old list may be on none of the new one's standbys, so a
+        successor must have all of it."""
+        self._recorded = None
+        own = await self._verify()
+        promotable = (self._context.member, *listed)
+        await self._context.tracker.refresh(own.history, own.applied, promotable=promotable)
+        self._set_recorded(listed)
+        await self._verify()
+
+    async def _verify(self) -> ServerState:
+        """Correct whatever differs from a primary's settings. Return the state after that."""
+        control, waits = self._control, self._waits()
+        wanted = {**control.durability(), control.wait_variable: int(waits)}
+        if self._copies != Copies.STRICT:
+            self._server.mark(CLOSED, on=False)
+        if not self._server.marked(CLOSED):
+            wanted["read_only"] = 0
+        await control.enforce(wanted)
+        own = await control.read()
+        if own.replica:
+            log.warning("the primary was set to replicate from %s; undoing", own.replica.source)
+            await control.detach()
+        elif waits and not own.semisync:
+            log.warning("the server fell back to asynchronous replication; undoing")
+            await control.execute(*(f"SET GLOBAL {control.wait_variable} = {on}" for on in (0, 1)))
+        else:
+            return own
+        return await control.read()
+
+    async def _allow_first_clone(self, own: ServerState) -> None:
+        """A commit and the cloning of the only standby would wait for each other."""
+        server = self._server
+        if own.clients and server.marked(CLOSED):
+            server.mark(CLOSED, on=False)
+            await self._verify()
+        elif not own.clients and own.writable:
+            (sessions,) = await server.ask_each("SHOW PROCESSLIST")
+            if any(session["Command"] == "clone" for session in sessions):
+                log.info("rejecting writes until the first standby has been cloned")
+                server.mark(CLOSED)
+                if not await self._control.reject_writes(1):
+                    # Every other way to end a waiting commit reports success to its client.
+                    self._context.restart("waiting commits block the cloning of a standby")
+
+    async def demote(self) -> None:
+        """Reject writes, and give the standbys a moment to receive the last ones."""
+        context = self._context
+        if not await self._control.reject_writes(DEMOTE_LOCK_S):
+            self._server.signal(signal.SIGKILL)
+            return
+        final = (await self._control.read()).applied
+        self._probes = {}
+        self._peers = {n: at for n, at in self._peers.items() if n in (self._recorded or ())}
+        deadline = context.now() + DEMOTE_CATCH_UP_MS
+        while self._peers and context.now() < deadline:
+            standbys = (await self._probe()).values()
+            if any(one and one.history and one.history.contains(final) for one in standbys):
+                return
+            await asyncio.sleep(POLL_S)

@@ -1,0 +1,58 @@
+"""Brings a candidate up to date, as far as lineage.py requires for its promotion."""
+
+import logging
+from typing import NoReturn
+
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Action
+from coord.agent.drivers.mysql.context import Context
+from coord.agent.roles import RetryLater
+from coord.errors import StorageError, Unavailable
+
+log = logging.getLogger("coord.agent")
+
+
+async def catch_up(context: Context, term: int) -> None:
+    """Return when the server has applied every acknowledged commit, or an operator has accepted
+    the loss. Otherwise set the objection and raise RetryLater."""
+    tracker = context.tracker
+    failed: dict[str, str] = {}
+    while True:
+        decision = await tracker.promotion(await _drain(context, term), term, without=failed)
+        if decision.action is Action.PROMOTE:
+            return
+        if decision.action is Action.WAIT:
+            _refuse(context, decision.reason)
+        source = decision.source
+        if source in failed:
+            _refuse(context, f"{decision.reason}, but {failed[source]}; {_remedy(context)}")
+        log.info("fetching missing transactions: %s", decision.reason)
+        try:
+            await context.control.fetch(
+                tracker.addresses[source], tracker.peers[source] or History()
+            )
+        except Unavailable as error:
+            log.warning("%s", error.message)
+            failed[source] = error.message
+
+
+async def _drain(context: Context, term: int) -> History:
+    try:
+        return (await context.control.drain()).applied
+    except StorageError as error:
+        left = await context.sync_state.look()
+        if not (left.forced and left.owner_term == term):
+            _refuse(context, f"{error.message}; {_remedy(context)}")
+        log.warning("promoted by an operator without its relay log: %s", error.message)
+        await context.control.detach()
+        return (await context.control.read()).applied
+
+
+def _remedy(context: Context) -> str:
+    override = f"coordctl failover {context.group} --to {context.member}"
+    return f"promote another member, or accept data loss: {override}"
+
+
+def _refuse(context: Context, reason: str) -> NoReturn:
+    context.object(reason)
+    raise RetryLater(reason)

@@ -1,0 +1,258 @@
+"""Runs a standby: compares it with the primary, keeps it replicating, and reports its state."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Action, Decision
+from coord.agent.drivers.mysql.context import Context, Source, repeat
+from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
+from coord.agent.drivers.mysql.options import canonical
+from coord.agent.drivers.mysql.promotable import eligible
+from coord.agent.drivers.mysql.semisync_server import EMPTY
+from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
+from coord.agent.drivers.sync_state import Left
+from coord.core.replication import Replication, ReplicationState, SyncMode
+from coord.errors import StorageError, Unavailable
+
+log = logging.getLogger("coord.agent")
+
+CYCLE_S: Final = 0.7
+JOIN_CYCLE_S: Final = 0.1
+JOIN_MS: Final = 3000
+"""After a change of primary or source, cycles are short for at most this long."""
+RETRY_MS: Final = 5000
+"""Between restarts of a replication thread that fails."""
+REINIT: Final = "fix the cause, or replace this copy: coord-agent reinit"
+
+
+class Standby:
+    """For one run of the server."""
+
+    def __init__(self, context: Context, reclone: Callable[[Decision], None]) -> None:
+        self.following = asyncio.Event()
+        self.credentials_changed = False
+        self._context = context
+        self._control = context.control
+        self._reclone = reclone
+        self._source: Source | None = None
+        self._term = 0
+        """The term in which replication was last started."""
+        self._listed = False
+        self._lag: int | None = None
+        self._joining_until = 0
+        self._retry_at = 0
+        self._retried = False
+        """Replication has been restarted since it last worked."""
+        self._recovered = False
+        self._relay_log_error = ""
+        self._waiting = ""
+        """Why replication has not been started."""
+
+    async def run(self) -> None:
+        self._joining_until = self._context.now() + JOIN_MS
+        await repeat(self._cycle, lambda: JOIN_CYCLE_S if self._joining() else CYCLE_S)
+
+    def _joining(self) -> bool:
+        return not self.following.is_set() and self._context.now() < self._joining_until
+
+    def replication(self, own: ServerState) -> Replication:
+        replica, source = own.replica, self._source
+        state, detail = ReplicationState.STREAMING, ""
+        if own.writable:
+            state, detail = ReplicationState.STOPPED, "it was made writable"
+        elif replica and self._term and not replica.running:
+            state, detail = ReplicationState.STOPPED, _stop_reason(replica)
+        elif replica is None or not replica.connected or not replica.applying:
+            state = ReplicationState.DISCONNECTED
+            detail = self._waiting or (replica and replica.receive_error) or "it has no source"
+        elif source and replica.source != source.address:
+            state = ReplicationState.DISCONNECTED
+            detail = f"it replicates from {replica.source}, which is not the primary"
+        elif self._joining() and not self._listed:
+            state, detail = ReplicationState.STARTING, "it is joining the primary"
+        streaming = state is ReplicationState.STREAMING
+        waited_for = streaming and own.ack_active and self._listed
+        return Replication(
+            state=state,
+            sync=SyncMode.SYNC if waited_for else SyncMode.ASYNC,
+            lag=self._lag,
+            lag_ms=replica.lag_ms if replica and streaming else None,
+            detail=detail,
+        )
+
+    async def _cycle(self) -> None:
+        context, server = self._context, self._context.server
+        if server.marked(EMPTY):
+            context.restart("its copy of the data is incomplete")
+            return
+        try:
+            own = await self._read()
+            left = await context.sync_state.look()
+        except Unavailable:
+            self._lag = None
+            raise
+        if left.data and left.data != server.name():
+            context.restart("the group has another database")
+            return
+        try:
+            source, self._waiting = await context.source(left), "there is no primary"
+        except Unavailable as error:
+            source, self._waiting = None, f"cannot query the primary: {error.message}"
+        history = own.history or own.applied
+        if source is None:
+            self._lag = None
+            context.object(self._defect(own) or await context.tracker.objection(history))
+            return None
+        self._source, self._waiting = source, ""
+        self._lag = max(0, source.state.applied.progress - own.applied.progress)
+        self._listed = not left.heirs or context.member in left.heirs
+        if server.directory.reinit_requested():
+            self._reclone(Decision(Action.RECLONE, "an operator ran coord-agent reinit"))
+            return
+        decision = self._compare(own, source, left)
+        if decision.action is Action.FOLLOW:
+            await self._follow(own, source, left)
+        elif decision.action is Action.WAIT:
+            context.object(decision.reason)
+        else:
+            self._reclone(decision)
+
+    async def _read(self) -> ServerState:
+        """After a restart, apply the relay log: a successor can fetch only what is applied."""
+        own = await self._control.read()
+        if own.replica and not own.replica.delayed and (not self._recovered or own.history is None):
+            try:
+                own = await self._control.start_applier()
+            except StorageError as error:
+                self._relay_log_error = error.message
+        self._recovered = True
+        return own
+
+    def _compare(
+        self, own: ServerState, source: Source, left: Left, *, log_missing: bool = False
+    ) -> Decision:
+        was_replica = own.replica is not None or self._context.server.marked(BEHIND)
+        return self._context.tracker.following(
+            own.history or own.applied,
+            source.state.history,
+            left=left,
+            log_missing=log_missing,
+            local_writer=own.writer if was_replica else "",
+        )
+
+    def _defect(self, own: ServerState) -> str:
+        """What rules out a promotion, whatever the other members have."""
+        if self._relay_log_error:
+            return f"{self._relay_log_error}; start another member"
+        if own.replica is None:
+            return ""
+        if own.replica.apply_error:
+            return _stop_reason(own.replica)
+        configured = set(map(canonical, self._context.settings.options))
+        if filters := [name for name in own.replica.filters if canonical(name) not in configured]:
+            return (
+                f"it skips changes ({', '.join(filters)}); remove the filter and run coord-agent "
+                f"reinit, or put it in `options` if it is intended"
+            )
+        return ""
+
+    async def _follow(self, own: ServerState, source: Source, left: Left) -> None:
+        context, control, replica = self._context, self._control, own.replica
+        settings = context.settings
+        delayed = replica is not None and replica.delayed
+        acks = settings.copies != Copies.OFF and not settings.nosync and not delayed
+        if own.ack_enabled != acks:
+            # Not a start-up option: before 10.6.19 and 10.11.9, MariaDB would then truncate its
+            # last commits after a crash, acknowledged or not (MDEV-33465).
+            await control.enforce({control.ack_variable: int(acks)})
+        if acks and settings.copies == Copies.STRICT and not self._listed:
+            self._waiting = "the primary has not listed it yet; can its agent reach this server?"
+            if replica and replica.receiving:
+                await control.execute("STOP REPLICA IO_THREAD")
+                self._term = 0
+            return
+        if (
+            replica is None
+            or not context.server.uses_source(replica.row, source.address)
+            or self._relay_log_error
+            or self.credentials_changed
+        ):
+            log.info("replicating from %s", source.address)
+            await control.change_source(source.address)
+            self._started(source)
+        elif self._term != source.term or (
+            replica.connected and replica.applying and own.ack_active != acks
+        ):
+            if not (replica.connected and replica.applying and own.ack_active == acks):
+                await control.reconnect()
+            self._started(source)
+        elif not replica.running:
+            context.object(_stop_reason(replica))
+            if replica.failure and context.now() >= self._retry_at:
+                await self._retry(own, replica, source, left)
+        elif not self._retried or context.now() >= self._retry_at or not self._lag:
+            self._retried = False
+            context.object(self._defect(own))
+            if replica.connected and (self._listed or not eligible(settings.copies, own)):
+                self.following.set()
+
+    def _started(self, source: Source) -> None:
+        if not self.following.is_set():
+            self._joining_until = self._context.now() + JOIN_MS
+        self._term, self._retried, self._retry_at = source.term, False, 0
+        self._relay_log_error, self.credentials_changed = "", False
+        self._context.server.mark(BEHIND)
+        self._context.server.mark(CLOSED, on=False)
+
+    async def _retry(
+        self, own: ServerState, replica: ReplicaStatus, source: Source, left: Left
+    ) -> None:
+        control = self._control
+        repeated, self._retried = self._retried, True
+        self._retry_at = self._context.now() + (RETRY_MS if repeated else RETRY_MS // 5)
+        if replica.log_missing and repeated:
+            if not await self._catch_up_from_peer(own, source):
+                decision = self._compare(own, source, left, log_missing=True)
+                # A GTID that the primary cannot find may be one that it never had.
+                expendable = decision.expendable and replica.log_purged
+                self._reclone(Decision(decision.action, decision.reason, expendable=expendable))
+        elif replica.relay_log_damaged or (replica.apply_error and not replica.receiving):
+            # The primary has all of it, but this copy is incomplete until it has caught up.
+            self._context.tracker.reset()
+            await control.change_source(source.address)
+        elif replica.apply_error:
+            await control.execute("START REPLICA SQL_THREAD")
+        else:
+            await control.reconnect()
+
+    async def _catch_up_from_peer(self, own: ServerState, source: Source) -> bool:
+        """Another standby may still have the log that the primary has purged. False: none has."""
+        context, control = self._context, self._control
+        for name, address in (await context.peers()).items():
+            peer = await context.try_read(address) if address != source.address else None
+            if peer is None or (own.history or own.applied).contains(peer.applied):
+                continue
+            primary = (await control.read(source.address)).history or History()
+            if not primary.contains(peer.applied):
+                continue
+            log.info("the primary no longer has the log that it needs; trying %s", name)
+            try:
+                await control.fetch(address, peer.applied)
+            except Unavailable:
+                replica = (await control.read()).replica
+                if replica and replica.log_missing:
+                    continue
+                raise
+            await control.wait_applied(peer.applied)
+            return True
+        return False
+
+
+def _stop_reason(replica: ReplicaStatus) -> str:
+    if replica.failure:
+        return f"replication failed: {replica.failure}; {REINIT}"
+    return "replication was stopped by hand; resume it with START REPLICA"

@@ -1,0 +1,133 @@
+"""Before the server starts: decides whether its data is created, cloned or used as it is."""
+
+import asyncio
+import logging
+from typing import Final
+
+from coord.agent.drivers.lineage import Action, Decision
+from coord.agent.drivers.mysql.context import Context
+from coord.agent.drivers.mysql.semisync_server import ASTRAY, EMPTY
+from coord.agent.drivers.sync_state import Left
+from coord.agent.roles import RetryLater, Station
+from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
+
+log = logging.getLogger("coord.agent")
+
+POLL_S: Final = 0.3
+COORDINATOR_TIMEOUT_S: Final = 1.5
+"""A standby that has data starts without the coordinator after this long."""
+FIRST_BACKOFF_MS: Final = 2000
+MAX_BACKOFF_MS: Final = 60_000
+
+
+class Startup:
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._server = context.server
+        self._requested: Decision | None = None
+        """Not stored: after a failure or a crash the copy is compared with the primary again."""
+        self._failure = ""
+        self._backoff_ms = FIRST_BACKOFF_MS
+        self._retry_at = 0
+
+    def request_clone(self, decision: Decision) -> None:
+        context = self._context
+        context.object("; ".join(filter(None, (decision.reason, self._failure))))
+        if context.now() >= self._retry_at:
+            self._requested = decision
+            context.restart(f"re-cloning: {decision.reason}")
+
+    def _has_data(self) -> bool:
+        return bool(self._server.name()) and not self._server.marked(EMPTY)
+
+    def _foreign(self, left: Left) -> str:
+        name = self._server.name()
+        if not name or not left.data or name == left.data:
+            return ""
+        return (
+            f"{self._server.data} is another database ({name}) than the one of group "
+            f"{self._context.group} ({left.data}). Move it away or run coord-agent reinit, and "
+            f"this member will be a copy of the primary"
+        )
+
+    async def _look(self) -> Left:
+        left = await self._context.sync_state.look()
+        if left.data and not self._server.name():
+            await self._server.finish_creation(left.data)
+        return left
+
+    async def for_primary(self, station: Station) -> None:
+        context, server = self._context, self._server
+        self._requested = None
+        try:
+            left = await self._look()
+        except Unavailable as error:
+            raise RetryLater(error.message) from None
+        if left.data and (self._foreign(left) or not self._has_data()):
+            context.object(self._foreign(left) or "it has no complete copy of its group's data")
+            raise RetryLater(context.objection)
+        context.object("")
+        if not server.name():
+            name = await server.create()
+            try:
+                await context.sync_state.name(station.slot, station.term, name, (context.member,))
+            except (Unavailable, OutcomeUnknown) as error:
+                raise RetryLater(error.message) from None
+            await server.finish_creation(name)
+
+    async def for_standby(self) -> None:
+        """Existing data is started even if cloning fails: a successor may have to query it."""
+        context, server = self._context, self._server
+        requested, self._requested = self._requested, None
+        while True:
+            try:
+                async with asyncio.timeout(COORDINATOR_TIMEOUT_S if self._has_data() else None):
+                    left = await self._look()
+            except (Unavailable, TimeoutError):
+                left = Left("", ())
+            foreign = self._foreign(left)
+            usable = self._has_data() and not foreign
+            if server.directory.reinit_requested():
+                requested = Decision(Action.RECLONE, "an operator ran coord-agent reinit")
+            elif foreign:
+                requested = None
+                context.object(foreign)
+            elif not usable:
+                requested = Decision(Action.RECLONE, "it has no data yet", expendable=True)
+            if (requested and left.data and await self._clone(requested, left)) or usable:
+                server.mark(ASTRAY, on=False)  # An older agent's verdict, which had no proof.
+                return
+            await asyncio.sleep(POLL_S)
+
+    async def _clone(self, decision: Decision, left: Left) -> bool:
+        context = self._context
+        context.object("; ".join(filter(None, (decision.reason, self._failure))))
+        if context.now() < self._retry_at:
+            return False
+        try:
+            if (source := await context.source(left)) is None:
+                return False
+        except Unavailable as error:
+            self._failure = f"cannot query the primary: {error.message}"
+            return False
+        log.info("copying the data of %s", source.address)
+        context.tracker.reset()
+        try:
+            await self._server.clone(
+                source.address,
+                left.data,
+                reason=decision.reason,
+                # The comparison may have been with the predecessor of a forced primary.
+                expendable=decision.expendable and not (left.forced and self._has_data()),
+            )
+        except CoordError as error:
+            self._failure = f"cloning failed: {error.message}"
+            log.log(
+                logging.ERROR if isinstance(error, StorageError) else logging.WARNING, self._failure
+            )
+            self._retry_at = context.now() + self._backoff_ms
+            self._backoff_ms = min(2 * self._backoff_ms, MAX_BACKOFF_MS)
+            await self._server.prepare()
+            return False
+        self._failure, self._backoff_ms = "", FIRST_BACKOFF_MS
+        return True
