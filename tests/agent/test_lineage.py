@@ -126,6 +126,11 @@ def test_removing_the_dead_primary_does_not_excuse_a_silent_standby():
     assert lineage.promotion(me, RECORD, {"c": None}).action is Action.WAIT
 
 
+def test_a_primary_that_reopens_does_not_confirm_its_waiting_commits():
+    record = lineage.opened(candidate("0-1-12", member="a"), RECORD, 1, RECORD.promotable, "1")
+    assert record.confirmed == RECORD.confirmed
+
+
 def test_received_transactions_do_not_hide_an_errant_one():
     assert str(lineage.errant(gtid("0-1-10,0-2-11", "0-1-20"), RECORD)) == "0-2-11"
 

@@ -19,6 +19,7 @@ from coord.errors import Conflict
 from coord.system import SystemClock
 from tests.server.willing import join, refusal
 
+BOTH = ("a", "b")
 gtid = History.mariadb
 
 
@@ -35,7 +36,7 @@ class Group:
         for name in "ab":
             self.members += await join(self.world, "g", name, address=f"{name}:1")
         self.primary = self.tracker("a")
-        await self.primary.open(0, self.term, "db", gtid("0-1-5"), writer="1")
+        await self.primary.open(0, self.term, "db", gtid("0-1-5"), promotable=BOTH, writer="1")
         return self
 
     @property
@@ -77,7 +78,9 @@ async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path
 async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
     async with serving() as world:
         group = await Group(world, tmp_path).start()
-        await group.tracker("a").open(0, group.term, "db", gtid("0-1-9"), writer="1")
+        await group.tracker("a").open(
+            0, group.term, "db", gtid("0-1-9"), promotable=BOTH, writer="1"
+        )
         before = group.stored
         with pytest.raises(Conflict, match="newer lineage"):
             await group.primary.refresh(promotable=("a",))
@@ -113,8 +116,12 @@ async def test_the_identifier_changes_only_if_the_old_one_is_named(serving, tmp_
         group = await Group(world, tmp_path).start()
         for wrong in ("", "other"):
             with pytest.raises(Conflict):
-                await group.primary.open(0, group.term, "new", gtid("0-1-1"), replaces=wrong)
-        await group.primary.open(0, group.term, "new", gtid("0-1-1"), replaces="db")
+                await group.primary.open(
+                    0, group.term, "new", gtid("0-1-1"), promotable=BOTH, replaces=wrong
+                )
+        await group.primary.open(
+            0, group.term, "new", gtid("0-1-1"), promotable=BOTH, replaces="db"
+        )
         left = await group.client.look()
         assert (left.data, str(left.record.confirmed)) == ("new", "0-1-1")
 
@@ -129,7 +136,7 @@ async def test_an_operator_can_overrule_an_owner_that_waits(serving, tmp_path):
         world.node.said.update(dict.fromkeys(world.node.state.sessions, Report(health=FAILED)))
         await world.admin.Failover(failover)
         assert (await tracker.promotion(stale, group.term)).action is Action.PROMOTE
-        await tracker.open(0, group.term, "db", stale, writer="1")
+        await tracker.open(0, group.term, "db", stale, promotable=BOTH, writer="1")
         # The override ends once the copy that it was meant for has been recorded.
         assert (await tracker.promotion(gtid("0-1-1"), group.term)).action is Action.WAIT
 

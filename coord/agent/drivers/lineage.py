@@ -202,8 +202,9 @@ def opened(
     """The record to write before a promoted copy accepts writes."""
     continues = me.history.contains(before.confirmed)
     position = me.history | before.confirmed if continues else me.history
-    # Where all standbys had every acknowledged commit, they need not have the rest of this copy.
-    shared = continues and me.acks is Acks.ALL and len(promotable) > 1
+    # Standbys that hold every acknowledged commit need not have the rest of this copy.
+    reopens = bool(before.term) and (before.promotable, before.writer) == (promotable, writer)
+    shared = continues and (me.acks is Acks.ALL or reopens) and len(promotable) > 1
     lossless = continues and before.term and me.copies == Copies.STRICT and not me.forced
     settled = (*before.settled, before.writer or str(me.history.timeline)) if lossless else ()
     return Record(

@@ -40,8 +40,6 @@ class LineageTracker:
         has no copy of this database; None or CoordError if that is not known yet."""
         self.verified = False
         """See `Candidate.verified`."""
-        self.nosync: set[str] = set()
-        """Members that never acknowledge commits, as far as the driver knows."""
         self.addresses: dict[str, str] = {}
         self.peers: dict[str, History | None] = {}
         """The other members' addresses and answers at the last decision."""
@@ -102,11 +100,6 @@ class LineageTracker:
         """The data is about to be replaced."""
         self.verified, self._target = False, None
         continuity.clear(self._directory)
-
-    async def may_acknowledge(self) -> bool:
-        """With Acks.ANY, a standby connects only once a successor would know to ask it."""
-        heirs = (await self._sync_state.look()).heirs
-        return not heirs or self._me.member in heirs
 
     async def objection(self, own: History) -> str:
         """Why this standby should not be granted the role now; empty: it may."""
@@ -185,40 +178,25 @@ class LineageTracker:
         data: str,
         own: History,
         *,
-        promotable: tuple[str, ...] | None = None,
+        promotable: tuple[str, ...],
         writer: str = "",
         replaces: str = "",
     ) -> None:
         """Records this copy as the primary's: before it accepts writes, or when this agent takes
         over a server that does.
 
-        `promotable`: this member first; by default `acknowledgers`. `replaces`: the group's former
+        `promotable`: this member first. `replaces`: the group's former
         database identifier, if an operator has approved the change.
         """
         async with self._writing:
             left = await self._sync_state.look()
             before = left.record if left.data == data else Record()
-            if promotable is None:
-                # Its own standbys reconnect by themselves.
-                same = before.primary == self._me.member
-                promotable = await self._listed(before.promotable if same else (), ())
             me = replace(self._me, history=own, forced=left.forced)
             self._record = lineage.opened(me, before, term, promotable, writer)
             self._slot, self._data = slot, data
             await self._write(replaces)
             self.verified = True
             continuity.mark(self._directory)
-
-    async def acknowledgers(self, connected: Iterable[str] = ()) -> tuple[str, ...]:
-        """With Acks.ANY: the list for `refresh`. Under `strict` a member stays on it for the whole
-        term, because it may hold the only other copy of a commit."""
-        kept = self._record.promotable if self._me.copies == Copies.STRICT else ()
-        return await self._listed(kept, tuple(connected))
-
-    async def _listed(self, kept: tuple[str, ...], connected: tuple[str, ...]) -> tuple[str, ...]:
-        members = await self._sync_state.client.members(self._me.group)
-        names = {m.member for m in members if m.role or m.member in (*kept, *connected)}
-        return (self._me.member, *sorted(names - self.nosync - {self._me.member}))
 
     async def refresh(
         self,
