@@ -26,15 +26,20 @@ CONNECT_S = 3
 @click.option(
     "--discard", is_flag=True, help="Delete the data first, instead of setting them aside."
 )
+@click.option("--cancel", is_flag=True, help="Withdraw a request whose clone has not begun.")
 @click.pass_obj
 def reinit(
-    given: tuple[Path, tuple[str, ...]], member: str | None, yes: bool, discard: bool
+    given: tuple[Path, tuple[str, ...]], member: str | None, yes: bool, discard: bool, cancel: bool
 ) -> None:
     """Replaces a standby's data by a clone of the primary. MEMBER ("group/id") is needed if the
     agent has several databases."""
     try:
         plan = load(*given)
         identity, database = _select(plan, member)
+        if cancel:
+            files.remove(database.data / REINIT)
+            click.echo(f"{identity.id} has no pending reinit request now")
+            return
         primary = asyncio.run(_source(identity))
         if not yes:
             action = "DELETE" if discard else "Set aside"

@@ -1,5 +1,6 @@
 """Creates, clones and rewinds a PostgreSQL data directory. The driver decides when."""
 
+import asyncio
 import logging
 from functools import partial
 from pathlib import Path
@@ -32,6 +33,7 @@ DO $$ BEGIN
         PERFORM pg_create_physical_replication_slot('{slot}', true);
     END IF;
 END $$"""
+RETRY_MAX_S: Final = 30
 ACCESS: Final = "host all all all scram-sha-256\nhost replication all all scram-sha-256\n"
 
 
@@ -46,6 +48,7 @@ class Cloner:
         self._processes = processes
         self._tools = Tools(server.settings, self.directory, processes)
         self._rewinder = Rewinder(server, self.directory, self._tools)
+        self._failures = 0
 
     async def recover(self) -> None:
         """Afterwards the data directory has a consistent database, or none."""
@@ -94,6 +97,7 @@ class Cloner:
     async def clone(self, primary: str, *, reason: str = "", expendable: bool = False) -> None:
         """Replaces the data by a copy of the server at host:port."""
         directory = self.directory
+        await self._back_off()
         identifier, version = await self._identify(primary)
         try:
             new = await directory.stage(expendable=expendable)
@@ -110,9 +114,11 @@ class Cloner:
             await directory.discard_staged()
             raise
         await directory.install(reason or f"cloned from {primary}", expendable=expendable)
+        self._failures = 0
 
     async def rewind(self, primary: str, *, expendable: bool = False) -> None:
         """Takes back what the primary never had. Clones only if a rewind is proven impossible."""
+        await self._back_off()
         await self._identify(primary)
         await self._reserve_wal(primary, renew=False)
         try:
@@ -120,6 +126,12 @@ class Cloner:
         except CannotRewind as proof:
             log.warning("cloning the data of %s: they cannot be rewound, as %s", primary, proof)
             await self.clone(primary, reason=str(proof), expendable=expendable)
+        self._failures = 0
+
+    async def _back_off(self) -> None:
+        """Each attempt costs the primary a checkpoint or a scan of its files."""
+        await asyncio.sleep(min(self._failures // 2, RETRY_MAX_S))
+        self._failures += 1
 
     async def _identify(self, primary: str) -> tuple[str, str]:
         """Its system identifier, and the name of its directory in a tablespace."""

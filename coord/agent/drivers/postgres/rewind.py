@@ -26,11 +26,10 @@ IMPOSSIBLE: Final = re.compile(
     r"|full_page_writes\"? must be enabled.*"
     r"|could not find common ancestor.*"
     r'|could not open file "[^"]*/pg_wal/[0-9A-F]{24}": No such file or directory'
-    r'|could not restore file "[0-9A-F]{24}" from archive'
     r"|could not (?:find previous|read) WAL record at \S+: (?:invalid|incorrect|unexpected).*"
     r"|WAL ends before (?:end of online backup|consistent recovery point)"
 )
-"""The errors that no retry can fix. All others count as transient."""
+"""The errors that no retry can fix. All others count as transient, also a failed restore_command."""
 END_OF_WAL: Final = re.compile(r"invalid record length|could not find a valid record")
 PAGE_ADDRESS: Final = struct.Struct("=8xQ")
 RECORDED: Final = {
@@ -173,6 +172,11 @@ class Rewinder:
 
 
 def _raise_failure(result: Result) -> None:
+    if result.failed and "could not restore file" in result.output:
+        raise Unavailable(
+            "pg_rewind needs WAL that restore_command does not deliver: repair the archive, or run "
+            "`coord-agent reinit`"
+        )
     if result.failed and (proof := IMPOSSIBLE.search(result.output)):
         raise CannotRewind(f"{result.program} reports: {proof[0]}")
     result.check()

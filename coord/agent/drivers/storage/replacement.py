@@ -219,6 +219,8 @@ class Replacement:
         digest = hashlib.sha256(BOOT_ID.read_bytes() if BOOT_ID.exists() else b"")
         for volume in self._volumes():
             for entry in self._database(volume, EDIT):
+                if "pg_wal" in (entry.name, volume.link):
+                    continue  # pg_rewind fetches archived WAL early, and overwrites global/ first.
                 for path in files.walk(entry):
                     facts = path.stat()
                     digest.update(repr((str(path), facts.st_size, facts.st_mtime_ns)).encode())

@@ -1,0 +1,54 @@
+"""`coord-agent reinit` on real servers."""
+
+import subprocess
+
+import pytest
+
+from dbcluster import wait_for
+
+
+def replaced(host):
+    return [path for path in host.home.glob("data.coord/replaced/*-data-*") if path.is_dir()]
+
+
+@pytest.mark.databases("postgres", matrix=["mariadb", "mysql"])
+def test_reinit_of_a_running_standby(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    a.insert(3)
+    refused = a.agent("reinit", "--yes")
+    assert refused.returncode == 1
+    assert "is the primary" in refused.stderr
+
+    def answer(text):
+        return subprocess.run([*b.configure(), "reinit"], input=text, timeout=60).returncode
+
+    assert answer(b"n\n") == 1
+    assert not list(cluster.dir.glob("*/data/coord.reinit"))
+    assert not replaced(b)
+    assert answer(b"y\n") == 0
+    wait_for(lambda: replaced(b))
+    a.insert(1)
+    wait_for(lambda: b.count() == 4)
+    assert len(replaced(b)) == 1
+
+    cluster.crash()
+    refused = b.agent("reinit", "--yes")
+    assert refused.returncode == 1
+    assert "no primary to copy from" in refused.stderr
+
+
+@pytest.mark.matrix
+@pytest.mark.parametrize("flags", [(), ("--discard",)], ids=["keep", "discard"])
+def test_reinit_of_a_stopped_standby_with_damaged_data(cluster, flags):
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    a.insert(3)
+    b.stop()
+    (b.data / ("global/pg_control" if cluster.database == "postgres" else "ibdata1")).write_text("")
+    assert b.agent("reinit", "--yes").returncode == b.agent("reinit", "--cancel").returncode == 0
+    assert not (b.data / "coord.reinit").exists()
+    assert "when its agent runs" in b.agent("reinit", "--yes", *flags).stdout
+    b.start()
+    wait_for(lambda: b.count() == 3)
+    assert len(replaced(b)) == (0 if flags else 1)
