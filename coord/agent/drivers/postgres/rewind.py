@@ -85,6 +85,8 @@ class Rewinder:
             if ours == theirs and self._server.is_copy and not self._server.marked(REWIND):
                 return
             raise CannotRewind(f"both servers have written on timeline {timeline}")
+        # Adopted data do not have the configuration yet that the server's command relies on.
+        await self._directory.in_thread(lambda: self._server.follow(""))
         if not control["Database cluster state"].startswith("shut down"):
             await self._recover_from_crash(control)
             timeline, ours = await self._timeline(await self._control_data())

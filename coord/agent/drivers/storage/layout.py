@@ -18,6 +18,7 @@ REINIT: Final = "coord.reinit"
 DISCARD: Final = "discard"
 """In the reinit request: delete the data instead of keeping them."""
 CONFIGURATION: Final = ("*.conf", "*.cnf", "*.pem", "*.crt", "*.key", "*.crl", "*.flag", "*.my")
+BACKUPS: Final = ("*.sql", "*.tar", "*.tgz", "*.gz", "*.xz", "*.zst", "*.bz2", "*.zip", "*.bak")
 POSTGRES_FILES: Final = (
     *("base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify"),
     *("pg_replslot", "pg_serial", "pg_snapshots", "pg_stat", "pg_subtrans", "pg_tblspc", "pg_wal"),
@@ -81,7 +82,10 @@ def _postgres_owns(entry: Path) -> bool:
 def _mysql_owns(entry: Path) -> bool:
     """Schemas and log files may have any name."""
     if not entry.is_dir():
-        return not _is_configuration(entry)
+        backup = _matches(entry, *BACKUPS) and not _matches(entry, "coord.*")
+        return not backup and not _is_configuration(entry)
+    if (entry / "backup-my.cnf").exists():  # Made by mariadb-backup or XtraBackup.
+        return False
     inside = [one for one in entries(entry) if not _matches(one, LOST_AND_FOUND, ".coord")]
     return _matches(entry, "#*") or not inside or any(_matches(one, *MYSQL_FILES) for one in inside)
 
