@@ -128,7 +128,7 @@ def test_clone_command_restores_a_snapshot_of_the_primary(make_cluster):
     (snapshot / "from-snapshot").touch()
     cluster.bootstrap(a)
     a.insert(2)
-    b.settings["clone_command"] = ["cp", "-R", f"{snapshot}/.", "{target}"]
+    b.settings["clone_command"] = f"cp -R {snapshot}/. {{target}}"
     b.start()
     cluster.wait_for_standby(b, a)
     assert b.count() == 5

@@ -1,5 +1,8 @@
 """Accounts, TLS and reloading on MariaDB and MySQL."""
 
+import shutil
+from pathlib import Path
+
 import pymysql
 import pytest
 
@@ -7,6 +10,7 @@ from coord.config import certs
 from dbcluster import wait_for
 
 pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
+REPOSITORY = Path(__file__).parents[2]
 
 
 def make_certificates(cluster, name):
@@ -44,6 +48,7 @@ def test_required_tls_with_a_long_password_and_a_reload(cluster):
         assert_denied(host, "root", "")
         assert_denied(host, "coord", old)
     wait_for(lambda: b.value("SELECT @@GLOBAL.wait_timeout") == 28800)
+    b.sql("STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")  # Needs the new password.
     a.insert(3)
     wait_for(lambda: b.count() == 3)
     assert [(host.data / "server.pid").read_text() for host in (a, b)] == pids
@@ -57,3 +62,25 @@ def test_no_clone_from_a_primary_without_tls_or_with_another_ca(cluster):
     b.start()
     wait_for(lambda: "SSL" in b.log(), "the log names the cause")
     assert not (b.data / "coord.database").exists()
+
+
+@pytest.mark.matrix
+def test_upgrading_the_agent_closes_root_on_running_servers(cluster):
+    a, b, installed = cluster.a, cluster.b, cluster.dir / "installed"
+    shutil.unpack_archive(REPOSITORY / "tests/releases/previous/coord.tar.xz", cluster.dir / "old")
+    installed.symlink_to("old")
+    a.env["PYTHONPATH"] = b.env["PYTHONPATH"] = str(installed)
+    cluster.bootstrap(a, b)
+    pids = [(host.data / "server.pid").read_text() for host in (a, b)]
+    installed.unlink()
+    installed.symlink_to(REPOSITORY)
+    for host in (b, a):
+        host.connect(user="root", password="").close()
+        host.reload()
+        wait_for((host.data / "coord.applied").exists)
+        assert_denied(host, "root", "")
+        assert "restart pending" not in host.log()
+    a.insert(3)
+    wait_for(lambda: b.count() == 3)
+    assert not b.writable()
+    assert [(host.data / "server.pid").read_text() for host in (a, b)] == pids

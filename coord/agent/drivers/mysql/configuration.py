@@ -60,6 +60,7 @@ class Configuration:
         self._mysql = isinstance(settings, Mysql)
         self.from_file = parse(settings.file_options)
         self.explicit = parse(settings.options)
+        self.given = self.from_file | self.explicit
 
     def _defaults(self) -> Options:
         server_id = int(hashlib.sha256(self._member.encode()).hexdigest()[:7], 16) + 1
@@ -88,7 +89,7 @@ class Configuration:
         if not self.adopting():
             return {}
         # Existing accounts may be defined by host name.
-        return {"skip-name-resolve": "OFF", **detect_options(self._data)}
+        return {"skip-name-resolve": "OFF", **detect_options(self._data, self.given)}
 
     def adopting(self) -> bool:
         """Whether there is a database that no agent has started yet."""
@@ -167,7 +168,7 @@ class Configuration:
     def write_files(self) -> None:
         """Call before each start."""
         self.save_inherited(self._data, self.inherited())
-        own = (self.from_file | self.explicit).get("init-file")
+        own = self.given.get("init-file")
         extra = f"SET sql_mode = DEFAULT;\n{(self._data / own).read_text()}" if own else ""
         self.write_init_file(self._data, extra)
         if self._mysql and (self._data / PERSISTED).exists():

@@ -33,9 +33,10 @@ class Log(NamedTuple):
     """0 if it cannot be read."""
 
 
-def find_logs(data: Path) -> Iterator[Log]:
-    """Yield the logs that have an index in the data directory, the most recent last."""
-    for index in sorted(data.glob("*.index"), key=lambda path: path.stat().st_mtime):
+def find_logs(data: Path, *configured: Path) -> Iterator[Log]:
+    """Yield the logs with an index in the data directory, oldest first; then the configured."""
+    indexes = sorted(data.glob("*.index"), key=lambda path: path.stat().st_mtime)
+    for index in filter(Path.is_file, (*indexes, *configured)):
         if names := index.read_text(errors="replace").splitlines():
             newest = Path(names[-1])
             server_id, flags = _header(data / newest)
@@ -51,11 +52,14 @@ def _header(log: Path) -> tuple[int, int]:
     return 0, 0
 
 
-def detect_options(data: Path) -> Options:
+def detect_options(data: Path, given: Options) -> Options:
     """Infer the options that replication depends on from the files of an existing server."""
     options: Options = {}
-    logs = {log.option: log for log in find_logs(data)}
+    configured = [log_index(data, given, log) for log in LOGS if given.get(log)]
+    logs = {log.option: log for log in find_logs(data, *configured)}
     for log in logs.values():
+        if given.get(log.option):
+            continue
         base = log.newest.with_suffix("")
         options[log.option] = str(base.relative_to(data) if base.is_relative_to(data) else base)
         if log_index(data, options, log.option) != log.index:

@@ -16,7 +16,14 @@ from coord.agent.drivers.data_directory import MYSQL, is_empty
 from coord.agent.drivers.mysql.accounts import NO_PASSWORD
 from coord.agent.drivers.mysql.configuration import NAME, Configuration
 from coord.agent.drivers.mysql.connections import Connections, Row, error_number
-from coord.agent.drivers.mysql.layout import DIRECTORIES, LOGS, locations, log_base
+from coord.agent.drivers.mysql.layout import (
+    DIRECTORIES,
+    LOGS,
+    detect_options,
+    locations,
+    log_base,
+    log_index,
+)
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import TOOL_TIMEOUT_S, Options, canonical, is_on, quoted
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
@@ -63,7 +70,7 @@ async def preflight(settings: ServerSettings) -> list[Finding]:
 
 
 def _options(settings: ServerSettings, configuration: Configuration) -> Iterator[Finding]:
-    options, given = configuration.effective(), configuration.from_file | configuration.explicit
+    options, given = configuration.effective(), configuration.given
     for name, value in given.items():
         same = value.upper() == options[name].upper() or (is_on(value) and is_on(options[name]))
         if name in UNSUPPORTED and is_on(value):
@@ -116,12 +123,15 @@ def _data(settings: ServerSettings, configuration: Configuration) -> Iterator[Fi
         )
     if not configuration.adopting():
         return
+    existing = detect_options(data, {}).get("log-bin")
+    options = configuration.effective()
+    if existing and not log_index(data, options, "log-bin").exists():
+        yield Finding(
+            f"log-bin={options['log-bin']} would abandon the binary log {existing}: correct it"
+        )
     if not settings.config_file:
         yield _warning("the server will read no my.cnf: set config_file to keep its settings")
-    if (
-        "log-bin"
-        not in configuration.inherited() | configuration.from_file | configuration.explicit
-    ):
+    if "log-bin" not in configuration.inherited() | configuration.given:
         yield _warning(
             f"there is no binary log in {data}. If it is elsewhere, set config_file or the "
             f"option log-bin: without it, existing replicas cannot continue"
@@ -175,15 +185,23 @@ def _binary(settings: ServerSettings) -> Iterator[Finding]:
 
     # The server opens some files even for this, so it gets no real paths.
     given = (*settings.file_options, *settings.options)
-    options = [f"--{option}" for option in given if "/" not in option]
+    options = [
+        f"--{option}"
+        for option in given
+        if "/" not in option and not canonical(option).startswith(("rpl-semi-sync", "clone"))
+    ]
+    # Plugins that are installed in the database are not loaded here.
+    plugins = (settings.data / "mysql").is_dir() or any("plugin" in option for option in given)
     with tempfile.TemporaryDirectory() as empty:
         settings.give(Path(empty))
         mode = ("--validate-config",) if isinstance(settings, Mysql) else ("--help", "--verbose")
         result = _run(settings, *server, *options, f"--datadir={empty}", *mode)
     for line in result.stderr.splitlines():
         if found := re.search(r"\[ERROR\].*?((unknown|while setting|invalid) .*)", line, re.I):
-            # Plugins that are installed in the database are not loaded here.
-            yield _warning(f"unless a plugin defines it, the server will not start: {found[1]}")
+            if plugins and found[2].lower() == "unknown":
+                yield _warning(f"unless a plugin defines it, the server will not start: {found[1]}")
+            else:
+                yield Finding(f"the server rejects an option: {found[1]}")
 
 
 async def _running_server(
@@ -224,6 +242,14 @@ async def _running_server(
         f"WHERE engine != 'InnoDB' AND table_schema NOT IN {SYSTEM_SCHEMAS}"
     ):
         findings.append(_warning(f"not safe in a crash or a clone; convert to InnoDB: {found}"))
+    external = (
+        "SELECT file_name FROM information_schema.files WHERE file_name LIKE '/%.ibd'"
+        if mysql
+        else "SELECT filename FROM information_schema.innodb_sys_tablespaces "
+        "WHERE filename LIKE '/%.ibd'"
+    )
+    if found := await names(external):
+        findings.append(_warning(f"a re-clone will fail until these are moved away: {found}"))
     return findings
 
 

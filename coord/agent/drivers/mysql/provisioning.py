@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import ClassVar, Final
 
-from coord.agent.drivers.data_directory import DataDirectory, run_tool
+from coord.agent.drivers.data_directory import MYSQL, DataDirectory, run_tool
 from coord.agent.drivers.mysql.configuration import NAME, PERSISTED, Configuration, write_private
 from coord.agent.drivers.mysql.connections import Connections, rejected
 from coord.agent.drivers.mysql.layout import DIRECTORIES, find_logs, locations
@@ -140,6 +140,11 @@ class Provisioner(ABC):
         if (data / NAME).exists() and (data / NAME).read_text().strip() != name:
             raise StorageError(f"clone_command restored another database than {name}")
         await self._remove(data, *SOURCE_FILES)
+        if links := [
+            entry.name for entry in data.iterdir() if entry.is_symlink() and MYSQL.owns(entry)
+        ]:
+            # A server on this copy would write into whatever they point to.
+            raise StorageError(f"clone_command must restore files, not symbolic links: {links}")
         logs = list(find_logs(data))
         options: tuple[str, ...] = ("--skip-log-bin",)
         for log in logs:
