@@ -308,6 +308,8 @@ def _reserve_target(
         return "it is not live"
     if asked.group not in load:
         load[asked.group] = loads(state, state.groups[asked.group])
+    if state.groups[asked.group].slots[asked.slot].owner == target.handle:
+        return ""  # A forced grant to the same owner needs no further capacity.
     objection = replicated_objection(state, target, load[asked.group][target.handle], forced=forced)
     if not objection:
         load[asked.group][target.handle] += 1

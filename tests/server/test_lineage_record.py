@@ -34,7 +34,7 @@ class Group:
         self.world.node.create("g")
         self.members = []
         for name in "ab":
-            self.members += await join(self.world, "g", name, address=f"{name}:1")
+            self.members += await join(self.world, "g", name, address=f"{name}:1", capacity=1)
         self.primary = self.tracker("a")
         await self.primary.open(0, self.term, "db", gtid("0-1-5"), promotable=BOTH, writer="1")
         return self
@@ -152,6 +152,22 @@ async def test_a_standby_is_trusted_only_after_it_has_caught_up(serving, tmp_pat
         assert await tracker.objection(gtid("0-1-8")) == ""
         group.servers["a"] = gtid("0-1-9")
         assert (await tracker.promotion(gtid("0-1-8"), group.term)).source == "a"
+
+
+async def test_an_answer_counts_until_another_primary_opens(serving, tmp_path):
+    async with serving() as world:
+        group = await Group(world, tmp_path).start()
+        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+        tracker, own = group.tracker("b"), gtid("0-1-5")
+        assert tracker.unchecked
+        group.servers["a"] = own
+        assert await tracker.objection(own) == tracker.unchecked == ""
+        del group.servers["a"]
+        assert (await tracker.promotion(own, group.term)).action is Action.PROMOTE
+        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="a"))
+        await group.primary.open(0, group.term, "db", own, promotable=BOTH, writer="1")
+        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+        assert (await tracker.promotion(own, group.term)).action is Action.WAIT
 
 
 async def test_an_oversized_record_is_refused(serving):

@@ -20,6 +20,8 @@ log = logging.getLogger("coord.agent")
 PEER_TIMEOUT_S: Final = 3.0
 OPTIONAL_PEER_S: Final = 0.3
 """For the last answer, if the decision does not need it. That host is usually dead."""
+ANSWER_MS: Final = 15_000
+"""How long an answer counts if there is no record to show that no primary has opened since."""
 REFRESH_MS: Final = 900
 """The least time between two writes that change only the position."""
 
@@ -55,6 +57,9 @@ class LineageTracker:
         self._directory = settings.data
         self._read_peer = read_peer
         self._target: History | None = None
+        self._compared = False
+        self._answers: dict[str, tuple[History, int, int]] = {}
+        """Member -> its last answer, the recorded term then, and the time."""
         self._writing = asyncio.Lock()
         self._slot, self._data = 0, ""
         self._record = Record()
@@ -62,6 +67,13 @@ class LineageTracker:
         self._written_ms = 0
 
     # ---- on a standby ----
+
+    @property
+    def unchecked(self) -> str:
+        """An objection for a copy that has just started, until it has been compared."""
+        if self.verified or self._compared:
+            return ""
+        return "its data has not been compared with the other members' yet"
 
     def following(
         self,
@@ -90,6 +102,8 @@ class LineageTracker:
 
     def observe(self, own: History, primary: History) -> None:
         """Marks this copy as verified once it has all that an open primary had at some call."""
+        self._compared = True
+        self._answers.clear()
         if self._target is None or not primary.contains(self._target):
             self._target = primary
         self.verified |= own.contains(self._target)
@@ -137,6 +151,7 @@ class LineageTracker:
         if lineage.self_sufficient(me, record):
             decision = lineage.promotion(me, record, {})
             if decision.action is Action.PROMOTE:
+                self._compared = True
                 return decision
         members = await self._sync_state.client.members(me.group)
         self.addresses = {m.member: m.address for m in members if m.member != me.member}
@@ -146,12 +161,8 @@ class LineageTracker:
         required = me.copies == Copies.STRICT and not me.forced
 
         async def ask(member: str) -> None:
-            try:
-                async with asyncio.timeout(PEER_TIMEOUT_S):
-                    if (history := await self._read_peer(self.addresses[member])) is not None:
-                        peers[member] = history
-            except (CoordError, TimeoutError) as error:
-                log.debug("%s did not report its position: %s", member, error)
+            if (history := await self._ask(member, left)) is not None:
+                peers[member] = history
 
         asked = [m for m, at in self.addresses.items() if at and (required or m not in without)]
         tasks = {asyncio.create_task(ask(m)) for m in asked if m in left.heirs or not left.heirs}
@@ -168,8 +179,26 @@ class LineageTracker:
         finally:
             for task in tasks:
                 task.cancel()
-        self.peers = peers
+        self.peers, self._compared = peers, True
         return lineage.promotion(me, record, peers)
+
+    async def _ask(self, member: str, left: Left) -> History | None:
+        """Falls back on an answer given since the last primary's term ended. A member that gives
+        up the role restarts its server, so two candidates could otherwise keep missing each other.
+        """
+        history, term, now = None, left.record.term, self._clock.member_ms()
+        try:
+            async with asyncio.timeout(PEER_TIMEOUT_S):
+                history = await self._read_peer(self.addresses[member])
+        except (CoordError, TimeoutError) as error:
+            log.debug("%s did not report its position: %s", member, error)
+        if history is None and member in self._answers:
+            earlier, in_term, at_ms = self._answers[member]
+            if in_term == term and (term or now - at_ms < ANSWER_MS):
+                return earlier
+        if history is not None and not 0 < term == left.owner_term:
+            self._answers[member] = (history, term, now)
+        return history
 
     async def open(
         self,
