@@ -1,5 +1,6 @@
 """Running MariaDB and MySQL servers: changes by hand, broken replication, and who is promoted."""
 
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -173,6 +174,24 @@ def test_an_operator_can_promote_a_stale_standby(cluster):
     a.start()
     cluster.wait_for_standby(a, b)
     assert len(list(a.home.glob("**/shop/t.ibd"))) == 2
+
+
+def test_a_restored_primary_receives_the_transactions_that_it_wrote_itself(make_cluster):
+    cluster = make_cluster(synchronous="off")
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    cluster.tool("cp", "-a", a.data, a.home / "snapshot")
+    a.insert(5)
+    wait_for(lambda: b.count() == 5)
+    a.stop()
+    wait_for(b.writable)
+    b.insert()
+    shutil.rmtree(a.data)
+    (a.home / "snapshot").rename(a.data)
+    a.start()
+    wait_for(lambda: a.count() and a.replicating())
+    wait_for(lambda: a.count() == 6, "all rows", 10)
+    assert clones(a) == 0
 
 
 @pytest.mark.matrix

@@ -125,9 +125,9 @@ class Control(ABC):
 
     # ---- replication ----
 
-    async def reconnect(self) -> None:
-        """Restart replication from the same source. Keeps the relay log, which MariaDB does only
-        while one thread runs."""
+    async def reconnect(self, place: str) -> None:
+        """Restart replication from its present source, `place`. Keeps the relay log, which MariaDB
+        does only while one thread runs."""
         await self.execute(
             "START REPLICA SQL_THREAD", "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"
         )

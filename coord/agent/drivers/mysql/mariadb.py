@@ -40,6 +40,11 @@ def position(gtids: str) -> str:
     return ",".join({gtid[0]: "-".join(gtid) for gtid in found}.values())
 
 
+def _sequence_numbers(history: History) -> dict[str, int]:
+    """Return the newest of each domain."""
+    return {d: int(n) for d, n in re.findall(r"(\d+)-\d+-(\d+)", position(str(history)))}
+
+
 def _by_file(replica: ReplicaStatus) -> bool:
     return bool(replica.row["Using_Gtid"] == "No")
 
@@ -75,16 +80,33 @@ class MariadbControl(Control):
         )
 
     async def change_source(self, place: str) -> None:
+        await self._accept_own_transactions(place)
         await self.execute("STOP SLAVE")
+        applied = position(str((await self.read()).applied))
         await self.execute(
-            await self._set_position(),
+            f"SET GLOBAL gtid_slave_pos = {quoted(applied)}",
             f"CHANGE MASTER TO {self.server.source_options(place)}, MASTER_USE_GTID = slave_pos, "
             "MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 2",
             "START SLAVE",
         )
 
-    async def _set_position(self) -> str:
-        return f"SET GLOBAL gtid_slave_pos = {quoted(position(str((await self.read()).applied)))}"
+    async def reconnect(self, place: str) -> None:
+        await self._accept_own_transactions(place)
+        await super().reconnect(place)
+
+    async def _accept_own_transactions(self, place: str) -> None:
+        """A replica silently skips transactions with its own server id. One that was restored from
+        a backup needs those that it wrote afterwards."""
+        own, source = await self.read(), await self.read(place)
+        reached = _sequence_numbers(own.applied)
+        written = _sequence_numbers(source.applied.written_by(own.writer))
+        if any(number > reached.get(domain, 0) for domain, number in written.items()):
+            await self._change_server_id()
+
+    async def _change_server_id(self) -> None:
+        """Until the next start."""
+        log.info("changing server_id to apply transactions that this server once wrote")
+        await self.enforce({"server_id": 1 << 30 | int.from_bytes(SystemChance().token(3), "big")})
 
     async def start_applier(self) -> ServerState:
         state = await self.read()
@@ -116,6 +138,8 @@ class MariadbControl(Control):
             raise
         if rest is not None:
             log.info("applying the relay log up to %s", rest.last)
+            if int((await self.read()).writer) in rest.servers:
+                await self._change_server_id()
             await self._seek(rest.file, rest.offset, "START SLAVE SQL_THREAD")
             await self.wait_applied(History.mariadb(rest.last))
 

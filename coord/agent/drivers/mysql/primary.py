@@ -160,12 +160,15 @@ class Primary:
         return {n: probes.pop(n).result() if probes[n].done() else None for n in self._peers}
 
     async def _change_list(self, listed: tuple[str, ...]) -> None:
-        """What was committed under the old list may be on none of the new one's standbys, so a
-        successor must have all of it."""
+        """Unless the list only grows, earlier commits may be on none of its standbys, so the record
+        requires a successor to have them."""
+        before = self._recorded
+        grows = before is not None and self._waits() and set(before) <= set(listed)
         self._recorded = None
         own = await self._verify()
         promotable = (self._context.member, *listed)
-        await self._context.tracker.refresh(own.history, own.applied, promotable=promotable)
+        confirmed = None if grows else own.applied
+        await self._context.tracker.refresh(own.history, confirmed, promotable=promotable)
         self._set_recorded(listed)
         await self._verify()
 

@@ -33,6 +33,8 @@ class Unapplied(NamedTuple):
     """Where the first transaction begins."""
     last: str
     """The newest complete transaction of each domain."""
+    servers: set[int]
+    """The server ids of the transactions."""
 
 
 class Transaction(NamedTuple):
@@ -47,15 +49,16 @@ def unapplied(index: Path, file: str, offset: int, applied: str) -> Unapplied | 
     """Search from `file` and `offset` for transactions after the GTID position `applied`. Raises
     StorageError if the relay log cannot be read."""
     known = {int(one.split("-")[0]): int(one.split("-")[2]) for one in applied.split(",") if one}
-    first, last = None, {}
+    first, last, servers = None, {}, set()
     try:
         for one in _transactions(index, file, offset):
             if one.number > known.get(one.domain, 0):
                 first = first or one
+                servers.add(one.server)
                 last[one.domain] = f"{one.domain}-{one.server}-{one.number}"
     except (OSError, struct.error) as error:
         raise StorageError(f"cannot read its relay log: {error}", directory=index.parent) from None
-    return Unapplied(first.file, first.offset, ",".join(last.values())) if first else None
+    return Unapplied(first.file, first.offset, ",".join(last.values()), servers) if first else None
 
 
 def _transactions(index: Path, file: str, offset: int) -> Iterator[Transaction]:

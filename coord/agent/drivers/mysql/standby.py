@@ -106,7 +106,7 @@ class Standby:
         if source is None:
             self._lag = None
             context.object(self._defect(own) or await context.tracker.objection(history))
-            return None
+            return
         self._source, self._waiting = source, ""
         self._lag = max(0, source.state.applied.progress - own.applied.progress)
         self._listed = not left.heirs or context.member in left.heirs
@@ -182,13 +182,18 @@ class Standby:
             or self.credentials_changed
         ):
             log.info("replicating from %s", source.address)
+            if replica and replica.source == source.address:
+                try:  # The relay log may hold the only other copy of this primary's last commits.
+                    await control.drain()
+                except StorageError:
+                    context.tracker.reset()
             await control.change_source(source.address)
             self._started(source)
         elif self._term != source.term or (
             replica.connected and replica.applying and own.ack_active != acks
         ):
             if not (replica.connected and replica.applying and own.ack_active == acks):
-                await control.reconnect()
+                await control.reconnect(source.address)
             self._started(source)
         elif not replica.running:
             context.object(_stop_reason(replica))
@@ -227,7 +232,7 @@ class Standby:
         elif replica.apply_error:
             await control.execute("START REPLICA SQL_THREAD")
         else:
-            await control.reconnect()
+            await control.reconnect(source.address)
 
     async def _catch_up_from_peer(self, own: ServerState, source: Source) -> bool:
         """Another standby may still have the log that the primary has purged. False: none has."""
