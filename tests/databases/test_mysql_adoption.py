@@ -94,22 +94,25 @@ def test_a_primary_and_its_replica_keep_their_data_and_settings(cluster):
 
 
 @pytest.mark.matrix
-def test_a_reclone_keeps_links_and_other_disks_and_sets_the_old_data_aside(cluster):
+def test_a_reclone_keeps_links_mounts_and_disks_and_sets_the_old_data_aside(cluster):
     a, b = cluster.a, cluster.b
     disk, logs, redo = (cluster.mkdir(name) for name in ("disk", "logs", "redo"))
     b.data.symlink_to(disk)
     (logs / "unrelated.log").write_text("kept")
     b.options = [f"log-bin={logs}/bin", "relay-log=relay/log", f"innodb-log-group-home-dir={redo}"]
     b.options += [f"innodb-undo-directory={redo}"]
+    b.prefix = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" "$0" && exec "$@"', str(disk)]
+    if cluster.run(*b.prefix, "true").returncode:
+        pytest.skip("needs a private mount namespace")
     cluster.bootstrap(a, b)
     a.insert(3)
     b.stop()
-    (b.data / "coord.astray").touch()
+    (b.data / "coord.reinit").touch()
     b.start()
     cluster.wait_for_standby(b, a)
     assert b.data.is_symlink()
     assert (logs / "unrelated.log").read_text() == "kept"
-    assert list(cluster.dir.glob("disk.coord/replaced/*/shop/t.ibd"))
+    assert list(cluster.dir.glob("disk/.coord/replaced/*/shop/t.ibd"))
     assert list(cluster.dir.glob("logs.coord/replaced/*/bin.000001"))
     position = (
         "SELECT @@gtid_executed" if cluster.database == "mysql" else "SELECT @@gtid_binlog_pos"

@@ -136,6 +136,8 @@ class Configuration:
         return options | {
             "rpl-semi-sync-replica-enabled": "ON" if acknowledges else "OFF",
             "super-read-only": "ON",
+            # A server restored from a backup needs the transactions that it wrote afterwards.
+            "replicate-same-server-id": "ON",
             "gtid-mode": "ON",
             "enforce-gtid-consistency": "ON",
         }

@@ -1,5 +1,7 @@
 """A MariaDB server. It is cloned by loading a dump."""
 
+import os
+import pwd
 import re
 from pathlib import Path
 from typing import Final
@@ -23,7 +25,9 @@ class MariadbProvisioner(Provisioner):
         # Binary tarballs have it in scripts/.
         programs, name = self._settings.programs, "mariadb-install-db"
         script = programs / name if (programs / name).exists() else programs / "../scripts" / name
-        await self._run(str(script), staging.defaults_file, f"--datadir={target}", "--skip-test-db")
+        user = self._settings.account or pwd.getpwuid(os.geteuid()).pw_name
+        options = (f"--datadir={target}", "--skip-test-db", f"--auth-root-socket-user={user}")
+        await self._run(str(script), staging.defaults_file, *options)
 
     async def _copy(self, staging: Staging, source: str) -> None:
         settings, dump = self._settings, staging.scratch / "dump.sql"
