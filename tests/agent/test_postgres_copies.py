@@ -3,11 +3,11 @@
 from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres.sync_standbys import (
     LEFT_BEHIND_MS,
-    PATIENCE_MS,
+    RECONNECT_MS,
     SETTLE_MS,
-    STILL_MS,
-    Ledger,
-    NameHeirs,
+    STALLED_MS,
+    SetPromotable,
+    SyncStandbys,
     WaitFor,
 )
 
@@ -16,135 +16,145 @@ class World:
     """A primary `a` whose every step is carried out at once."""
 
     def __init__(self, copies: Copies = Copies.ON) -> None:
-        self.ledger = Ledger("a", copies)
+        self.sync = SyncStandbys("a", copies)
         self.now = 0
-        self.steps: list[NameHeirs | WaitFor] = []
+        self.steps: list[SetPromotable | WaitFor] = []
 
     def look(self, position: int, **streaming: int) -> None:
-        while (step := self.ledger.next(self.now, position, streaming)) is not None:
+        while (step := self.sync.next(self.now, position, streaming)) is not None:
             self.steps.append(step)
-            self.ledger.tried(step)
-            self.ledger.done(step)
+            self.sync.tried(step)
+            self.sync.done(step)
             self.check()
 
     def check(self) -> None:
         """Whoever may follow is waited for."""
-        heirs = set(self.ledger.heirs) - {"a"}
-        assert heirs <= set(self.ledger.awaited) or self.ledger.copies == Copies.OFF
+        promotable = set(self.sync.promotable) - {"a"}
+        assert promotable <= set(self.sync.awaited) or self.sync.copies == Copies.OFF
 
     def settled(self) -> "World":
-        """With the heirs b and c."""
+        """With the promotable b and c."""
         self.look(10, b=10, c=10)
         self.now += SETTLE_MS
         self.look(10, b=10, c=10)
-        assert set(self.ledger.heirs) == {"a", "b", "c"}
+        assert set(self.sync.promotable) == {"a", "b", "c"}
         return self
 
 
 def test_a_standby_may_follow_only_once_it_has_what_nobody_waited_for() -> None:
     world = World()
     world.look(100, b=90)
-    assert world.ledger.awaited == ("b",)
+    assert world.sync.awaited == ("b",)
     world.now += SETTLE_MS
     world.look(120, b=110)
-    assert world.ledger.heirs == ("a",)
+    assert world.sync.promotable == ("a",)
     world.look(200, b=120)
-    assert world.ledger.heirs == ("a", "b")
+    assert world.sync.promotable == ("a", "b")
 
 
 def test_a_lost_standby_is_no_heir_before_commits_go_on_without_it() -> None:
     world = World().settled()
     world.steps.clear()
-    world.now += PATIENCE_MS
+    world.now += RECONNECT_MS
     world.look(20, c=20)
     assert world.steps == [], "it may come back"
     world.now += 1
     world.look(20, c=20)
-    assert world.steps == [NameHeirs(("a", "c")), WaitFor(("c",))]
+    assert world.steps == [SetPromotable(("a", "c")), WaitFor(("c",))]
 
 
 def test_a_standby_that_is_connected_but_stands_still_is_lost() -> None:
     world = World().settled()
     world.now += 60_000
     world.look(10, b=10, c=10)
-    assert set(world.ledger.heirs) == {"a", "b", "c"}, "there was nothing new"
+    assert set(world.sync.promotable) == {"a", "b", "c"}, "there was nothing new"
     for position in range(20, 60):
-        world.now += STILL_MS // 10
+        world.now += STALLED_MS // 10
         world.look(position, b=10, c=position - 5)
-    assert world.ledger.heirs == ("a", "c")
-    assert world.ledger.awaited == ("c",)
+    assert world.sync.promotable == ("a", "c")
+    assert world.sync.awaited == ("c",)
     world.look(60, b=50, c=60)
     world.now += SETTLE_MS
     world.look(60, b=60, c=60)
-    assert set(world.ledger.heirs) == {"a", "b", "c"}, "it goes on"
+    assert set(world.sync.promotable) == {"a", "b", "c"}, "it goes on"
 
 
 def test_alone_the_primary_goes_on_unless_it_is_strict() -> None:
-    for copies, heirs, awaited in (
+    for copies, promotable, awaited in (
         (Copies.ON, {"a"}, set()),
         (Copies.STRICT, {"a", "b", "c"}, {"b", "c"}),
     ):
         world = World(copies).settled()
-        world.now += PATIENCE_MS + 1
+        world.now += RECONNECT_MS + 1
         world.look(20)
-        assert (set(world.ledger.heirs), set(world.ledger.awaited)) == (heirs, awaited)
+        assert (set(world.sync.promotable), set(world.sync.awaited)) == (promotable, awaited)
 
 
 def test_a_strict_primary_lets_lost_standbys_go_for_one_that_has_everything() -> None:
     world = World(Copies.STRICT).settled()
-    world.now += PATIENCE_MS + 1
+    world.now += RECONNECT_MS + 1
     world.look(20, d=20)
-    assert set(world.ledger.awaited) == {"b", "c", "d"}
+    assert set(world.sync.awaited) == {"b", "c", "d"}
     world.now += SETTLE_MS
     world.look(20, d=20)
-    assert (set(world.ledger.heirs), world.ledger.awaited) == ({"a", "d"}, ("d",))
+    assert (set(world.sync.promotable), world.sync.awaited) == ({"a", "d"}, ("d",))
 
 
 def test_a_new_primary_inherits_the_heirs_without_the_last_one() -> None:
-    ledger = Ledger("b", Copies.ON)
-    assert ledger.inherit(0, ("a", "b", "c")) == ("b", "c")
-    assert ledger.inherit(0, ("b", "c")) == ("b", "c"), "it was primary itself"
-    assert ledger.inherit(0, ()) == ("b",)
+    sync = SyncStandbys("b", Copies.ON)
+    assert sync.inherit(0, ("a", "b", "c")) == ("b", "c")
+    assert sync.inherit(0, ("b", "c")) == ("b", "c"), "it was primary itself"
+    assert sync.inherit(0, ()) == ("b",)
 
 
 def test_one_that_an_operator_chose_against_the_rule_has_no_heirs_yet() -> None:
-    assert Ledger("d", Copies.ON).inherit(0, ("a", "b", "c")) == ("d",)
+    assert SyncStandbys("d", Copies.ON).inherit(0, ("a", "b", "c")) == ("d",)
 
 
 def test_where_commits_wait_for_nobody_only_who_was_left_behind_may_not_follow() -> None:
     world = World(Copies.OFF)
     world.look(10, b=10, c=5)
-    assert world.ledger.heirs == ("a", "b", "c")
-    assert world.ledger.awaited == ()
+    assert world.sync.promotable == ("a", "b", "c")
+    assert world.sync.awaited == ()
     world.now += LEFT_BEHIND_MS
     world.look(20, c=15)
     world.now += 1
     world.look(20, c=15)
-    assert world.ledger.heirs == ("a", "c")
+    assert world.sync.promotable == ("a", "c")
 
 
 def test_commits_wait_for_inherited_heirs_from_the_first_one_on() -> None:
     for copies, awaited in ((Copies.OFF, ()), (Copies.ON, ("c",)), (Copies.STRICT, ("c",))):
-        ledger = Ledger("b", copies)
-        ledger.begin(ledger.inherit(0, ("a", "b", "c")))
-        assert (ledger.heirs, ledger.awaited) == (("b", "c"), awaited)
+        sync = SyncStandbys("b", copies)
+        sync.begin(sync.inherit(0, ("a", "b", "c")))
+        assert (sync.promotable, sync.awaited) == (("b", "c"), awaited)
 
 
 def test_a_step_that_failed_may_have_been_done_and_is_done_again_before_anything_else() -> None:
     world = World().settled()
-    world.now += PATIENCE_MS + 1
-    ledger = world.ledger
-    lost = NameHeirs(("a", "c"))
+    world.now += RECONNECT_MS + 1
+    sync = world.sync
+    lost = SetPromotable(("a", "c"))
     for streaming in ({"c": 20}, {"b": 20, "c": 20}):
         # Nobody knows whether b may follow, so commits wait for it until it surely may not.
-        assert ledger.next(world.now, 20, streaming) == lost
-        ledger.tried(lost)
-    ledger.done(lost)
-    ledger.tried(WaitFor(("c",)))
-    assert ledger.next(world.now, 20, {"b": 20, "c": 20}) == WaitFor(("b", "c"))
+        assert sync.next(world.now, 20, streaming) == lost
+        sync.tried(lost)
+    sync.done(lost)
+    sync.tried(WaitFor(("c",)))
+    assert sync.next(world.now, 20, {"b": 20, "c": 20}) == WaitFor(("b", "c"))
 
 
 def test_of_a_server_that_runs_already_it_is_not_known_whom_its_commits_wait_for() -> None:
-    ledger = Ledger("b", Copies.ON)
-    ledger.begin(ledger.inherit(0, ("b", "c")), runs=True)
-    assert ledger.next(0, 10, {"c": 10}) == WaitFor(("c",))
+    sync = SyncStandbys("b", Copies.ON)
+    sync.begin(sync.inherit(0, ("b", "c")), runs=True)
+    assert sync.next(0, 10, {"c": 10}) == WaitFor(("c",))
+
+
+def test_a_standby_that_the_server_did_not_wait_for_must_catch_up_again() -> None:
+    world = World(Copies.STRICT).settled()
+    world.sync.bypassed(["b", "c"])
+    world.look(30, b=20, c=30)
+    assert world.sync.promotable == ("a",)
+    world.now += SETTLE_MS
+    world.look(30, b=25, c=30)
+    assert world.sync.promotable == ("a", "c")

@@ -1,81 +1,63 @@
-"""PostgreSQL as a member: one primary, and standbys that stream from it.
+"""The PostgreSQL driver: prepares the server for its role, promotes it and demotes it.
 
-The agent starts every server, and no server starts itself. One that ran as a standby comes back as
-one, and is promoted while it runs. One that ran as primary may go on where it was only as long as
-nobody else was primary since; else it is rewound to the new primary's history, or cloned from it.
-Once its agent's lease is over, a server is dead (see guardian.py): there is no moment in which two
-accept writes.
+A server accepts writes only under a lease, and is dead before that lease ends (see guardian.py).
+Without a term it runs in recovery, even if it was primary before. Under a new term it leaves
+recovery once the lineage rules allow it and its effective settings have been read back.
 
-A server outlives its agent. The next one finds what it must know where the last one left it: with
-the coordinator (who may follow), and in the server's settings (whom it follows).
-
-The first primary of a new group makes the database. What it is called (PostgreSQL's system
-identifier) is kept by the coordinator from then on, so that no other one gets in by mistake.
-
-Which standbys may follow when no commit must be lost: see sync_standbys.py.
+A server outlives its agent. The next agent reads the promotable members from the coordinator, and
+everything else from the server.
 """
 
 import asyncio
 import logging
 import signal
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from coord.agent.actions import Turn
-from coord.agent.drivers.database import FULL, Copies, Sole, mind_the_disk
+from coord.agent.drivers import continuity
+from coord.agent.drivers.database import Copies, Sole, mind_the_disk
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Acks, Action
+from coord.agent.drivers.lineage_tracker import LineageTracker
+from coord.agent.drivers.postgres import eligibility, rejoin
 from coord.agent.drivers.postgres.clone import Cloner
-from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server, slot_of
+from coord.agent.drivers.postgres.configuration import MANAGED_CONF
+from coord.agent.drivers.postgres.health import HealthCheck, RecoveryProgress
+from coord.agent.drivers.postgres.monitor import CYCLE_S, Context
+from coord.agent.drivers.postgres.primary import Primary
+from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server
+from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.drivers.postgres.sync_standbys import Ledger, NameHeirs, WaitFor
-from coord.agent.drivers.postgres.timeline import Control, diverged, lsn
+from coord.agent.drivers.postgres.standby import Standby
+from coord.agent.drivers.postgres.state import ServerState, read_final_state
+from coord.agent.drivers.postgres.timeline import Control
 from coord.agent.drivers.sync_state import Left, SyncState
 from coord.agent.processes import Processes
-from coord.agent.roles import HookRole, Station
+from coord.agent.roles import Driver, HookRole, RetryLater, Station
 from coord.agent.settings import Identity
-from coord.errors import CoordError, StorageError, Unavailable
+from coord.core.replication import Replication
+from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 from coord.ports import Clock
 
 log = logging.getLogger("coord.agent")
 
-KEEP_S: Final = 0.5
-"""Between looks at the server."""
-LOOK_S: Final = 10.0
-"""For one look: a server that takes longer hangs, which its check notices."""
-TELL_S: Final = 60.0
-POLL_S: Final = 0.2
-FOLLOW_MS: Final = 3000
-"""A standby that has not found its way to the primary after this time finds out why."""
-MEMBERS_MS: Final = 2000
-"""Between looks at who the group's members are."""
-
-COPY: Final = "SELECT pg_is_in_recovery()"
-WHERE: Final = """
-SELECT pg_is_in_recovery(), (CASE WHEN pg_is_in_recovery()
-    THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
-    ELSE pg_current_wal_flush_lsn() END)::text"""
-TIMELINE: Final = """
-SELECT max(left(name, 8)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"""
-HISTORY: Final = """
-WITH now AS (SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8) AS line)
-SELECT line, coalesce(pg_read_file('pg_wal/' || line || '.history', 0, 1000000, true), ''),
-    (SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$')
-    <= right(pg_walfile_name(%s::pg_lsn), 16)
-FROM now"""
-STREAMING: Final = """
-SELECT application_name, flush_lsn::text FROM pg_stat_replication
-WHERE state = 'streaming' AND flush_lsn IS NOT NULL"""
-STIR: Final = """
-SELECT pg_logical_emit_message(true, 'coord', '') FROM pg_stat_activity
-WHERE wait_event = 'SyncRep' LIMIT 1"""
-"""Commits that wait are looked at only when a standby says that it has something new. Those that a
-lost one has held up would go on waiting, for 5 s as a rule, if nobody else wrote anything."""
-SLOTS: Final = """
-SELECT slot_name, active, restart_lsn IS NOT NULL FROM pg_replication_slots
-WHERE slot_name ~ '^coord_'"""
+OFFLINE_S: Final = 2.0
+"""How long a member with data waits for the coordinator, or a former primary for a successor or a
+new term, before its server starts read-only."""
+SOURCE_TIMEOUT_S: Final = 10.0
+STALLED_S: Final = 60.0
+"""The limit for the checkpoint before a demotion, and for a promotion without progress."""
+PROMOTION_POLL_S: Final = 0.01
+CHECKPOINT_RECORD_BYTES: Final = 120
+"""The least space that a shutdown checkpoint takes in the WAL."""
 
 
-class PostgresRole:
-    """See `roles.Role`. Must be made in a running event loop."""
+class PostgresRole(Driver):
+    """See `roles.Driver`. Must be created in a running event loop."""
 
     turns = frozenset(Turn)
     prepares = True
@@ -88,130 +70,50 @@ class PostgresRole:
         processes: Processes,
         clock: Clock,
     ) -> None:
-        """`hooks` are told of the role, too, after the server: of an address that moves along."""
-        self.trouble = ""
-        self._group = identity.group
-        self._me = identity.id
-        self._clock = clock
+        """`hooks` run after the server has changed its role, for example to move an address."""
         self._hooks = hooks
-        self._server = Server(settings, identity.id, processes)
-        self._cloner = Cloner(self._server, identity.id, processes)
+        self._server = server = Server(settings, identity.id, processes)
+        self._cloner = Cloner(server, identity.id, processes)
         self._sole = Sole(settings.data, PID_FILE)
         self._sync_state = SyncState(identity, clock)
-        self._claiming = asyncio.Lock()
-        self._ledger = Ledger(identity.id, settings.copies)
-        self._data = ""
-        self._slot, self._term = 0, 0
-        """What this member has named its heirs under; 0: it is a standby."""
-        self._resumed: Station | None = None
-        """Where the server stood when this agent began, until that has been looked into."""
-        self._progress: int | None = None
-        self._primary = ""
-        """Where the server that this one follows is."""
-        self._astray_ms: int | None = None
-        """Since when it does not stream from there."""
-        self._others: dict[str, str] = {}
-        """Replication slot -> member."""
-        self._listed_ms: int | None = None
-        self._keeping: asyncio.Task[None] | None = None
-        self._checkpointing: asyncio.Task[None] | None = None
+        self._lineage = LineageTracker(
+            identity, self._sync_state, clock, settings, Acks.ALL, self._read_peer
+        )
+        self._context = Context(
+            identity, server, self._sync_state, self._lineage, clock, self.request_restart
+        )
+        self._health = HealthCheck(server)
+        self._recovery = RecoveryProgress(settings.data)
+        self._monitor: Primary | Standby | None = None
+        self._trouble = ""
+        """Why the server could not be prepared."""
+        self._resuming: asyncio.Task[None] | None = None
 
-    # ---- before the server starts ----
+    async def _read_peer(self, address: str) -> History | None:
+        return await eligibility.read_peer(self._context, address)
 
-    async def prepare(self, station: Station) -> None:
-        self._sole.begin()
-        self._begin_to_keep()
-        self._astray_ms, self._resumed = None, None
-        await self._server.hang_up()
-        left = await self._sync_state.look()
-        if left.data:
-            await self._cloner.finish_creation(left.data)
-        control = self._server.control()
-        if control and left.data and control.data != left.data:
-            self.trouble = (
-                f"{self._server.data} is another database's: its system identifier is "
-                f"{control.data}, the one of group {self._group} is {left.data}. Move it away, and "
-                f"this member will be cloned from the primary"
-            )
-            raise StorageError(self.trouble, directory=self._server.data)
-        if station.term:
-            await self._prepare_primary(station, control, left)
-        else:
-            self._term = 0
-            await self._prepare_copy(control, left)
+    # ---- status ----
 
-    async def _prepare_primary(self, station: Station, control: Control | None, left: Left) -> None:
-        if control is None:
-            if left.data:
-                self.trouble = "it has no data, and its group has"
-                raise Unavailable(
-                    f"{self._server.data} is empty, but group {self._group} has a database: only a "
-                    f"member with a copy can be primary. If all copies are lost, delete the group "
-                    f"and create it again"
-                )
-            log.info("making a new database in %s", self._server.data)
-            control = await self._cloner.create()
-            await self._claim(station, control.data)
-            await self._cloner.finish_creation(control.data)
-        elif self._server.is_copy:
-            self._server.follow("")  # It is promoted when it runs.
-            return
-        else:
-            await self._claim(station, control.data)
-        self._server.lead(self._ledger.awaited)
+    @property
+    def trouble(self) -> str:  # type: ignore[override]
+        running = self._monitor.trouble if self._monitor else ""
+        return self._trouble or running or mind_the_disk(self._server.data, "")
 
-    async def _prepare_copy(self, control: Control | None, left: Left) -> None:
-        server = self._server
-        anew = control is None or server.marked(CLONE)
-        if anew and left.data:
-            self.trouble = "it has no data yet"
-        primary = ""
-        if anew or not server.is_copy or server.marked(REWIND):
-            primary = await self._other_primary()
-            log.info("%s the data of %s", "cloning" if anew else "rewinding to", primary)
-            await (self._cloner.clone(primary) if anew else self._cloner.rewind(primary))
-            server.mark(FIRST, on=False)
-        server.follow(primary)
-        self._primary = primary
-        self.trouble = ""
+    async def check(self) -> str:
+        return await self._health.run()
 
-    async def _other_primary(self) -> str:
-        """Waits until another member's server takes writes, and returns where it is. If this member
-        becomes primary first, it is called off."""
-        told = ""
-        while True:
-            try:
-                primary = await self._sync_state.client.primary(self._group)
-                if primary is not None and primary.member != self._me:
-                    self.trouble = self.trouble or f"it has not the data of {primary.member} yet"
-                    found = await self._server.ask_other(primary.address, COPY)
-                    if not found[0][0]:
-                        return primary.address
-            except CoordError as error:
-                if error.message != told:
-                    told = error.message
-                    log.warning("waiting for a primary to copy from: %s", told)
-            await asyncio.sleep(POLL_S)
+    def replication(self) -> Replication | None:
+        status = self._monitor.replication if self._monitor else None
+        if status is None or self._health.recovering:
+            return None
+        return replace(status, detail=status.detail or self._health.warning)
 
-    def resume(self, station: Station) -> None:
-        self._resumed = station
-        self._begin_to_keep()
+    async def progress(self) -> int | None:
+        return self._monitor.progress if self._monitor else None
 
-    def _begin_to_keep(self) -> None:
-        if self._keeping is None:
-            self._keeping = asyncio.create_task(self._keep())
-
-    async def _claim(self, station: Station, data: str, *, runs: bool = False) -> None:
-        """Before this server takes writes under a new term: whoever was primary before is no heir
-        of what comes now. `runs`: it takes them already, since before this agent."""
-        async with self._claiming:
-            if self._term == station.term:
-                return
-            left = await self._sync_state.look()
-            heirs = self._ledger.inherit(self._clock.member_ms(), left.heirs)
-            await self._sync_state.name(station.slot, station.term, data, heirs)
-            self._ledger.begin(heirs, runs=runs)
-            self._data, self._slot, self._term = data, station.slot, station.term
+    async def startup_progress(self) -> object:
+        self._recovery.advanced()
+        return self._recovery.steps
 
     def command(self, station: Station) -> tuple[str, ...]:
         return self._server.command()
@@ -219,164 +121,274 @@ class PostgresRole:
     def will(self, station: Station) -> tuple[str, ...]:
         return self._hooks.will(station)
 
-    async def progress(self) -> int | None:
-        return self._progress
+    # ---- before the server starts ----
 
-    # ---- while it runs ----
+    async def prepare(self, station: Station) -> None:
+        self._stop_resuming()
+        if self._monitor:
+            self._monitor.stop()
+            self._monitor.replication = None
+        self._health = HealthCheck(self._server)
+        await self._server.hang_up()
+        await self._context.write(lambda: None)  # A cancelled job may still be writing.
+        self._sole.begin()
+        try:
+            await self._cloner.recover()
+            await (self._prepare_primary(station) if station.term else self._prepare_standby())
+        except StorageError as error:
+            self._trouble = error.message
+            raise RetryLater(error.message) from None
+        self._trouble = ""
+
+    async def _finish_creation(self, identifier: str) -> None:
+        if not self._server.marked("PG_VERSION"):
+            continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
+        await self._cloner.finish_creation(identifier)
+
+    async def _check_data(self, left: Left | None) -> Control | None:
+        if left and left.data:
+            await self._finish_creation(left.data)
+            if why := eligibility.foreign_data(self._context, left):
+                raise StorageError(why, directory=self._server.data)
+        control = self._server.control()
+        if control is not None:
+            await self._server.validate()
+        return control
+
+    async def _prepare_primary(self, station: Station) -> None:
+        server, last = self._server, self._monitor
+        same_term = isinstance(last, Primary) and last.term == station.term and not last.trouble
+        if isinstance(last, Primary) and same_term and server.control() and not server.is_copy:
+            await last.write_settings()
+            return
+        with _retried():
+            left = await self._sync_state.look()
+        control = await self._check_data(left)
+        if control is None and left.data:
+            raise StorageError(
+                f"{server.data} is empty, but group {station.group} has a database: only a member "
+                f"with a copy can be primary. If all copies are lost, delete the group and create "
+                f"it again",
+                directory=server.data,
+            )
+        if control is None:
+            log.info("making a new database in %s", server.data)
+            control, own = await self._cloner.create(), History()
+        elif await self._may_skip_recovery(station, control, left):
+            own = rejoin.stored_history(server, control.timeline, control.checkpoint)
+        elif isinstance(last, Standby) and last.stalled and server.marked(REWIND):
+            # Hot standby cannot start from a checkpoint with too many open subtransactions.
+            own = rejoin.replayed_history(server, control)
+            with _retried():
+                await self._require_promotable(station, own, left)
+        else:
+            await self._start_standby("", candidate=True)
+            return
+        primary = Primary(self._context, station)
+        with _retried():
+            await primary.claim(left, control.data, own)
+        await self._finish_creation(control.data)
+        if server.is_copy:  # Archive recovery ends by itself, on a new timeline.
+            await self._context.write(partial(server.mark, "recovery.signal"))
+            await self._context.write(partial(server.mark, "standby.signal", on=False))
+        await primary.write_settings()
+        self._monitor = primary
+
+    async def _may_skip_recovery(self, station: Station, control: Control, left: Left) -> bool:
+        """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
+        server = self._server
+        if server.is_copy or server.marked(REWIND) or (self._monitor and self._monitor.trouble):
+            return False
+        if not left.data or eligibility.upgraded(server, left):
+            return True
+        if not control.clean or left.record.primary != station.member:
+            return False
+        end = control.checkpoint + CHECKPOINT_RECORD_BYTES
+        with _retried():
+            own = rejoin.stored_history(server, control.timeline, end)
+            decision = await self._lineage.promotion(own, station.term)
+        # It keeps its timeline, so no member that is down may be ahead of it.
+        current = self._lineage.verified or continuity.unchanged(server.data)
+        current = current or all(self._lineage.peers.values())
+        return current and decision.action is Action.PROMOTE and not decision.reason
+
+    async def _prepare_standby(self) -> None:
+        server, context, cloner = self._server, self._context, self._cloner
+        left, source = None, None
+        with suppress(CoordError, TimeoutError):
+            async with asyncio.timeout(OFFLINE_S):
+                left = await self._sync_state.look()
+        reinit = cloner.directory.reinit_requested()
+        control = None if reinit else await self._check_data(left)
+        if control is None:
+            reason = "coord-agent reinit was requested" if reinit else "it has no data yet"
+            if left is not None:
+                self._trouble = reason if left.data else ""
+            with _retried():
+                source = await rejoin.find_source(context, SOURCE_TIMEOUT_S, wait=True)
+                self._trouble = reason
+                await rejoin.clone(context, cloner, source, reason)
+        elif left is not None:
+            with suppress(Unavailable):
+                source = await rejoin.find_source(context, OFFLINE_S, wait=not server.is_copy)
+            if source and rejoin.needs_repair(server, control, source):
+                await self._check_data(source.left)
+                self._trouble = f"it does not have the data of {source.address} yet"
+                with _retried():
+                    await rejoin.repair(context, cloner, control, source)
+        if not server.is_copy and not server.marked(MANAGED_CONF):
+            self._trouble = ""
+            raise RetryLater("this database is left unchanged until its group has a primary")
+        await self._start_standby(source.address if source else "")
+
+    async def _start_standby(self, address: str, *, candidate: bool = False) -> None:
+        server = self._server
+        if not server.is_copy:
+            # In this order: afterwards only REWIND shows that the server was writable.
+            for mark in (REWIND, "standby.signal"):
+                await self._context.write(partial(server.mark, mark))
+        standby = self._monitor = Standby(self._context, self._cloner.directory)
+        await standby.write_settings(address)
+        standby.candidate = candidate
+        standby.start()
+
+    # ---- a server that the last agent started ----
+
+    def resume(self, station: Station) -> None:
+        self._sole.resume()
+        self._health = HealthCheck(self._server, was_ready=True)
+        if not station.term:
+            self._monitor = Standby(self._context, self._cloner.directory)
+            self._monitor.start()
+        elif not self._server.is_copy:
+            self._resuming = asyncio.create_task(self._resume_primary(station))
+
+    async def _resume_primary(self, station: Station) -> None:
+        while True:
+            try:
+                return await self._open(station)
+            except (CoordError, OSError) as error:
+                log.warning("cannot take over the running primary yet: %s", error)
+                await asyncio.sleep(CYCLE_S)
+
+    def _stop_resuming(self) -> None:
+        if self._resuming is not None:
+            self._resuming.cancel()
+            self._resuming = None
+
+    # ---- role changes ----
 
     async def tell(self, turn: Turn, station: Station) -> None:
-        try:
-            async with asyncio.timeout(TELL_S):
-                if turn == Turn.PROMOTE:
-                    await self._promote(station)
-                elif turn == Turn.DEMOTE and self._must_end_as_it_is():
-                    self._server.signal(signal.SIGQUIT)
-                elif turn == Turn.DEMOTE:
-                    # While customers are still served: the server's end is a checkpoint, too, and
-                    # takes only as long as there is something left to write.
-                    await self._checkpoint()
-                elif station.primary:  # Else nobody knows better than to follow as before.
-                    others = station.primary != station.member
-                    self._primary = station.primary_address if others else ""
-                    self._server.follow(self._primary)
-                    await self._server.reload()
-        except TimeoutError:
-            raise Unavailable(f"the server did not do it within {TELL_S:g} s") from None
+        self._stop_resuming()
+        server = self._server
+        if turn == Turn.PROMOTE:
+            await self._open(station)
+            if server.marked(FIRST) and server.settings.first_sql:
+                await server.ask(server.settings.first_sql.read_text())
+                server.mark(FIRST, on=False)
+        elif turn == Turn.DEMOTE:
+            await self._demote()
+        elif isinstance(self._monitor, Standby) and station.primary not in ("", station.member):
+            with _retried():
+                await self._monitor.follow(station.primary_address)
         if turn in self._hooks.turns:
             await self._hooks.tell(turn, station)
 
-    def _must_end_as_it_is(self) -> bool:
-        """Without room there is no checkpoint, and so no orderly end. Where commits wait for the
-        heirs, those have all that counts."""
-        return self.trouble.startswith(FULL) and self._server.settings.copies != Copies.OFF
-
-    async def _promote(self, station: Station) -> None:
-        server, control = self._server, self._server.control()
-        assert control is not None
-        copy = (await server.ask(COPY))[0][0]
-        # One that is no copy although nothing was claimed was promoted by the last agent.
-        await self._claim(station, control.data, runs=not copy)
-        if copy:
-            server.lead(self._ledger.awaited)
-            await server.reload()
-            if not (await server.ask(f"SELECT pg_promote(true, {TELL_S:.0f})"))[0][0]:
-                raise Unavailable("the server was not promoted; it said why in this log")
-            # Others can be rewound to this server only once its new timeline is on its disk.
-            self._checkpointing = asyncio.create_task(self._checkpoint())
-        self.trouble = ""
-        for mark in (REWIND, CLONE):
-            server.mark(mark, on=False)  # Whatever these data are, they are the group's now.
-        if server.marked(FIRST) and server.settings.first_sql:
-            await server.ask(server.settings.first_sql.read_text())
-            server.mark(FIRST, on=False)
-
-    async def _checkpoint(self) -> None:
-        with suppress(CoordError):
-            place = f"{self._server.settings.host}:{self._server.settings.port}"
-            await self._server.ask_other(place, "CHECKPOINT")
-
-    async def _keep(self) -> None:
-        """Looks after the server for as long as the agent runs."""
-        while True:
-            await asyncio.sleep(KEEP_S)
-            self.trouble = mind_the_disk(self._server.data, self.trouble)
-            if not self._server.marked(PID_FILE):
-                continue
-            try:
-                async with asyncio.timeout(LOOK_S):
-                    await self._look_after()
-            except (CoordError, TimeoutError) as error:
-                log.debug("the server was not looked after: %s", error)
-            except Exception:
-                log.exception("a defect in looking after the server")
-
-    async def _look_after(self) -> None:
-        server, now = self._server, self._clock.member_ms()
-        copy, position = (await server.ask(WHERE))[0]
-        if position is None:
+    async def _demote(self) -> None:
+        """The supervisor stops the server afterwards."""
+        server = self._server
+        if not isinstance(self._monitor, Primary):
             return
-        self._progress = lsn(position)
-        if self._listed_ms is None or now - self._listed_ms > MEMBERS_MS:
-            await self._mind_slots(copy)
-            self._listed_ms = now
-        if self._resumed is not None:
-            await self._take_up(self._resumed, copy)
-            self._resumed = None
-        if copy:
-            await self._mind_the_way(now, position)
-        elif self._term:
-            await self._mind_copies()
+        if mind_the_disk(server.data, "") and server.settings.copies != Copies.OFF:
+            # There is no room for a checkpoint, and the standbys have every acknowledged commit.
+            server.signal(signal.SIGQUIT)
+            return
+        # While clients are still served, so that the shutdown checkpoint has little to write.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STALLED_S):
+                await self._monitor.checkpoint()
 
-    async def _take_up(self, station: Station, copy: bool) -> None:
-        """Learns what the last agent knew of this server."""
-        self._sole.resume()
-        if copy:
-            self._primary = self._primary or await self._server.followed()
-        elif station.term and (control := self._server.control()) is not None:
-            await self._claim(station, control.data, runs=True)
-
-    async def _mind_slots(self, copy: bool) -> None:
-        """Every server has a slot for every other member, so that they can follow it at once when
-        it is promoted. Only on the primary do slots keep back what was not fetched yet."""
-        members = await self._sync_state.client.members(self._group)
-        self._others = {
-            slot_of(one.member): one.member for one in members if one.member != self._me
-        }
-        missing = set(self._others)
-        for name, active, holds in await self._server.ask(SLOTS):
-            if not active and (name not in self._others or (copy and holds)):
-                await self._server.ask("SELECT pg_drop_replication_slot(%s)", name)
+    async def _open(self, station: Station) -> None:
+        """Returns when the server accepts writes and is monitored as the primary."""
+        monitor = self._monitor
+        with _retried():
+            if isinstance(monitor, Standby):
+                monitor.candidate = True
+                state = await read_final_state(monitor.session)
+                if not state.in_recovery:
+                    monitor.fence()
+                    raise RetryLater(monitor.trouble)
             else:
-                missing.discard(name)
-        for name in sorted(missing):
-            await self._server.ask("SELECT pg_create_physical_replication_slot(%s)", name)
+                with closing(Session(self._server)) as session:
+                    state = await read_final_state(session)
+            primary = monitor if isinstance(monitor, Primary) else await self._claim(station, state)
+            if monitor is not None:
+                monitor.stop()
+            self._monitor = primary
+            if state.in_recovery:
+                await primary.apply_settings()
+                await self._server.ask("SELECT pg_promote(false)")
+        if state.in_recovery:
+            await self._await_promotion()
+        for mark in (REWIND, CLONE):
+            await self._context.write(partial(self._server.mark, mark, on=False))
+        self._cloner.directory.cancel_reinit()
+        with _retried():
+            await primary.start(promoted=state.in_recovery)
 
-    async def _mind_copies(self) -> None:
-        """Whom commits wait for, and who may follow."""
-        ledger, server, term = self._ledger, self._server, self._term
-        found = await server.ask(STREAMING)
-        if any(name not in self._others for name, _ in found):
-            self._listed_ms = None  # A new member: the next look finds out who it is.
-        streaming = {self._others[name]: lsn(at) for name, at in found if name in self._others}
-        # Read last: what is admitted must have all up to here.
-        position = lsn((await server.ask(WHERE))[0][1])
-        while self._term == term:  # Else the server is a standby by now, and follows another.
-            step = ledger.next(self._clock.member_ms(), position, streaming)
-            if step is None:
-                await server.ask(STIR)
-                return
-            ledger.tried(step)
-            match step:
-                case NameHeirs(heirs):
-                    await self._sync_state.name(self._slot, term, self._data, heirs)
-                    log.info("who may follow: %s", ", ".join(heirs[1:]) or "nobody")
-                case WaitFor(members):
-                    server.lead(members)
-                    await server.reload()
-                    log.info("commits wait for: %s", ", ".join(members) or "nobody")
-            ledger.done(step)
+    async def _claim(self, station: Station, state: ServerState) -> Primary:
+        left, control = await self._sync_state.look(), self._server.control()
+        if control is None:
+            raise StorageError(f"{self._server.data} is empty", directory=self._server.data)
+        own = left.record.confirmed if state.stored.contains(left.record.confirmed) else History()
+        # A writable server that the last agent recorded has passed the checks.
+        if state.in_recovery or left.record.primary != station.member:
+            await self._require_promotable(station, state.stored, left)
+        if state.in_recovery:
+            own |= state.applied  # Not `stored`, which may end inside a record.
+        primary = Primary(self._context, station)
+        await primary.claim(left, control.data, own, runs=not state.in_recovery)
+        return primary
 
-    async def _mind_the_way(self, now: int, position: str) -> None:
-        """A standby that cannot follow the primary is stopped, and copied again when it starts."""
-        found = await self._server.ask("SELECT status FROM pg_stat_wal_receiver")
-        if not self._primary or found == [("streaming",)]:
-            self._astray_ms = None
-            return
-        if self._astray_ms is None:
-            self._astray_ms = now
-        if now - self._astray_ms < FOLLOW_MS:
-            return
-        self._astray_ms = now
-        timeline = int((await self._server.ask(TIMELINE))[0][0], 16)
-        answer = await self._server.ask_other(self._primary, HISTORY, position)
-        of_primary, branches, kept = answer[0]
-        if diverged(timeline, lsn(position), int(of_primary, 16), branches):
-            what, why = REWIND, "it has gone beyond the point where the primary took over"
-        elif not kept:
-            what, why = CLONE, "the primary has no longer what it needs to catch up"
-        else:
-            return
-        log.warning("this standby cannot follow %s: %s", self._primary, why)
-        self.trouble = why
-        self._server.mark(what)
-        self._server.signal(signal.SIGINT)
+    async def _require_promotable(self, station: Station, own: History, left: Left) -> None:
+        self._trouble = await self._objection(station, own, left)
+        if isinstance(self._monitor, Standby):
+            self._monitor.trouble = ""
+        if self._trouble:
+            raise RetryLater(self._trouble)
+
+    async def _objection(self, station: Station, own: History, left: Left) -> str:
+        if why := eligibility.foreign_data(self._context, left):
+            return why
+        if eligibility.upgraded(self._server, left):
+            return ""
+        forced = left.forced and left.owner_term == station.term
+        if not forced and (why := eligibility.obstacle(self._context, left)):
+            return why
+        decision = await self._lineage.promotion(own, station.term)
+        return "" if decision.action is Action.PROMOTE else decision.reason
+
+    async def _await_promotion(self) -> None:
+        """Replay of the remaining WAL may take any time, as long as it advances."""
+        query = "SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn()::text"
+        last, loop = None, asyncio.get_running_loop()
+        try:
+            async with asyncio.timeout(STALLED_S) as limit:
+                while (row := (await self._server.ask(query))[0])[0]:
+                    if row != last:
+                        last = row
+                        limit.reschedule(loop.time() + STALLED_S)
+                    await asyncio.sleep(PROMOTION_POLL_S)
+        except TimeoutError:
+            raise Unavailable(
+                f"the promotion made no progress for {STALLED_S:g} s; see the server log"
+            ) from None
+
+
+@contextmanager
+def _retried() -> Iterator[None]:
+    """Keeps a coordinator or server that does not answer from using up the restart budget."""
+    try:
+        yield
+    except (Unavailable, OutcomeUnknown) as error:
+        raise RetryLater(error.message) from None

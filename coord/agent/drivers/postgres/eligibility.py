@@ -1,0 +1,63 @@
+"""PostgreSQL's own obstacles to promotion, and its inputs to the shared lineage rules."""
+
+from contextlib import closing
+
+from coord.agent.drivers.history import History
+from coord.agent.drivers.postgres.monitor import Context
+from coord.agent.drivers.postgres.server import REWIND, Server
+from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.state import read_final_state, read_identifier
+from coord.agent.drivers.sync_state import Left
+
+
+def upgraded(server: Server, left: Left) -> bool:
+    """Whether the operator has declared this data the successor of the group's database."""
+    control = server.control()
+    approved = left.has_lineage and left.data and left.data == server.settings.upgraded_from
+    return bool(approved and control and control.data != left.data)
+
+
+def foreign_data(context: Context, left: Left) -> str:
+    server, control = context.server, context.server.control()
+    if control is None or left.data in ("", control.data) or upgraded(server, left):
+        return ""
+    return (
+        f"{server.data} is another database's: its system identifier is {control.data}, that of "
+        f"group {context.identity.group} is {left.data}. To replace it with a clone of the "
+        f"primary: coord-agent reinit. If it is the primary's data after pg_upgrade, set "
+        f'[postgres] upgraded_from = "{left.data}"'
+    )
+
+
+def obstacle(context: Context, left: Left) -> str:
+    """Why only an operator may promote this copy, whatever its position."""
+    server, me = context.server, context.identity
+    override = f"coordctl failover {me.group} --to {me.id}"
+    if not left.data and server.keeps_upstream:
+        return (
+            f"it is a standby of a server that coord does not manage yet; start the agent there, "
+            f"or stop that server and run: {override}"
+        )
+    if server.marked(REWIND) and me.id in left.heirs[1:]:
+        return (
+            f"it has left the primary's timeline and must be rewound; start another member, or "
+            f"accept data loss: {override}"
+        )
+    return ""
+
+
+async def read_peer(context: Context, address: str) -> History | None:
+    """See `LineageTracker`."""
+    control = context.server.control()
+    with closing(Session(context.server, address)) as session:
+        if control is None or await read_identifier(session) != control.data:
+            return History()
+        state = await read_final_state(session)
+    at_end = state.received_lsn is not None or state.waits_for_wal or state.waits_for_archive
+    if state.in_recovery and not at_end:
+        return None
+    if state.needs_rewind or not state.in_recovery:
+        last_primary = (await context.sync_state.look()).record.primary
+        if last_primary and context.lineage.addresses.get(last_primary) != address:
+            return None  # Promoted by hand: its timeline is newer, but not the group's.
+    return state.stored

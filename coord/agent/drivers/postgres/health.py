@@ -1,0 +1,119 @@
+"""The health check, and whether a server that accepts no connections is making progress."""
+
+import logging
+import re
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+from coord.agent.drivers.postgres.server import PID_FILE, Server
+from coord.agent.drivers.postgres.session import Session
+from coord.errors import CoordError
+
+log = logging.getLogger("coord.agent")
+
+QUERY: Final = "SELECT count(*) FROM pg_catalog.pg_database"
+SATURATED: Final = """
+SELECT count(*) >= current_setting('max_connections')::int FROM pg_stat_activity
+WHERE backend_type = 'client backend'"""
+"""Asked on an open connection, because lc_messages translates the error for a new one."""
+TOO_MANY: Final = re.compile("too many (clients|connections)|connection slots are reserved")
+REJECTED: Final = re.compile("authentication failed|pg_hba.conf|not permitted to log in")
+ACTIVE_BYTES: Final = 256 << 10
+ACTIVE_TICKS: Final = 3
+"""More I/O and CPU time between two samples than polling for missing WAL needs."""
+
+
+class HealthCheck:
+    """For one run of the server."""
+
+    def __init__(self, server: Server, *, was_ready: bool = False) -> None:
+        self.recovering = False
+        """The server is recovering from the crash of one of its processes."""
+        self.warning = ""
+        self._server = server
+        self._was_ready = was_ready
+        self._recovery = RecoveryProgress(server.data)
+
+    async def run(self) -> str:
+        """Returns a failure only if a restart or a failover could help."""
+        try:
+            with closing(Session(self._server)) as session:
+                await session.query(QUERY)
+        except CoordError as error:
+            return "" if await self._tolerates(error.message) else error.message
+        self._was_ready, self.recovering, self.warning = True, False, ""
+        return ""
+
+    async def _tolerates(self, error: str) -> bool:
+        if TOO_MANY.search(error) or (self._was_ready and REJECTED.search(error)):
+            if not self.warning:
+                log.warning("the server runs, but the agent cannot log in: %s", error)
+            self.warning = f"the agent cannot log in: {error}"
+            return True
+        if not self._was_ready:
+            return False
+        with suppress(CoordError):
+            return bool((await self._server.ask(SATURATED))[0][0])
+        # The replay of a standby that is open for connections excuses no failed login.
+        self.recovering = "the database system is" in error and self._recovery.advanced()
+        return self.recovering
+
+
+class RecoveryProgress:
+    """Samples the startup process and the checkpointer in /proc."""
+
+    def __init__(self, data: Path) -> None:
+        self.steps = 0
+        """How many samples have shown progress."""
+        self._data = data
+        self._last: dict[int, tuple[bytes, int, int]] = {}
+
+    @property
+    def in_replay(self) -> bool:
+        """At the last sample, the startup process was reading or waiting for a segment."""
+        return any(place.isalnum() for place, _, _ in self._last.values())
+
+    def advanced(self) -> bool:
+        last, self._last = self._last, self._sample()
+        # New processes are no progress: the server may be in a crash loop.
+        for pid in last.keys() & self._last.keys():
+            (place, io, ticks), (old_place, old_io, old_ticks) = self._last[pid], last[pid]
+            busy = io - old_io >= ACTIVE_BYTES or ticks - old_ticks >= ACTIVE_TICKS
+            if busy or place != old_place:
+                self.steps += 1
+                return True
+        return False
+
+    def _sample(self) -> dict[int, tuple[bytes, int, int]]:
+        """Process -> its place in the work, bytes of I/O, CPU ticks."""
+        try:
+            postmaster = (self._data / PID_FILE).read_bytes().split()[0]
+        except (OSError, IndexError):
+            return {}
+        found = {}
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError, IndexError):
+                stat = (process / "stat").read_bytes().rpartition(b")")[2].split()
+                title = (process / "cmdline").read_bytes() if stat[1] == postmaster else b""
+                if re.search(rb": (startup|checkpointer)\b", title):
+                    ticks = int(stat[11]) + int(stat[12])
+                    found[int(process.name)] = (_place(process, title), _io_bytes(process), ticks)
+        return found
+
+
+def _place(process: Path, title: bytes) -> bytes:
+    """The segment in replay. Before replay the data directory is synced, which shows only in
+    context switches."""
+    if segment := re.search(rb"[0-9A-F]{8}([0-9A-F]{16})", title):
+        return segment[1]
+    if b": startup" not in title:
+        return b""
+    return b"".join(re.findall(rb"\nvoluntary_ctxt.*", (process / "status").read_bytes()))
+
+
+def _io_bytes(process: Path) -> int:
+    try:
+        return sum(map(int, re.findall(r"[rw]char: (\d+)", (process / "io").read_text())))
+    except OSError:  # Another user's counters need CAP_SYS_PTRACE.
+        return 0

@@ -1,0 +1,198 @@
+"""Runs a primary for one term: synchronous standbys, the lineage record, slots and status."""
+
+import asyncio
+import logging
+import signal
+from contextlib import suppress
+from typing import Final
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.history import History
+from coord.agent.drivers.postgres import slots, verify
+from coord.agent.drivers.postgres.binaries import data_version
+from coord.agent.drivers.postgres.monitor import Context, Monitor
+from coord.agent.drivers.postgres.server import slot_of
+from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.state import ServerState, read_state
+from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
+from coord.agent.drivers.sync_state import Left
+from coord.agent.roles import Station
+from coord.core.replication import Replication, ReplicationState, SyncMode
+from coord.errors import ConfigError, CoordError
+
+log = logging.getLogger("coord.agent")
+
+SLOTS_CYCLE_S: Final = 1.0
+WAL_PAGE: Final = 8192
+STANDBYS: Final = """
+SELECT application_name, (flush_lsn - '0/0')::bigint, sync_state
+FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid
+WHERE slot_name = application_name AND state = 'streaming' AND flush_lsn IS NOT NULL"""
+"""Leaves out `nosync` standbys, whose name differs from their slot's."""
+WAKE_COMMITS: Final = """
+SELECT pg_logical_emit_message(true, 'coord', '') FROM pg_stat_activity
+WHERE wait_event = 'SyncRep' LIMIT 1"""
+"""PostgreSQL releases waiting commits only when a standby reports progress. Without new WAL, those
+that waited for a lost standby would wait until the next periodic report."""
+
+
+class Primary(Monitor):
+    def __init__(self, context: Context, station: Station) -> None:
+        super().__init__()
+        self.term = station.term
+        self._slot = station.slot
+        self._context = context
+        self._server = context.server
+        self._copies = context.server.settings.copies
+        self._sync = SyncStandbys(context.identity.id, self._copies)
+        self._session = Session(context.server)
+        self._sessions.append(self._session)
+        self._members: list[str] = []
+        self._warnings: dict[str, str] = {}
+
+    async def claim(self, left: Left, data: str, own: History, *, runs: bool = False) -> None:
+        """Records this copy as the primary's. `runs`: it already accepts writes."""
+        replaces = left.data if left.data != data else ""
+        now = self._context.clock.member_ms()
+        promotable = self._sync.inherit(now, () if replaces else left.heirs)
+        await self._context.lineage.open(
+            self._slot, self.term, data, own, promotable=promotable, replaces=replaces
+        )
+        self._sync.begin(promotable, runs=runs)
+        self._log_promotable()
+
+    async def write_settings(self, awaited: tuple[str, ...] | None = None) -> None:
+        awaited = self._sync.awaited if awaited is None else awaited
+        server = self._server
+        options = {}
+        if server.marked("recovery.signal"):  # Archive recovery does not start without a command.
+            configured = server.configuration.configured().get("restore_command")
+            options["restore_command"] = configured or "false"
+        if (data_version(server.data) or 0) >= slots.SLOT_SYNC_VERSION:
+            # The consumer of a failover slot must not get ahead of a possible successor.
+            successors = sorted({*awaited, *self._sync.promotable[1:]})
+            names = ",".join(map(slot_of, successors))
+            options["synchronized_standby_slots"] = names
+
+        def write() -> None:
+            server.runtime_options = options
+            server.lead(awaited)
+
+        await self._context.write(write)
+
+    async def apply_settings(self, awaited: tuple[str, ...] | None = None) -> None:
+        """Raises ConfigError unless the server then uses them."""
+        awaited = self._sync.awaited if awaited is None else awaited
+        await self.write_settings(awaited)
+        await self._server.reload()
+        mismatch = await verify.await_reload(self._session, self._copies, awaited)
+        self.trouble = mismatch and (
+            f"the server ignores the agent's settings: {mismatch}. Remove that setting, or fix "
+            f"the errors in: SELECT * FROM pg_file_settings"
+        )
+        if mismatch:
+            raise ConfigError(self.trouble)
+
+    async def start(self, *, promoted: bool = False) -> None:
+        """The server accepts writes."""
+        self._warn("defaults", await verify.check_commit_defaults(self._server))
+        self._report(await read_state(self._session))
+        self._repeat("manage synchronous standbys", self._cycle)
+        self._repeat("maintain replication slots", self._maintain_slots)
+        if promoted:  # pg_rewind reads the new timeline from pg_control.
+            self._tasks.append(asyncio.create_task(self.checkpoint()))
+
+    async def checkpoint(self) -> None:
+        session = Session(self._server)
+        with suppress(CoordError):
+            await session.query("CHECKPOINT")
+        session.close()
+
+    async def _cycle(self) -> None:
+        sync = self._sync
+        names = {slot_of(one): one for one in (*self._members, *sync.promotable, *sync.awaited)}
+        found = [row for row in await self._session.query(STANDBYS) if row[0] in names]
+        streaming = {names[name]: flushed for name, flushed, _ in found}
+        # Read after the standbys: one that is admitted must have everything up to here.
+        state = await read_state(self._session)
+        if state.in_recovery:
+            self.trouble = "the primary's server is in recovery"
+            self._context.restart(self.trouble)
+            return
+        self._report(state)
+        sync.bypassed([names[name] for name, _, mode in found if mode != "sync"])
+        await self._verify()
+        try:
+            await self._update_lists(state.applied_lsn, streaming)
+        except ConfigError as error:
+            self._warn("settings", error.message)
+            settings = await verify.read_settings(self._session)
+            if self._copies == Copies.STRICT and not settings.awaited:
+                self._context.restart("commits wait for no standby")
+                self._server.signal(signal.SIGQUIT)
+            raise
+        self._warn("settings", "")
+        await self._server.ask(WAKE_COMMITS)
+        self._warn("defaults", await verify.check_commit_defaults(self._server))
+        await self._record(state, streaming)
+
+    async def _verify(self) -> None:
+        sync, settings = self._sync, await verify.read_settings(self._session)
+        sync.bypassed([one for one in sync.awaited if slot_of(one) not in settings.awaited])
+        mismatch = settings.primary_mismatch(self._copies, sync.awaited)
+        if sync.applied and (problem := mismatch or verify.pending_override(self._server)):
+            log.warning("%s; restoring the agent's setting", problem)
+            sync.applied = False
+            # At once, because the next step may have to wait for the coordinator.
+            with suppress(CoordError, OSError):
+                await self.write_settings()
+                await self._server.reload()
+
+    async def _update_lists(self, position: int, streaming: dict[str, int]) -> None:
+        sync, clock = self._sync, self._context.clock
+        now = clock.member_ms()
+        while step := sync.next(now, position, streaming):
+            sync.tried(step)
+            match step:
+                case SetPromotable(members):
+                    await self._context.lineage.refresh(promotable=members)
+                    sync.done(step)
+                    self._log_promotable()
+                    if self._copies == Copies.OFF and self._server.runtime_options:
+                        sync.applied = False  # synchronized_standby_slots follows this list.
+                case WaitFor(members):
+                    await self.apply_settings(members)
+                    sync.done(step)
+                    log.info("commits wait for: %s", ", ".join(members) or "nobody")
+                    now = clock.member_ms()
+
+    async def _record(self, state: ServerState, streaming: dict[str, int]) -> None:
+        confirmed = min([state.applied_lsn, *(streaming.get(one, 0) for one in self._sync.awaited)])
+        # A flush that ends with a page may end inside a record, which recovery would discard.
+        complete = state.history_at(confirmed) if confirmed % WAL_PAGE else None
+        await self._context.lineage.refresh(state.applied, complete)
+
+    async def _maintain_slots(self) -> float:
+        self._members = await self._context.other_members()
+        found = await slots.maintain_member_slots(self._session, self._members, standby=False)
+        version = data_version(self._server.data) or 0
+        self._warn("slots", slots.logical_slot_warning(found, version))
+        return SLOTS_CYCLE_S
+
+    def _report(self, state: ServerState) -> None:
+        self.progress = state.applied_lsn
+        waits = self._sync.awaited or self._copies == Copies.STRICT
+        self.replication = Replication(
+            state=ReplicationState.PRIMARY,
+            sync=SyncMode.SYNC if waits and not self.trouble else SyncMode.ASYNC,
+            timeline=state.timeline,
+            detail="; ".join(filter(None, self._warnings.values())),
+        )
+
+    def _warn(self, topic: str, warning: str) -> None:
+        if warning and warning != self._warnings.get(topic):
+            log.warning("%s", warning)
+        self._warnings[topic] = warning
+
+    def _log_promotable(self) -> None:
+        log.info("who may follow: %s", ", ".join(self._sync.promotable[1:]) or "nobody")

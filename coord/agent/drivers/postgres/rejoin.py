@@ -1,0 +1,135 @@
+"""Before a standby starts: clones or rewinds its data if that is needed and a primary is open."""
+
+import asyncio
+import logging
+import re
+import struct
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from coord.agent.drivers import lineage
+from coord.agent.drivers.history import History
+from coord.agent.drivers.lineage import Action
+from coord.agent.drivers.postgres.binaries import data_version
+from coord.agent.drivers.postgres.clone import Cloner
+from coord.agent.drivers.postgres.monitor import Context
+from coord.agent.drivers.postgres.server import CLONE, REWIND, Server
+from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.state import ServerState, read_identifier, read_state
+from coord.agent.drivers.postgres.timeline import Control
+from coord.agent.drivers.sync_state import Left
+from coord.errors import CoordError, Unavailable
+
+log = logging.getLogger("coord.agent")
+
+POLL_S: Final = 0.1
+END_OF_WAL: Final = 2**63
+MIN_RECOVERY_POINT: Final = struct.Struct("=136xQI")
+KNOWN_LAYOUTS: Final = range(13, 19)
+"""The versions whose pg_control has the minimum recovery point and its timeline at that offset."""
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """Another member's server that is open for writes."""
+
+    address: str
+    state: ServerState
+    left: Left
+
+
+async def find_source(context: Context, timeout_s: float, *, wait: bool) -> Source:
+    """Raises Unavailable. `wait`: keep trying until the timeout."""
+    problem = "timed out"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    return await _read_source(context)
+                except CoordError as error:
+                    problem = error.message
+                if not wait:
+                    break
+                await asyncio.sleep(POLL_S)
+    raise Unavailable(f"no primary to copy from: {problem}")
+
+
+async def _read_source(context: Context) -> Source:
+    owner = await context.sync_state.client.primary(context.identity.group)
+    if owner is None or owner.member == context.identity.id:
+        raise Unavailable("no other member has the role")
+    left = await context.sync_state.look()
+    with closing(Session(context.server, owner.address)) as session:
+        state, identifier = await read_state(session), await read_identifier(session)
+    if state.in_recovery or identifier != left.data or left.record.primary != owner.member:
+        raise Unavailable(f"{owner.member} is not open for writes yet")
+    return Source(owner.address, state, left)
+
+
+def stored_history(server: Server, timeline: int, position: int) -> History:
+    """Empty if the timeline's history file is missing."""
+    if timeline == 1:
+        return History.postgres(timeline, position)
+    try:
+        text = (server.data / f"pg_wal/{timeline:08X}.history").read_text(errors="replace")
+    except FileNotFoundError:
+        return History()
+    return History.postgres(timeline, position, text)
+
+
+def replayed_history(server: Server, control: Control) -> History:
+    """What a stopped server has at least replayed. For a crashed primary that has since reached
+    the end of its WAL as a standby, this is all that it has."""
+    replayed = stored_history(server, control.timeline, control.checkpoint)
+    if data_version(server.data) in KNOWN_LAYOUTS:
+        stored = (server.data / "global/pg_control").read_bytes()
+        position, timeline = MIN_RECOVERY_POINT.unpack_from(stored)
+        replayed |= stored_history(server, timeline, position)
+    return replayed
+
+
+def needs_repair(server: Server, control: Control, source: Source) -> bool:
+    if not server.is_copy or server.marked(REWIND) or server.marked(CLONE):
+        return True
+    # A diverged standby that has seen the new history file refuses to start, so it cannot be asked.
+    replayed = replayed_history(server, control)
+    if source.state.knows_ancestry and not source.state.applied.contains(replayed):
+        server.mark(REWIND)
+    return server.marked(REWIND)
+
+
+async def repair(context: Context, cloner: Cloner, control: Control, source: Source) -> None:
+    """Rewinds or clones, unless the lineage rules say that this copy must be kept."""
+    server = context.server
+    segments = (path.name for path in (server.data / "pg_wal").iterdir())
+    timelines = [int(name[:8], 16) for name in segments if re.fullmatch("[0-9A-F]{24}", name)]
+    timeline = max([control.timeline, *timelines])
+    diverged = not server.is_copy or server.marked(REWIND)
+    if diverged:  # Only recovery would show where its WAL ends.
+        own = stored_history(server, timeline, END_OF_WAL) or History.postgres(timeline, END_OF_WAL)
+    else:
+        own = stored_history(server, control.timeline, control.checkpoint)
+    decision = lineage.following(
+        own,
+        source.state.applied,
+        source.left.record,
+        # pg_rewind takes equal timeline numbers for equal histories, and does nothing.
+        can_rewind=timeline != source.state.timeline and not server.marked(CLONE),
+        log_missing=not diverged,
+    )
+    reason = f"its timeline {timeline} is not the primary's" if diverged else decision.reason
+    if decision.action is Action.REWIND:
+        log.info("rewinding to the data of %s", source.address)
+        context.lineage.reset()
+        await cloner.rewind(source.address, expendable=decision.expendable)
+    elif decision.action is Action.RECLONE:
+        await clone(context, cloner, source, reason, expendable=decision.expendable)
+
+
+async def clone(
+    context: Context, cloner: Cloner, source: Source, reason: str, *, expendable: bool = False
+) -> None:
+    log.info("cloning the data of %s: %s", source.address, reason)
+    context.lineage.reset()
+    await cloner.clone(source.address, reason=reason, expendable=expendable)

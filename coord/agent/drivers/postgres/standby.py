@@ -1,0 +1,336 @@
+"""Monitors a server that must stay read-only: its role, its upstream, and whether it can follow."""
+
+import asyncio
+import logging
+import signal
+from dataclasses import dataclass
+from typing import Final
+
+from coord.agent.drivers.data_directory import DataDirectory
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.lineage import Action
+from coord.agent.drivers.postgres import eligibility, slots, verify
+from coord.agent.drivers.postgres.health import RecoveryProgress
+from coord.agent.drivers.postgres.monitor import Context, Monitor
+from coord.agent.drivers.postgres.server import CLONE, REWIND, slot_of
+from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.state import ServerState, read_final_state, read_state
+from coord.agent.drivers.sync_state import Left
+from coord.core.replication import Replication, ReplicationState, SyncMode
+from coord.errors import CoordError
+
+log = logging.getLogger("coord.agent")
+
+ROLE_CYCLE_S: Final = 0.1
+UNVERIFIED_CYCLE_S: Final = 0.25
+SLOTS_CYCLE_MS: Final = 2000
+PRIMARY_TIMEOUT_S: Final = 3.0
+RECENT_MS: Final = 3000
+"""How long an observation counts for the status."""
+STALLED_MS: Final = 5000
+"""A starting server whose recovery does nothing for this long waits for WAL."""
+SLOT_SYNC: Final = "coord.slotsync"
+"""Exists while the primary has failover slots. A file, because a restart without
+hot_standby_feedback would let the primary vacuum rows that the synchronized slots need."""
+
+SENDER: Final = """
+SELECT sync_state = 'sync', (extract(epoch FROM replay_lag) * 1000)::bigint
+FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid WHERE slot_name = %s"""
+WAL_REMOVED: Final = """
+SELECT min(right(name, 16) COLLATE "C") > right(pg_walfile_name(%s::pg_lsn), 16)
+FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$'"""
+
+
+@dataclass(frozen=True, slots=True)
+class Upstream:
+    """What an open primary reported."""
+
+    state: ServerState
+    synchronous: bool
+    lag_ms: int | None
+    at_ms: int
+
+
+class Standby(Monitor):
+    """For one run of the server, or until it is promoted."""
+
+    def __init__(self, context: Context, directory: DataDirectory) -> None:
+        super().__init__()
+        self.candidate = False
+        """The member holds a term, and the promotion decides about `trouble`."""
+        self.stalled = False
+        """It has replayed what it has, and needs more WAL before it accepts connections."""
+        self.session = Session(context.server)
+        self._remote = Session(context.server)
+        self._sessions = [self.session, self._remote]
+        self._context = context
+        self._server = context.server
+        self._directory = directory
+        self._address: str | None = None
+        """The server to stream from. Empty: none. None: as the last agent left it."""
+        self._upstream: Upstream | None = None
+        self._mismatch = ""
+        self._mismatches = 0
+        self._blocked = ""
+        """Why it cannot catch up, where only the operator can decide what to do."""
+        self._starved_at: int | None = None
+        self._applied: int | None = None
+        self._advanced_ms: int | None = None
+        self._slots_due_ms = 0
+        self._recovery = RecoveryProgress(context.server.data)
+        self._recovered_ms = context.clock.member_ms()
+        self._objection = ""
+
+    def start(self) -> None:
+        self._repeat("check the standby's role", self._check_role)
+        self._repeat("check the standby", self._check_server)
+        self._repeat("compare the standby with the primary", self._check_group)
+
+    async def write_settings(self, address: str) -> None:
+        server = self._server
+        address = self._address = "" if server.marked(REWIND) else address
+        names = ("sync_replication_slots", "hot_standby_feedback")
+        enabled = address and server.marked(SLOT_SYNC)
+
+        def write() -> None:
+            server.runtime_options = dict.fromkeys(names, "on") if enabled else {}
+            server.follow(address)
+
+        await self._context.write(write)
+
+    async def follow(self, address: str) -> None:
+        await self.write_settings(address)
+        await self._server.reload()
+
+    # ---- without the coordinator ----
+
+    async def _check_role(self) -> float:
+        """Needs no connection: PostgreSQL removes standby.signal before it accepts writes."""
+        if not self._server.is_copy and self._server.marked("PG_VERSION"):
+            self.fence()
+        return ROLE_CYCLE_S
+
+    def fence(self) -> None:
+        why = "this standby was promoted outside coord"
+        log.error("%s; stopping it at once. It will be rewound to the primary", why)
+        self._restart(why)
+        self._server.signal(signal.SIGQUIT)
+        self._server.mark(REWIND)
+        self._context.lineage.reset()
+
+    def _restart(self, why: str) -> None:
+        self.trouble, self.replication = why, None
+        self.stop()
+        self._context.restart(why)
+
+    async def _check_server(self) -> None:
+        if self._directory.reinit_requested() and not self.candidate:
+            self._restart("coord-agent reinit was requested")
+            return
+        try:
+            state = await read_state(self.session)
+        except (CoordError, asyncio.CancelledError):
+            self.replication = None
+            if self._applied is None:
+                self._check_recovery()
+            raise
+        self.stalled = False
+        if not state.in_recovery:
+            self.fence()
+            return
+        self._report(state)
+        await self._verify_settings()
+        if why := await self._server.insufficient_limits():
+            self._context.restart(why)
+
+    def _check_recovery(self) -> None:
+        now = self._context.clock.member_ms()
+        if self._recovery.advanced() or not self._recovery.in_replay:
+            self._recovered_ms = now
+        self.stalled = now - self._recovered_ms > STALLED_MS
+        if self.stalled and not self._server.marked(REWIND):
+            self.trouble = "it accepts no connections until it gets more WAL; start another member"
+        elif self.stalled and self.candidate:
+            self._restart("it cannot open read-only")
+
+    async def _verify_settings(self) -> None:
+        server = self._server
+        if self._address is None:  # agent.toml may have changed.
+            address = "" if server.keeps_upstream else await server.followed()
+            await self.follow(self._address or address)
+            return
+        if server.keeps_upstream:
+            return
+        nosync = server.settings.nosync and server.settings.copies != Copies.OFF
+        settings = await verify.read_settings(self.session)
+        mismatch = settings.standby_mismatch(
+            self._context.identity.id, self._address, nosync=nosync
+        )
+        self._mismatches = self._mismatches + 1 if mismatch else 0
+        # The first mismatch may be the agent's own reload in progress.
+        self._mismatch = mismatch if self._mismatches > 1 else ""
+        if self._mismatches == 2:
+            log.warning("%s; restoring the agent's setting", mismatch)
+        if self._mismatch or verify.pending_override(server):
+            await self.follow(self._address)
+
+    def _report(self, own: ServerState) -> None:
+        now, upstream = self._context.clock.member_ms(), self._upstream
+        if own.streaming or (own.waits_for_wal and not own.has_archive):
+            self._advanced_ms = None
+        elif self._applied is not None and own.applied_lsn > self._applied:
+            self._advanced_ms = now
+        self._applied, self.progress = own.applied_lsn, own.stored_lsn
+        state, detail = self._classify(own, now)
+        sync, lag, lag_ms = SyncMode.UNKNOWN, None, None
+        if upstream and now - upstream.at_ms <= RECENT_MS:
+            sync = SyncMode.SYNC if upstream.synchronous else SyncMode.ASYNC
+            lag = max(upstream.state.applied_lsn, own.stored_lsn) - own.applied_lsn
+            lag_ms = upstream.lag_ms if lag else 0
+        self.replication = Replication(
+            state=state, sync=sync, timeline=own.timeline, lag=lag, lag_ms=lag_ms, detail=detail
+        )
+
+    def _classify(self, own: ServerState, now: int) -> tuple[ReplicationState, str]:
+        if own.paused:
+            return ReplicationState.STOPPED, "replay is paused; run: SELECT pg_wal_replay_resume()"
+        if self._mismatch or self._blocked:
+            return ReplicationState.STOPPED, self._mismatch or self._blocked
+        if own.streaming:
+            return ReplicationState.STREAMING, ""
+        if own.delayed or (self._advanced_ms and now - self._advanced_ms <= RECENT_MS):
+            return ReplicationState.CATCHING_UP, ""
+        if self._objection:
+            return ReplicationState.DISCONNECTED, self._objection
+        if self._address:
+            return ReplicationState.DISCONNECTED, f"no WAL from {self._address}; see the server log"
+        return ReplicationState.DISCONNECTED, "read-only until the group has a primary"
+
+    # ---- with the coordinator ----
+
+    async def _check_group(self) -> float | None:
+        context = self._context
+        if self.candidate:
+            return None
+        left = await context.sync_state.look()
+        if why := eligibility.foreign_data(context, left):
+            self._restart(why)
+            return None
+        owner = await context.sync_state.client.primary(context.identity.group)
+        if owner is not None and owner.member == context.identity.id:
+            if self.stalled and self._server.marked(REWIND):
+                self._restart("it cannot open read-only")
+            return None
+        if self.stalled:
+            elsewhere = owner is not None and owner.address != self._address
+            if owner and elsewhere and await self._read_primary(owner.address):
+                self._restart(f"it needs WAL from {owner.member}")
+            return None
+        own = await read_state(self.session)
+        upstream = self._upstream = await self._read_primary(owner.address) if owner else None
+        if upstream is None:
+            objection = await self._find_objection(left)
+            if objection and objection != self._objection:
+                log.warning("not promotable: %s", objection)
+            self._objection = objection
+            if not self.candidate:
+                # The coordinator chooses no unlisted member anyway, so that one may serve reads.
+                listed = not left.heirs or context.identity.id in left.heirs
+                self.trouble = objection if listed else ""
+        elif not self.candidate and own.in_recovery:
+            self._objection = ""
+            await self._compare(own, upstream.state, left)
+        return UNVERIFIED_CYCLE_S if upstream and not context.lineage.verified else None
+
+    async def _read_primary(self, address: str) -> Upstream | None:
+        """None unless the server there answers and accepts writes."""
+        if self._remote.address != address:
+            self._remote.close()
+            self._remote.address = address
+        try:
+            async with asyncio.timeout(PRIMARY_TIMEOUT_S):
+                state = await read_state(self._remote)
+                sender = await self._remote.query(SENDER, slot_of(self._context.identity.id))
+        except (CoordError, TimeoutError) as error:
+            log.debug("the primary does not answer: %s", error)
+            return None
+        if state.in_recovery:
+            return None
+        synchronous, lag_ms = sender[0] if sender else (False, None)
+        return Upstream(state, synchronous, lag_ms, self._context.clock.member_ms())
+
+    async def _find_objection(self, left: Left) -> str:
+        context = self._context
+        if eligibility.upgraded(self._server, left):
+            return ""
+        if why := eligibility.obstacle(context, left):
+            return why
+        return await context.lineage.objection((await read_final_state(self.session)).stored)
+
+    async def _compare(self, own: ServerState, primary: ServerState, left: Left) -> None:
+        server, lineage, address = self._server, self._context.lineage, self._remote.address
+        starved = await self._lacks_wal(own)
+        self._blocked = ""
+        if starved and own.has_archive:
+            # A failing restore_command does not say whether the file or the archive is missing.
+            self._blocked = (
+                "the primary no longer has the WAL that it needs, and restore_command does not "
+                "deliver it; repair the archive, or run: coord-agent reinit"
+            )
+        # What was received but not replayed is no divergence: replay can still change timelines.
+        comparable = own.knows_ancestry and primary.knows_ancestry
+        decision = lineage.following(
+            own.applied if comparable else primary.history_at(own.applied_lsn),
+            primary.applied,
+            left=left,
+            can_rewind=True,
+            log_missing=starved and not own.has_archive,
+        )
+        if decision.action is Action.WAIT:
+            self._blocked = decision.reason
+        elif decision.action is not Action.FOLLOW:
+            log.warning("this standby cannot follow %s: %s", address, decision.reason)
+            server.mark(REWIND if decision.action is Action.REWIND else CLONE)
+            self._restart(decision.reason)
+        elif server.marked(REWIND):
+            self._restart(f"it must be rewound before it can follow {address}")
+        else:
+            lineage.observe(own.stored, primary.applied)
+            self.trouble = self._blocked
+            if own.streaming:
+                server.mark(CLONE, on=False)
+            if address != self._address:
+                await self.follow(address)
+            await self._maintain_slots(own)
+
+    async def _lacks_wal(self, own: ServerState) -> bool:
+        """Whether replay has used up the local WAL, and the primary has removed what comes next."""
+        position = own.stored_lsn
+        waits = own.waits_for_wal or own.waits_for_archive
+        idle = waits and not own.paused and not own.streaming
+        # Twice, because the position and the wait event are not read at the same instant.
+        repeated, self._starved_at = self._starved_at == position, position if idle else None
+        if not (idle and repeated):
+            return False
+        needed = position + 1  # Before version 17, a segment's first byte maps to the one before.
+        text = f"{needed >> 32:X}/{needed & 0xFFFFFFFF:X}"
+        return bool((await self._remote.query(WAL_REMOVED, text))[0][0])
+
+    async def _maintain_slots(self, own: ServerState) -> None:
+        server, context, address = self._server, self._context, self._remote.address
+        now = context.clock.member_ms()
+        if now < self._slots_due_ms:
+            return
+        self._slots_due_ms = now + SLOTS_CYCLE_MS
+        members = await context.other_members()
+        local = await slots.maintain_member_slots(self.session, members, standby=True)
+        remote = await slots.read_slots(self._remote)
+        await slots.mirror_slots(self.session, local, remote, own.applied_lsn)
+        wanted = any(slot.failover for slot in remote.values()) and not context.identity.nofailover
+        # With a lower wal_level, sync_replication_slots keeps the server from starting.
+        wanted = wanted and await self.session.query("SHOW wal_level") == [("logical",)]
+        if wanted != server.marked(SLOT_SYNC):
+            server.mark(SLOT_SYNC, on=wanted)
+            await self.follow(address)
+        if own.streaming:
+            await server.drop_former_slots(address)

@@ -1,0 +1,138 @@
+"""Compares a running server's effective settings with those that the agent wrote."""
+
+import asyncio
+import logging
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict
+
+from coord.agent.drivers.database import Copies
+from coord.agent.drivers.postgres.server import NOBODY, Server, slot_of
+from coord.agent.drivers.postgres.session import Session
+from coord.errors import CoordError
+
+log = logging.getLogger("coord.agent")
+
+NOSYNC_SUFFIX: Final = "_nosync"
+DURABLE: Final = ("on", "remote_apply", "true", "yes", "1")
+"""The values of synchronous_commit with which a commit waits for the standby's disk."""
+RELOAD_POLL_S: Final = 0.01
+RELOAD_POLLS: Final = 200
+
+EFFECTIVE: Final = """
+SELECT name, setting, coalesce(sourcefile, source) FROM pg_settings WHERE name IN
+    ('synchronous_standby_names', 'synchronous_commit', 'primary_conninfo', 'primary_slot_name')"""
+COMMIT_IN_FILES: Final = """
+SELECT setting, sourcefile FROM pg_file_settings WHERE lower(name) = 'synchronous_commit'
+ORDER BY seqno DESC LIMIT 1"""
+WEAK_DEFAULTS: Final = """
+SELECT 'ALTER ROLE ' || coalesce(quote_ident(rolname), 'ALL')
+    || coalesce(' IN DATABASE ' || quote_ident(datname), ''), entry
+FROM pg_db_role_setting LEFT JOIN pg_roles ON pg_roles.oid = setrole
+    LEFT JOIN pg_database ON pg_database.oid = setdatabase, unnest(setconfig) entry
+WHERE entry ~* '^synchronous_commit=' AND lower(split_part(entry, '=', 2)) <> ALL(%s)
+ORDER BY 1"""
+
+
+@dataclass(frozen=True, slots=True)
+class EffectiveSettings:
+    values: dict[str, str]
+    sources: dict[str, str]
+
+    @property
+    def durable(self) -> bool:
+        return self.values["synchronous_commit"].lower() in DURABLE
+
+    @property
+    def awaited(self) -> set[str]:
+        """The standby names that every commit waits for."""
+        found = re.fullmatch(r"FIRST (\d+) \((.*)\)", self.values["synchronous_standby_names"])
+        names = set(found[2].split(", ")) if found else set()
+        return names if found and int(found[1]) == len(names) and self.durable else set()
+
+    def primary_mismatch(self, copies: Copies, members: Iterable[str]) -> str:
+        """Why commits do not wait for exactly these members; empty: they do."""
+        if copies != Copies.OFF and not self.durable:
+            return self._describe("synchronous_commit")
+        wanted = set(map(slot_of, members)) or ({NOBODY} if copies == Copies.STRICT else set())
+        if self.awaited != wanted or (not wanted and self.values["synchronous_standby_names"]):
+            return self._describe("synchronous_standby_names")
+        return ""
+
+    def standby_mismatch(self, member: str, primary: str, *, nosync: bool) -> str:
+        """Why the server does not follow the one at `primary` (empty: none) as this member."""
+        slot = slot_of(member) if primary else ""
+        host, _, port = primary.rpartition(":")
+        wanted = [host.strip("[]"), port, slot + (NOSYNC_SUFFIX if nosync and slot else "")]
+        try:
+            conninfo = conninfo_to_dict(self.values["primary_conninfo"])
+        except psycopg.Error:
+            conninfo = {}
+        if [conninfo.get(key, "") for key in ("host", "port", "application_name")] != wanted:
+            # The value may hold a password.
+            return f"primary_conninfo was changed (in {self.sources['primary_conninfo']})"
+        if self.values["primary_slot_name"] != slot:
+            return self._describe("primary_slot_name")
+        return ""
+
+    def _describe(self, name: str) -> str:
+        return f"{name} is '{self.values[name]}' (from {self.sources[name]})"
+
+
+async def read_settings(session: Session) -> EffectiveSettings:
+    found = await session.query(EFFECTIVE)
+    values = {name: value for name, value, _ in found}
+    sources = {name: source for name, _, source in found}
+    name = "synchronous_commit"
+    if sources[name] in ("user", "database", "database user", "global"):
+        # A default for the agent's own role or database hides the server's value.
+        values[name], sources[name] = (await session.query(COMMIT_IN_FILES) or [("on", "")])[0]
+    return EffectiveSettings(values, sources)
+
+
+async def await_reload(session: Session, copies: Copies, members: tuple[str, ...]) -> str:
+    """Like `primary_mismatch`, but gives the server time to read its files."""
+    for _ in range(RELOAD_POLLS):
+        mismatch = (await read_settings(session)).primary_mismatch(copies, members)
+        if not mismatch:
+            break
+        await asyncio.sleep(RELOAD_POLL_S)
+    return mismatch
+
+
+def pending_override(server: Server) -> str:
+    """An ALTER SYSTEM that would take replication from the agent at the next reload."""
+    for name, value in server.configuration.altered().items():
+        weak = name == "synchronous_commit" and value.lower() not in DURABLE
+        if name == "synchronous_standby_names" or (weak and server.settings.copies != Copies.OFF):
+            return f"postgresql.auto.conf sets {name}"
+    return ""
+
+
+async def check_commit_defaults(server: Server) -> str:
+    """Handles roles and databases whose commits wait for no standby. Under `strict` their setting
+    is reset. Returns a warning about those that remain."""
+    copies, remaining = server.settings.copies, []
+    if copies == Copies.OFF:
+        return ""
+    for alter, entry in await server.ask(WEAK_DEFAULTS, list(DURABLE)):
+        reset = f"{alter} RESET synchronous_commit"
+        if copies == Copies.STRICT:
+            try:
+                await server.ask(reset)
+            except CoordError as error:
+                log.debug("%s: %s", reset, error)
+            else:
+                log.warning(
+                    'synchronous = "strict" allows no default of %s; ran: %s. Open sessions keep '
+                    "the old value until they reconnect",
+                    entry,
+                    reset,
+                )
+                continue
+        remaining.append(f"commits with {entry} can be lost in a failover; to avoid that: {reset}")
+    return "; ".join(remaining)

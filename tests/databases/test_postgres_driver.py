@@ -1,0 +1,213 @@
+"""The PostgreSQL driver on servers that someone else has changed, delayed or damaged."""
+
+import shutil
+from contextlib import ExitStack, suppress
+
+import psycopg
+import pytest
+
+from dbcluster import GROUP, wait_for
+
+pytestmark = pytest.mark.databases("postgres")
+
+STARTED = "SELECT pg_postmaster_start_time()"
+NAMES = "SHOW synchronous_standby_names"
+
+
+def alter_system(host, assignment):
+    host.sql(f"ALTER SYSTEM SET {assignment}", "SELECT pg_reload_conf()")
+
+
+def recycle_wal(host):
+    for _ in range(4):
+        host.sql("INSERT INTO shop.t VALUES (1)", "SELECT pg_switch_wal()", "CHECKPOINT")
+
+
+def clones(host):
+    return host.log().count("cloning the data")
+
+
+def test_settings_changed_behind_the_agent_are_restored(make_cluster):
+    cluster = make_cluster(synchronous="strict")
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+
+    for name, value in (("synchronous_standby_names", ""), ("synchronous_commit", "local")):
+        before, logged = a.value(f"SHOW {name}"), len(a.log())
+        alter_system(a, f"{name} = '{value}'")
+        wait_for(lambda at=logged: "restoring the agent's setting" in a.log()[at:])
+        wait_for(lambda name=name, before=before: a.value(f"SHOW {name}") == before)
+
+    a.sql(
+        'CREATE ROLE "100% fast"',
+        'ALTER ROLE "100% fast" SET synchronous_commit = off',
+        "ALTER DATABASE postgres SET synchronous_commit = local",
+    )
+    wait_for(lambda: a.value("SELECT count(*) FROM pg_db_role_setting") == 0)
+
+    alter_system(b, "primary_conninfo = ''")
+    wait_for(lambda: "primary_conninfo was changed" in b.log())
+    cluster.wait_for_standby(b, a)
+
+    started = b.value(STARTED)
+    b.options = ["work_mem=9MB"]
+    b.reload()
+    wait_for(lambda: b.value("SHOW work_mem") == "9MB")
+    assert b.value(STARTED) == started
+
+
+def test_a_standby_promoted_during_an_outage_is_fenced_and_rewound(make_cluster):
+    cluster = make_cluster(synchronous="off")
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    a.insert(3)
+    cluster.stop_coordinator()
+    wait_for(lambda: a.value("SELECT pg_is_in_recovery()"), "the primary is read-only")
+    assert a.count() == 3
+
+    started = b.value(STARTED)
+    with suppress(psycopg.Error):
+        b.sql("SELECT pg_promote()", "DELETE FROM shop.t")
+    wait_for(lambda: b.value(STARTED) != started and b.value("SELECT pg_is_in_recovery()"))
+
+    cluster.start_coordinator()
+    assert cluster.primary() is a
+    a.insert()
+    wait_for(lambda: b.count() == 4 and b.replicating())
+    assert "restart 1 of" not in a.log() + b.log()
+
+
+def test_a_standby_is_cloned_only_when_nothing_can_supply_its_wal(cluster):
+    a, b = cluster.a, cluster.b
+    archive = cluster.mkdir("archive")
+    cluster.options += ["wal_keep_size=0", "max_slot_wal_keep_size=16MB"]
+    cluster.bootstrap(a, b)
+    b.stop()
+    recycle_wal(a)
+    wait_for(lambda: "was invalidated; recreating it" in a.log())
+
+    b.options = [f"restore_command=cp {archive}/%f %p 2>/dev/null"]
+    b.start()
+    wait_for(lambda: "repair the archive" in b.agent("status").stdout)
+    wait_for(lambda: b.probe("standby") == 503)
+    assert (clones(b), b.count()) == (1, 0)
+
+    b.options = []
+    b.reload()
+    cluster.wait_for_standby(b, a)
+    assert clones(b) == 2
+
+
+@pytest.mark.matrix
+def test_a_delayed_nosync_standby_blocks_no_commit_and_survives_a_restart(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.options += ["wal_keep_size=0"]
+    cluster.bootstrap(a, b)
+    b.options, b.settings = ["recovery_min_apply_delay=1h"], {"nosync": True}
+    b.reload()
+    wait_for(lambda: a.value(NAMES) == "" and b.replicating())
+    recycle_wal(a)
+    wait_for(lambda: a.value("SELECT flush_lsn = pg_current_wal_lsn() FROM pg_stat_replication"))
+    a.sql("CHECKPOINT")
+    assert a.value(NAMES) == ""
+
+    b.stop()
+    b.start()
+    wait_for(lambda: b.value("SELECT now() - pg_postmaster_start_time() > '5s'"))
+    assert (clones(b), b.count()) == (1, 0)
+    wait_for(lambda: b.probe("standby") == 200)
+
+
+@pytest.mark.matrix
+def test_a_full_server_is_left_running_and_an_unusable_one_is_replaced(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.options += ["max_connections=15"]
+    cluster.bootstrap(a, b)
+    with ExitStack() as stack:
+        first = stack.enter_context(a.connect())
+
+        def refused_often():
+            with suppress(psycopg.OperationalError):
+                while "cannot log in" not in a.log():
+                    stack.enter_context(a.connect())
+            return a.log().partition("cannot log in")[2].count("FATAL:  sorry, too many") > 5
+
+        wait_for(refused_often)
+        assert first.execute("SELECT 1").fetchone() == (1,)
+    (a.data / "global/pg_filenode.map").chmod(0)
+    wait_for(b.writable)
+
+
+@pytest.mark.matrix
+def test_a_clean_restart_of_the_primary_keeps_unlogged_tables(cluster):
+    a = cluster.a
+    cluster.bootstrap(a)
+    a.sql("CREATE UNLOGGED TABLE cache AS SELECT 1")
+    a.stop()
+    a.start()
+    wait_for(a.writable)
+    assert a.value("SELECT count(*) FROM cache") == 1
+
+
+@pytest.mark.matrix
+def test_a_cleanly_stopped_snapshot_waits_for_an_operator(cluster):
+    a = cluster.a
+    cluster.bootstrap(a)
+    a.stop()
+    cluster.tool("cp", "-a", a.data, a.home / "snapshot")
+    a.start()
+    wait_for(a.writable)
+    a.insert(5)
+    a.sql("SELECT pg_sleep(3)")  # The recorded position trails by about a second.
+    a.stop()
+    shutil.rmtree(a.data)
+    (a.home / "snapshot").rename(a.data)
+    a.start()
+    wait_for(lambda: "is stale" in a.log() or a.writable())
+    assert not a.writable()
+    wait_for(lambda: cluster.coordctl("failover", GROUP, "--to", a.name, "--yes").returncode == 0)
+    wait_for(a.writable)
+
+
+@pytest.mark.matrix
+def test_a_primary_that_crashed_with_many_subtransactions_comes_back(cluster):
+    """Hot standby cannot start from a checkpoint whose list of subtransactions has overflowed."""
+    a = cluster.a
+    cluster.bootstrap(a)
+    a.insert(2)
+    with suppress(psycopg.OperationalError), a.connect() as open_transaction:
+        open_transaction.execute("BEGIN;" + "SAVEPOINT s; INSERT INTO shop.t VALUES (1);" * 100)
+        a.sql("CHECKPOINT")
+        a.crash()
+    a.start()
+    wait_for(a.writable, timeout=40)
+    assert a.count() == 2
+
+
+@pytest.mark.matrix
+def test_logical_slots_survive_two_switchovers_or_are_warned_about(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.options += ["wal_level=logical"]
+    cluster.bootstrap(a, b)
+    a.sql("SELECT pg_create_logical_replication_slot('plain', 'pgoutput')")
+    wait_for(lambda: "will not survive a failover (plain)" in a.log())
+    if int(a.value("SHOW server_version_num")) < 170000:
+        pytest.skip("failover slots need PostgreSQL 17")
+    a.sql(
+        "SELECT pg_drop_replication_slot('plain')",
+        "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)",
+    )
+    consume = "SELECT data FROM pg_logical_slot_get_changes('cdc', NULL, NULL)"
+    ready = "SELECT synced AND NOT temporary FROM pg_replication_slots WHERE slot_name = 'cdc'"
+    for old, new in ((a, b), (b, a)):
+
+        def synchronized(old=old, new=new):
+            old.sql("SELECT pg_log_standby_snapshot()", consume)
+            return new.value(ready)
+
+        cluster.wait_for_standby(new, old)
+        wait_for(synchronized)
+        old.sql(f"INSERT INTO shop.t VALUES ({old.port})")
+        wait_for(lambda: cluster.coordctl("switchover", GROUP).returncode == 0)
+        wait_for(new.writable)
+        assert f"n[bigint]:{old.port}" in str(new.sql(consume))
