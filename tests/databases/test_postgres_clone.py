@@ -186,7 +186,7 @@ def test_the_primary_keeps_its_wal_during_a_long_clone(cluster, wrap):
 def test_clone_with_pgbackrest(cluster):
     a, b, repo = cluster.a, cluster.b, cluster.mkdir("repo")
     (repo / "conf").write_text(
-        f"[global]\nrepo1-path={repo}\nlock-path={repo}\nspool-path={repo}\nlog-level-file=off\n"
+        f"[global]\nrepo1-path={repo}/r\nlock-path={repo}\nspool-path={repo}\nlog-level-file=off\n"
         f"compress-type=none\nstart-fast=y\n[main]\npg1-path={a.data}\npg1-port={a.port}\n"
         f"pg1-user=coord\npg1-socket-path={repo}\n"
     )
