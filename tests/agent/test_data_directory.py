@@ -248,7 +248,7 @@ async def test_mysql_keeps_what_is_not_the_servers(tmp_path):
     data, logs = tmp_path / "data", tmp_path / "logs"
     own = ("data/my.cnf", "data/tls/key.pem", "data/backups/dump.sql", "logs/error.log")
     own += ("data/dump.sql.gz", "data/full/ibdata1", "data/full/backup-my.cnf")
-    database = ("coord.database", "auto.cnf", "shop/t.ibd")
+    database = ("coord.database", "auto.cnf", "shop/t.ibd", "mysql/slow_log.CSV")
     put(tmp_path, own, "own")
     put(data, (*database, "errant/t.ibd", "../logs/bin.2"), "old")
     directory = directory_at(data, MYSQL)

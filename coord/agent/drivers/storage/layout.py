@@ -28,7 +28,7 @@ POSTGRES_FILES: Final = (
 )
 WAL_FILES: Final = ("[0-9A-F]" * 8 + "*", "archive_status", "summaries", "xlogtemp*", "RECOVERY*")
 MYSQL_FILES: Final = (
-    *("*.ibd", "*.frm", "*.sdi", "db.opt", "*.index", "*.sst"),
+    *("*.ibd", "*.frm", "*.sdi", "db.opt", "*.index", "*.sst", "*.CSM", "*.MY[DI]", "*.ARZ"),
     *("#*", "ibdata*", "ib_*", "undo*", "aria_log*"),
 )
 """A subdirectory with one of these is the server's."""
@@ -87,7 +87,8 @@ def _mysql_owns(entry: Path) -> bool:
     if (entry / "backup-my.cnf").exists():  # Made by mariadb-backup or XtraBackup.
         return False
     inside = [one for one in entries(entry) if not _matches(one, LOST_AND_FOUND, ".coord")]
-    return _matches(entry, "#*") or not inside or any(_matches(one, *MYSQL_FILES) for one in inside)
+    system = _matches(entry, "#*", "mysql", "performance_schema", "sys")
+    return system or not inside or any(_matches(one, *MYSQL_FILES) for one in inside)
 
 
 # pg_basebackup skips names that begin with pgsql_tmp; pg_rewind does so only below the top level.

@@ -93,6 +93,7 @@ class Replacement:
             files.write(self.data / VACANT, "", self.settings)
             self._run(self._set_aside(volumes, LIVE, "reinit --discard", expendable=True))
             self.aside.prune(keep_newest=False)
+        self.aside.prune()
         self.aside.check_limit(DATA, adding=self._occupied(LIVE) and not expendable)
         return self._directory(self._main, NEW)
 
