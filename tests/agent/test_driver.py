@@ -1,0 +1,85 @@
+"""How the agent uses a database's driver. The coordinator is real, the server is not."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from coord.agent.agent import Agent
+from coord.agent.processes import Processes
+from coord.agent.roles import Driver, HookRole, RetryLater
+from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program, Settings
+from coord.client.company import Company
+from coord.system import SystemClock
+
+
+class FakeDriver(HookRole, Driver):
+    def __init__(self, *, outages=0, recovery_steps=0):
+        super().__init__(Program(), Hooks(), None)
+        self.outages, self.recovery_steps = outages, recovery_steps
+
+    async def prepare(self, station):
+        if self.outages:
+            self.outages -= 1
+            raise RetryLater("no node answers")
+
+    async def check(self):
+        return "in recovery" if self.recovery_steps > 0 else ""
+
+    async def startup_progress(self):
+        self.recovery_steps -= 1
+        return self.recovery_steps
+
+    def replication(self):
+        return None
+
+
+class SkippingClock(SystemClock):
+    skipped_ms = 0
+
+    def member_ms(self):
+        return super().member_ms() + self.skipped_ms
+
+
+def start_process(*_, **__):
+    process = SimpleNamespace(pid=asyncio.Future(), ended=asyncio.Future())
+    process.pid.set_result(0)
+    return process
+
+
+@asynccontextmanager
+async def running(cluster, folder, driver, clock):
+    settings = Settings(
+        member=Identity(group=cluster.group("60s"), id="a"),
+        program=Program(restarts=0, start_timeout_ms=2000),
+        checks=(Check(name="login", kind=CheckKind.COMMAND, by_driver=True),),
+        hooks=Hooks(),
+        state=folder,
+        socket=folder / "agent.sock",
+    )
+    processes = Mock(Processes, run=start_process, stop=lambda one: one.ended.set_result("stopped"))
+    company, stop = Company(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
+    agent = Agent(settings, driver, processes, None, company=company, clock=clock)
+    task = asyncio.create_task(agent.run(stop))
+    try:
+        yield agent
+    finally:
+        stop.set()
+        await task
+
+
+async def test_waiting_and_a_long_recovery_are_not_failures(cluster, tmp_path, until, caplog):
+    driver = FakeDriver(outages=3, recovery_steps=7)
+    async with running(cluster, tmp_path, driver, SystemClock()) as agent:
+        await until(lambda: agent.condition().serving)
+    assert "waiting: no node answers" in caplog.text
+    assert "restarts in place" not in caplog.text
+
+
+async def test_being_primary_is_judged_by_the_clock_when_asked(cluster, tmp_path, until):
+    clock = SkippingClock()
+    async with running(cluster, tmp_path, FakeDriver(), clock) as agent:
+        await until(lambda: agent.condition().serving)
+        clock.skipped_ms = 60_000
+        condition = agent.condition()
+        assert not (condition.serving or condition.leader or condition.replica)
