@@ -160,14 +160,11 @@ def read_member(
             section.wrong("data", "the server is the program: leave out the command after '--'")
         read, default = DATABASES[kind]
         database = read(section, address, folder)
-        command = database.ready()[:1]  # The real one is known when the server starts.
+        command = (kind,)  # The real one is known when the server starts.
     program = _program(sections.table("process"), command, default, kept=bool(kind))
     checks = _checks(sections)
     if database is not None and all(check.name != kind for check in checks):
-        target = database.ready()
-        check = Check(
-            name=kind, kind=CheckKind.COMMAND, target=target, timeout_ms=3000, by_driver=True
-        )
+        check = Check(name=kind, kind=CheckKind.COMMAND, timeout_ms=3000, by_driver=True)
         checks = (*checks, check)
     hooks = _hooks(sections.table("hooks"))
     if program.run == Run.PRIMARY and hooks.on_standby:
@@ -263,7 +260,7 @@ def _program(table: Table, command: tuple[str, ...], default: Program, *, kept: 
         other = "the server is the program" if kept else "there is one after '--', too"
         table.wrong("command", f"{other}: leave one out")
     command = command or written
-    if command and shutil.which(command[0]) is None:
+    if command and not kept and shutil.which(command[0]) is None:
         table.wrong("command", f"'{command[0]}' is not there, or cannot be run")
     stop = table.text("stop_signal", default.stop_signal.name).upper().removeprefix("SIG")
     number = getattr(signal, f"SIG{stop}", None)

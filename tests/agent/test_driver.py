@@ -82,4 +82,4 @@ async def test_being_primary_is_judged_by_the_clock_when_asked(cluster, tmp_path
         await until(lambda: agent.condition().serving)
         clock.skipped_ms = 60_000
         condition = agent.condition()
-        assert not (condition.serving or condition.leader or condition.replica)
+        assert not any((condition.serving, condition.leader, condition.replica))

@@ -56,11 +56,6 @@ class Postgres(Database):
                 environment += (f"HOME={user.pw_dir}", f"USER={name}", f"LOGNAME={name}")
         return ("env", *environment, *Database.as_account(self, argv))
 
-    def ready(self) -> tuple[str, ...]:
-        """A command that succeeds if the server accepts connections."""
-        where = ("-h", self.host, "-p", str(self.port), "-t", "2")
-        return (str(self.programs / "pg_isready"), "-q", *where)
-
 
 def read_postgres(table: Table, address: str, folder: Path) -> Postgres:
     """See `read_database`."""
