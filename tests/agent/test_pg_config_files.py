@@ -53,7 +53,9 @@ def values(file):
     ],
 )
 def test_option_values(text, value):
-    assert parse_option(f"My.Name = {text}") == parse_option(f"my.name={text}") == ("my.name", value)
+    assert (
+        parse_option(f"My.Name = {text}") == parse_option(f"my.name={text}") == ("my.name", value)
+    )
     assert parse_line(format_lines([("name", value)])) == ("name", value)
 
 

@@ -105,7 +105,9 @@ def test_a_debian_cluster_keeps_its_settings_through_rewind_and_reinit(cluster):
     a.crash()
     append(etc / "postgresql.conf", "work_mem = 9MB")
     b.start()
-    wait_for(lambda: cluster.coordctl("failover", "orders", "--to", b.name, "--yes").returncode == 0)
+    wait_for(
+        lambda: cluster.coordctl("failover", "orders", "--to", b.name, "--yes").returncode == 0
+    )
     wait_for(b.writable)
     a.start()
     cluster.wait_for_standby(a, b)

@@ -69,6 +69,10 @@ def test_replication_uses_tls_whatever_the_agents_environment(cluster):
     cluster.bootstrap(a, b)
     assert a.value(ENCRYPTED)
     assert "sslmode=require" in b.value("SHOW primary_conninfo")
+    b.options = ["work_mem = 6MB"]
+    b.reload()  # The new agent does not know yet that the primary offers TLS.
+    wait_for(lambda: b.value("SHOW work_mem") == "6MB")
+    wait_for(lambda: "sslmode=require" in b.value("SHOW primary_conninfo"), timeout=20)
 
 
 @pytest.mark.matrix
@@ -89,7 +93,9 @@ def test_both_sides_verify_certificates(cluster):
     a, b = cluster.a, cluster.b
     certificate, key = make_certificate(a)
     initdb(a)
-    append(a.data / "postgresql.conf", *ssl_options(certificate, key), f"ssl_ca_file='{certificate}'")
+    append(
+        a.data / "postgresql.conf", *ssl_options(certificate, key), f"ssl_ca_file='{certificate}'"
+    )
     cluster.connect_arguments = {"sslcert": str(certificate), "sslkey": str(key)}
     cluster.settings = {
         **cluster.connect_arguments,

@@ -47,7 +47,8 @@ def test_a_running_server_is_checked_by_logging_in(cluster):
     a = cluster.a
     initdb(a)
     with running(a):
-        check(a, "stop it before the agent starts", passes=True)
+        a.sql("ALTER DATABASE postgres SET synchronous_commit = off")
+        check(a, "stop it before the agent starts", "lowers synchronous_commit", passes=True)
         a.sql(f"CREATE ROLE plain LOGIN PASSWORD '{cluster.password}'")
         a.settings["role"] = "plain"
         check(a, "plain is not a superuser")

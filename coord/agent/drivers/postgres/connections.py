@@ -5,6 +5,7 @@ has chosen a mode, TLS is therefore required of every server that offers it, and
 members' servers if this one has ssl = on.
 """
 
+import logging
 import os
 from typing import Any, Final
 
@@ -15,6 +16,8 @@ from coord.agent.drivers.postgres.conf_syntax import is_true
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.errors import Unavailable
+
+log = logging.getLogger("coord.agent")
 
 CONNECT_S: Final = 3
 SESSION_OPTIONS: Final = (
@@ -33,6 +36,10 @@ class Connector:
         self.local = f"{settings.host}:{settings.port}"
         self._offering_tls: set[str] = set()
 
+    def offers_tls(self, address: str) -> bool:
+        """As of the last connection whose mode was not fixed."""
+        return address in self._offering_tls
+
     def _fixed_mode(self, address: str) -> str:
         """The sslmode; empty if it depends on what the server offers."""
         if mode := dict(self._settings.tls).get("sslmode") or os.environ.get("PGSSLMODE"):
@@ -45,7 +52,7 @@ class Connector:
     def conninfo(self, address: str, **overrides: str) -> str:
         """An empty override removes the parameter."""
         host, _, port = address.rpartition(":")
-        offered = "require" if address in self._offering_tls else ""
+        offered = "require" if self.offers_tls(address) else ""
         values = {
             "host": host.strip("[]"),
             "port": port,
@@ -67,6 +74,8 @@ class Connector:
         except Unavailable as error:
             if NO_TLS not in error.message:
                 raise
+            if self.offers_tls(address):
+                log.warning("%s no longer offers TLS; to require it, set sslmode", address)
             self._offering_tls.discard(address)
             return await self._connect(address, sslmode="disable", **overrides)
         self._offering_tls.add(address)

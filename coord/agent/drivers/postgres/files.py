@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.database import Database
+from coord.agent.drivers.storage.files import sync
 from coord.errors import StorageError
 
 BACKUP_SUFFIX: Final = ".before-coord"
@@ -38,7 +39,7 @@ def write_file(
             file.flush()
             os.fsync(file.fileno())
         temporary.replace(path)
-        _sync_directory(settings.data)
+        sync(settings.data)
     except OSError as error:
         with suppress(OSError):
             temporary.unlink()
@@ -50,15 +51,7 @@ def write_file(
 def remove_file(settings: Database, name: str) -> None:
     with suppress(FileNotFoundError):
         (settings.data / name).unlink()
-        _sync_directory(settings.data)
-
-
-def _sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        sync(settings.data)
 
 
 def server_can_read(settings: Database, path: Path) -> bool:

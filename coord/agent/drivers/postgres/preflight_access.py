@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres import hba
 from coord.agent.drivers.postgres.adoption import upstream_of
 from coord.agent.drivers.postgres.conf_syntax import is_true, read_text
@@ -25,7 +26,9 @@ LOGIN: Final = """
 SELECT current_setting('is_superuser')::bool,
     array(SELECT host(client_addr) FROM pg_stat_replication WHERE client_addr IS NOT NULL
         AND pid NOT IN (SELECT coalesce(active_pid, 0) FROM pg_replication_slots
-            WHERE slot_type = 'logical'))"""
+            WHERE slot_type = 'logical')),
+    EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) entry
+        WHERE entry ~* '^synchronous_commit=(?!on|remote_apply|true|yes|1)')"""
 
 
 def _role_remedy(settings: Postgres) -> str:
@@ -39,7 +42,7 @@ async def check_login(settings: Postgres, port: int) -> tuple[list[Finding], lis
     """Logs in to the running server. Also returns the addresses of its standbys."""
     try:
         async with asyncio.timeout(QUERY_TIMEOUT_S):
-            ((superuser, standbys),) = await Connector(settings).query(
+            ((superuser, standbys, weak_commits),) = await Connector(settings).query(
                 f"{settings.host}:{port}", LOGIN
             )
     except TimeoutError:
@@ -52,6 +55,12 @@ async def check_login(settings: Postgres, port: int) -> tuple[list[Finding], lis
         return [Finding(message, fatal="certificate" in error.message)], []
     if not superuser:
         return [Finding(f"{settings.role} is not a superuser: {_role_remedy(settings)}")], []
+    if weak_commits and settings.copies != Copies.OFF:
+        message = (
+            "a role or database lowers synchronous_commit (psql: \\drds): a failover can lose "
+            'its commits, so with synchronous = "strict" the agent resets it'
+        )
+        return [Finding(message, fatal=False)], standbys
     return [], standbys
 
 

@@ -19,9 +19,7 @@ from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres.adoption import Adoption
 from coord.agent.drivers.postgres.binaries import version_problem
 from coord.agent.drivers.postgres.configuration import Configuration
-from coord.agent.drivers.postgres.connections import CONNECT_S as CONNECT_S
-from coord.agent.drivers.postgres.connections import Connector, one_line
-from coord.agent.drivers.postgres.connections import rows as rows
+from coord.agent.drivers.postgres.connections import Connector, one_line, rows
 from coord.agent.drivers.postgres.files import remove_file, write_file
 from coord.agent.drivers.postgres.parameters import LIMITS, RECOVERY_TARGETS
 from coord.agent.drivers.postgres.settings import Postgres
@@ -95,6 +93,7 @@ class Server:
         self._member = member
         self._adoption = Adoption(settings, member)
         self._connector = Connector(settings)
+        self._upstream_offered_tls = False
         self._connection: psycopg.AsyncConnection[Any] | None = None
         self._connection_lock = asyncio.Lock()
 
@@ -152,6 +151,7 @@ class Server:
         slot = slot_of(self._member)
         # The primary never waits for a standby whose application name is not a member's slot.
         nosync = self.settings.nosync and self.settings.copies != Copies.OFF
+        offered_tls = self._connector.offers_tls(primary)
         conninfo = self.address_of(
             primary,
             application_name=f"{slot}_nosync" if nosync else slot,
@@ -160,6 +160,11 @@ class Server:
             passfile=str(self.data.absolute() / PASSWORD_FILE),
         )
         self._configure(awaited, (conninfo, slot))
+        self._upstream_offered_tls = offered_tls
+
+    def tls_changed(self, primary: str) -> bool:
+        """Whether `follow` must be repeated, because it would now choose another sslmode."""
+        return self._connector.offers_tls(primary) != self._upstream_offered_tls
 
     def lead(self, awaited: Iterable[str]) -> None:
         """Configures a primary whose commits wait for these members."""
@@ -184,9 +189,6 @@ class Server:
             argv += ("-c", f"{name}={value}")
         # The WAL receiver would prefer PGPASSWORD to the password file.
         return ("env", "-u", "PGPASSWORD", *self.settings.as_account(tuple(argv)))
-
-    def _as_account(self, program: str, *arguments: str) -> tuple[str, ...]:
-        return self.settings.as_account((str(self.settings.program(program)), *arguments))
 
     def signal(self, number: signal.Signals) -> None:
         """Signals the postmaster, if there is one."""
