@@ -26,7 +26,7 @@ def _initdb_options(host: Host) -> tuple[str, ...]:
 
 
 def initdb(host: Host, *lines: str, binaries: Path | None = None) -> None:
-    """Create a database, and add the lines to its postgresql.conf."""
+    """Create a SQL_ASCII database, and add the lines to its postgresql.conf."""
     program = (binaries or host.cluster.bin) / "initdb"
     host.cluster.tool(program, *_initdb_options(host), "--locale=C", "-D", host.data)
     append(host.data / "postgresql.conf", *lines)

@@ -72,7 +72,7 @@ def test_replication_uses_tls_whatever_the_agents_environment(cluster):
     b.options = ["work_mem = 6MB"]
     b.reload()  # The new agent does not know yet that the primary offers TLS.
     wait_for(lambda: b.value("SHOW work_mem") == "6MB")
-    wait_for(lambda: "sslmode=require" in b.value("SHOW primary_conninfo"), timeout=20)
+    assert "sslmode=require" in b.value("SHOW primary_conninfo")
 
 
 @pytest.mark.matrix

@@ -113,6 +113,10 @@ class Configuration:
     def altered(self) -> dict[str, str]:
         return {one.name: one.value for one in read_assignments(self._data / AUTO_CONF)}
 
+    def written(self) -> dict[str, str]:
+        """What this agent or the last one wrote."""
+        return {one.name: one.value for one in read_assignments(self._data / MANAGED_CONF)}
+
     def auth_file(self, parameter: str, configured: Mapping[str, str]) -> Path:
         """The path for `hba_file` or `ident_file`."""
         local = self._data / AUTH_FILES[parameter]

@@ -34,11 +34,15 @@ class Connector:
     def __init__(self, settings: Postgres) -> None:
         self._settings = settings
         self.local = f"{settings.host}:{settings.port}"
-        self._offering_tls: set[str] = set()
+        self._offers_tls: dict[str, bool] = {}
 
     def offers_tls(self, address: str) -> bool:
         """As of the last connection whose mode was not fixed."""
-        return address in self._offering_tls
+        return self._offers_tls.get(address, False)
+
+    def assume_tls(self, address: str) -> None:
+        """Until a connection shows otherwise."""
+        self._offers_tls.setdefault(address, True)
 
     def _fixed_mode(self, address: str) -> str:
         """The sslmode; empty if it depends on what the server offers."""
@@ -76,13 +80,14 @@ class Connector:
                 raise
             if self.offers_tls(address):
                 log.warning("%s no longer offers TLS; to require it, set sslmode", address)
-            self._offering_tls.discard(address)
+            self._offers_tls[address] = False
             return await self._connect(address, sslmode="disable", **overrides)
-        self._offering_tls.add(address)
+        self._offers_tls[address] = True
         return connection
 
     async def _connect(self, address: str, **overrides: str) -> psycopg.AsyncConnection[Any]:
         values = {"dbname": "postgres", "options": SESSION_OPTIONS, "target_session_attrs": "any"}
+        values["client_encoding"] = "UTF8"  # With SQL_ASCII, psycopg returns text as bytes.
         has_certificate = "sslcert" in dict(self._settings.tls) or "PGSSLCERT" in os.environ
         if not has_certificate and not os.access(os.path.expanduser("~"), os.X_OK):  # noqa: ASYNC240
             # libpq accepts a missing client certificate, but not an inaccessible HOME.

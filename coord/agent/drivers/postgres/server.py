@@ -16,7 +16,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from coord.agent.drivers.data_directory import POSTGRES, is_empty
 from coord.agent.drivers.database import Copies
-from coord.agent.drivers.postgres.adoption import Adoption
+from coord.agent.drivers.postgres.adoption import Adoption, upstream_of
 from coord.agent.drivers.postgres.binaries import version_problem
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.connections import Connector, one_line, rows
@@ -151,6 +151,8 @@ class Server:
         slot = slot_of(self._member)
         # The primary never waits for a standby whose application name is not a member's slot.
         nosync = self.settings.nosync and self.settings.copies != Copies.OFF
+        if upstream_of(self.configuration.written()).get("sslmode") == "require":
+            self._connector.assume_tls(primary)
         offered_tls = self._connector.offers_tls(primary)
         conninfo = self.address_of(
             primary,
