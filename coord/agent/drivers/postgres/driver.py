@@ -82,11 +82,14 @@ class PostgresRole(Driver):
         self._context = Context(
             identity, server, self._sync_state, self._lineage, clock, self.request_restart
         )
-        self._health = HealthCheck(server)
+        self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
         self._monitor: Primary | Standby | None = None
         self._trouble = ""
-        """Why the server could not be prepared."""
+        """Why the server could not be prepared or promoted."""
+        self._refusal = ""
+        """Why the last promotion was refused. It holds until the next comparison."""
+        self._must_compare = False
         self._resuming: asyncio.Task[None] | None = None
 
     async def _read_peer(self, address: str) -> History | None:
@@ -97,7 +100,10 @@ class PostgresRole(Driver):
     @property
     def trouble(self) -> str:  # type: ignore[override]
         running = self._monitor.trouble if self._monitor else ""
-        return self._trouble or running or mind_the_disk(self._server.data, "")
+        stalled = isinstance(self._monitor, Standby) and self._monitor.stalled
+        unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
+        known = self._trouble or running or self._health.trouble
+        return known or mind_the_disk(self._server.data, "") or unchecked
 
     async def check(self) -> str:
         return await self._health.run()
@@ -125,10 +131,13 @@ class PostgresRole(Driver):
 
     async def prepare(self, station: Station) -> None:
         self._stop_resuming()
+        # A primary that was stopped cleanly is compared under its next term, before it starts.
+        recovers = self._server.is_copy or self._server.marked(PID_FILE)
+        self._must_compare = not station.term and recovers and self._server.marked(MANAGED_CONF)
         if self._monitor:
             self._monitor.stop()
             self._monitor.replication = None
-        self._health = HealthCheck(self._server)
+        self._health = HealthCheck(self._server, self._context.clock)
         await self._server.hang_up()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
         self._sole.begin()
@@ -218,7 +227,10 @@ class PostgresRole(Driver):
         with suppress(CoordError, TimeoutError):
             async with asyncio.timeout(OFFLINE_S):
                 left = await self._sync_state.look()
-        reinit = cloner.directory.reinit_requested()
+        if cloner.directory.reinit_requested():
+            with suppress(Unavailable):
+                source = await rejoin.find_source(context, OFFLINE_S, wait=False)
+        reinit = source is not None  # Without a primary this may be the only copy.
         control = None if reinit else await self._check_data(left)
         if control is None:
             reason = "coord-agent reinit was requested" if reinit else "it has no data yet"
@@ -250,13 +262,14 @@ class PostgresRole(Driver):
         standby = self._monitor = Standby(self._context, self._cloner.directory)
         await standby.write_settings(address)
         standby.candidate = candidate
+        standby.trouble, self._refusal = "" if candidate else self._refusal, ""
         standby.start()
 
     # ---- a server that the last agent started ----
 
     def resume(self, station: Station) -> None:
         self._sole.resume()
-        self._health = HealthCheck(self._server, was_ready=True)
+        self._health = HealthCheck(self._server, self._context.clock, was_ready=True)
         if not station.term:
             self._monitor = Standby(self._context, self._cloner.directory)
             self._monitor.start()
@@ -310,7 +323,7 @@ class PostgresRole(Driver):
 
     async def _open(self, station: Station) -> None:
         """Returns when the server accepts writes and is monitored as the primary."""
-        monitor = self._monitor
+        monitor, self._must_compare = self._monitor, False
         with _retried():
             if isinstance(monitor, Standby):
                 monitor.candidate = True
@@ -351,7 +364,7 @@ class PostgresRole(Driver):
         return primary
 
     async def _require_promotable(self, station: Station, own: History, left: Left) -> None:
-        self._trouble = await self._objection(station, own, left)
+        self._trouble = self._refusal = await self._objection(station, own, left)
         if isinstance(self._monitor, Standby):
             self._monitor.trouble = ""
         if self._trouble:

@@ -9,6 +9,7 @@ from typing import Final
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.errors import CoordError
+from coord.ports import Clock
 
 log = logging.getLogger("coord.agent")
 
@@ -19,6 +20,8 @@ WHERE backend_type = 'client backend'"""
 """Asked on an open connection, because lc_messages translates the error for a new one."""
 TOO_MANY: Final = re.compile("too many (clients|connections)|connection slots are reserved")
 REJECTED: Final = re.compile("authentication failed|pg_hba.conf|not permitted to log in")
+NOT_OPEN: Final = "the database system is"
+UNUSABLE_MS: Final = 3000
 ACTIVE_BYTES: Final = 256 << 10
 ACTIVE_TICKS: Final = 3
 """More I/O and CPU time between two samples than polling for missing WAL needs."""
@@ -27,11 +30,15 @@ ACTIVE_TICKS: Final = 3
 class HealthCheck:
     """For one run of the server."""
 
-    def __init__(self, server: Server, *, was_ready: bool = False) -> None:
+    def __init__(self, server: Server, clock: Clock, *, was_ready: bool = False) -> None:
         self.recovering = False
         """The server is recovering from the crash of one of its processes."""
         self.warning = ""
+        self.trouble = ""
+        """It has started, but fails every login. Another member need not await the start timeout."""
         self._server = server
+        self._clock = clock
+        self._refusing_since_ms: int | None = None
         self._was_ready = was_ready
         self._recovery = RecoveryProgress(server.data)
 
@@ -42,7 +49,8 @@ class HealthCheck:
                 await session.query(QUERY)
         except CoordError as error:
             return "" if await self._tolerates(error.message) else error.message
-        self._was_ready, self.recovering, self.warning = True, False, ""
+        self._was_ready, self.recovering = True, False
+        self.warning = self.trouble = ""
         return ""
 
     async def _tolerates(self, error: str) -> bool:
@@ -52,12 +60,22 @@ class HealthCheck:
             self.warning = f"the agent cannot log in: {error}"
             return True
         if not self._was_ready:
+            self._note_startup_failure(error)
             return False
         with suppress(CoordError):
             return bool((await self._server.ask(SATURATED))[0][0])
         # The replay of a standby that is open for connections excuses no failed login.
-        self.recovering = "the database system is" in error and self._recovery.advanced()
+        self.recovering = NOT_OPEN in error and self._recovery.advanced()
         return self.recovering
+
+    def _note_startup_failure(self, error: str) -> None:
+        if "FATAL" not in error or NOT_OPEN in error:
+            return
+        now, since = self._clock.member_ms(), self._refusing_since_ms
+        if since is None or now - since >= UNUSABLE_MS:
+            self._refusing_since_ms = now
+            recovers = self._recovery.advanced()  # NOT_OPEN may have been translated.
+            self.trouble = "" if recovers or since is None else f"logins fail: {error}"
 
 
 class RecoveryProgress:

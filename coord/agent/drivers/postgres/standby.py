@@ -124,9 +124,6 @@ class Standby(Monitor):
         self._context.restart(why)
 
     async def _check_server(self) -> None:
-        if self._directory.reinit_requested() and not self.candidate:
-            self._restart("coord-agent reinit was requested")
-            return
         try:
             state = await read_state(self.session)
         except (CoordError, asyncio.CancelledError):
@@ -220,6 +217,10 @@ class Standby(Monitor):
         if owner is not None and owner.member == context.identity.id:
             if self.stalled and self._server.marked(REWIND):
                 self._restart("it cannot open read-only")
+            return None
+        reinit = self._directory.reinit_requested()
+        if reinit and owner and await self._read_primary(owner.address):
+            self._restart("coord-agent reinit was requested")
             return None
         if self.stalled:
             elsewhere = owner is not None and owner.address != self._address
