@@ -1,6 +1,10 @@
 """The PostgreSQL driver on servers that someone else has changed, delayed or damaged."""
 
+import os
+import re
 import shutil
+import signal
+import time
 from contextlib import ExitStack, suppress
 
 import psycopg
@@ -211,3 +215,42 @@ def test_logical_slots_survive_two_switchovers_or_are_warned_about(cluster):
         wait_for(lambda: cluster.coordctl("switchover", GROUP).returncode == 0)
         wait_for(new.writable)
         assert f"n[bigint]:{old.port}" in str(new.sql(consume))
+
+
+@pytest.mark.matrix
+def test_strict_stops_a_primary_whose_setting_cannot_be_restored(make_cluster):
+    cluster = make_cluster(synchronous="strict")
+    a = cluster.a
+    cluster.bootstrap(a, cluster.b)
+    conf, agent = a.data / "postgresql.conf", a.status()["agent"]
+    original = conf.read_text()
+    os.kill(agent, signal.SIGSTOP)
+    alter_system(a, "synchronous_standby_names = ''")
+    wait_for(lambda: a.value(NAMES) == "")
+    conf.write_text(original + "a syntax error makes the server ignore every reload\n")
+    os.kill(agent, signal.SIGCONT)
+    wait_for(lambda: "commits wait for no standby" in a.log() and not a.writable())
+    assert a.log().rpartition("who may follow: ")[2].startswith("nobody")
+    conf.write_text(original)
+    assert cluster.primary() is a
+    assert a.value(NAMES)
+
+
+@pytest.mark.matrix
+@pytest.mark.parametrize("victim", ["postmaster", "checkpointer"])
+def test_slow_crash_recovery_is_not_interrupted(cluster, victim):
+    a = cluster.a
+    a.tables["process"] = {"start_timeout": "4s"}
+    cluster.bootstrap(a)
+    a.sql("INSERT INTO shop.t SELECT generate_series(1, 2000000)")
+    pid = a.value(f"SELECT pid FROM pg_stat_activity WHERE backend_type = '{victim}'")
+    logged = len(a.log())
+    os.kill(pid or a.status()["pid"], signal.SIGKILL)
+    startup = int(wait_for(lambda: re.search(r"\[(\d+)\] LOG:  redo starts", a.log()[logged:]))[1])
+    for _ in range(30):  # Raises ProcessLookupError if recovery ends early.
+        os.kill(startup, signal.SIGSTOP)
+        time.sleep(0.3)
+        os.kill(startup, signal.SIGCONT)
+        time.sleep(0.01)
+    wait_for(a.writable)
+    assert "stopping the program" not in a.log()[logged:]

@@ -19,7 +19,9 @@ SELECT count(*) >= current_setting('max_connections')::int FROM pg_stat_activity
 WHERE backend_type = 'client backend'"""
 """Asked on an open connection, because lc_messages translates the error for a new one."""
 TOO_MANY: Final = re.compile("too many (clients|connections)|connection slots are reserved")
-REJECTED: Final = re.compile("authentication failed|pg_hba.conf|not permitted to log in")
+REJECTED: Final = re.compile(
+    "authentication failed|pg_hba.conf|not permitted to log in|certificate|support SSL"
+)
 NOT_OPEN: Final = "the database system is"
 UNUSABLE_MS: Final = 3000
 ACTIVE_BYTES: Final = 256 << 10
@@ -35,7 +37,7 @@ class HealthCheck:
         """The server is recovering from the crash of one of its processes."""
         self.warning = ""
         self.trouble = ""
-        """It has started, but fails every login. Another member need not await the start timeout."""
+        """It has started but fails every login, so the role moves before the start timeout."""
         self._server = server
         self._clock = clock
         self._refusing_since_ms: int | None = None

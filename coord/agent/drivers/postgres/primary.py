@@ -120,7 +120,8 @@ class Primary(Monitor):
             self._context.restart(self.trouble)
             return
         self._report(state)
-        sync.bypassed([names[name] for name, _, mode in found if mode != "sync"])
+        # "potential": another connection with a listed name acknowledges in its place.
+        sync.bypassed([names[name] for name, _, mode in found if mode == "potential"])
         await self._verify()
         try:
             await self._update_lists(state.applied_lsn, streaming)

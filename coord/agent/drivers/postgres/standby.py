@@ -90,9 +90,11 @@ class Standby(Monitor):
         server = self._server
         address = self._address = "" if server.marked(REWIND) else address
         names = ("sync_replication_slots", "hot_standby_feedback")
-        enabled = address and server.marked(SLOT_SYNC)
 
         def write() -> None:
+            # With a lower wal_level, sync_replication_slots keeps the server from starting.
+            logical = server.configuration.configured().get("wal_level", "").lower() == "logical"
+            enabled = address and logical and server.marked(SLOT_SYNC)
             server.runtime_options = dict.fromkeys(names, "on") if enabled else {}
             server.follow(address)
 
@@ -300,7 +302,7 @@ class Standby(Monitor):
             self.trouble = self._blocked
             if own.streaming:
                 server.mark(CLONE, on=False)
-            if address != self._address:
+            if address != self._address or server.tls_changed(address):
                 await self.follow(address)
             await self._maintain_slots(own)
 
@@ -328,7 +330,6 @@ class Standby(Monitor):
         remote = await slots.read_slots(self._remote)
         await slots.mirror_slots(self.session, local, remote, own.applied_lsn)
         wanted = any(slot.failover for slot in remote.values()) and not context.identity.nofailover
-        # With a lower wal_level, sync_replication_slots keeps the server from starting.
         wanted = wanted and await self.session.query("SHOW wal_level") == [("logical",)]
         if wanted != server.marked(SLOT_SYNC):
             server.mark(SLOT_SYNC, on=wanted)
