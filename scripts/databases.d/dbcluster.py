@@ -219,6 +219,7 @@ class Host:
         }
         if self.cluster.database == "postgres":
             arguments.setdefault("dbname", "postgres")
+            arguments.setdefault("client_encoding", "UTF8")
             return psycopg.connect(**arguments)
         arguments["password"] = arguments["password"].encode()
         arguments.setdefault("read_timeout", 30)

@@ -93,6 +93,7 @@ class Patroni:
             "name": host.name,
             "restapi": {"listen": rest, "connect_address": rest},
             "raft": {
+                "data_dir": str(host.home),
                 "self_addr": self._raft[host],
                 "partner_addrs": [self._raft[one] for one in cluster.hosts if one is not host],
             },

@@ -29,7 +29,7 @@ def other_slots(host):
 
 def file_identity(host):
     """Changes if the host is cloned."""
-    found = (host.data / "base/1/1259").stat()
+    found = (host.data / "base/1/112").stat()  # An index that nothing writes to.
     return found.st_ino, found.st_mtime_ns
 
 
