@@ -57,7 +57,8 @@ def running(host: Host) -> Iterator[None]:
     cluster = host.cluster
     server = cluster.spawn(
         f"{host.name}-unmanaged",
-        *(*cluster.as_account, cluster.bin / "postgres", "-D", host.data, "-F"),
+        *cluster.as_account,
+        *(cluster.bin / "postgres", "-D", host.data, "-F"),
         *("-h", LOOPBACK, "-p", str(host.port), "-k", ""),
     )
     wait_for(lambda: host.value("SELECT 1"), f"{host} starts without an agent")
