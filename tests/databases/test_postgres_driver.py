@@ -70,7 +70,7 @@ def test_a_standby_promoted_during_an_outage_is_fenced_and_rewound(make_cluster)
     assert a.count() == 3
 
     started = b.value(STARTED)
-    with suppress(psycopg.Error):
+    with pytest.raises(psycopg.OperationalError):
         b.sql("SELECT pg_promote()", "DELETE FROM shop.t")
     wait_for(lambda: b.value(STARTED) != started and b.value("SELECT pg_is_in_recovery()"))
 

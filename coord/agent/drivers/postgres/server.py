@@ -141,7 +141,7 @@ class Server:
     def follow(self, primary: str) -> None:
         """Configures a standby of `primary`; empty: the primary is not known yet."""
         # Commits block from the moment of a promotion until `lead` names the standbys.
-        awaited = () if self.settings.copies == Copies.OFF else (NOBODY,)
+        awaited = (NOBODY,)
         if not primary:
             self._configure(awaited, None if self.keeps_upstream else ("", ""))
             return

@@ -22,6 +22,8 @@ from coord.errors import CoordError
 log = logging.getLogger("coord.agent")
 
 ROLE_CYCLE_S: Final = 0.1
+FENCE_DELAY_S: Final = 0.5
+"""Lets a manual pg_promote() return. Commits block meanwhile: see `Server.follow`."""
 UNVERIFIED_CYCLE_S: Final = 0.25
 SLOTS_CYCLE_MS: Final = 2000
 PRIMARY_TIMEOUT_S: Final = 3.0
@@ -109,12 +111,13 @@ class Standby(Monitor):
     async def _check_role(self) -> float:
         """Needs no connection: PostgreSQL removes standby.signal before it accepts writes."""
         if not self._server.is_copy and self._server.marked("PG_VERSION"):
+            await asyncio.sleep(FENCE_DELAY_S)
             self.fence()
         return ROLE_CYCLE_S
 
     def fence(self) -> None:
         why = "this standby was promoted outside coord"
-        log.error("%s; stopping it at once. It will be rewound to the primary", why)
+        log.error("%s; stopping it. It will be rewound to the primary", why)
         self._restart(why)
         self._server.signal(signal.SIGQUIT)
         self._server.mark(REWIND)
@@ -135,6 +138,8 @@ class Standby(Monitor):
             raise
         self.stalled = False
         if not state.in_recovery:
+            self.replication = None
+            await asyncio.sleep(FENCE_DELAY_S)
             self.fence()
             return
         self._report(state)
