@@ -1,6 +1,9 @@
 """Running MariaDB and MySQL servers: changes by hand, broken replication, and who is promoted."""
 
+import os
 import shutil
+import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -192,6 +195,26 @@ def test_a_restored_primary_receives_the_transactions_that_it_wrote_itself(make_
     wait_for(lambda: a.count() and a.replicating())
     wait_for(lambda: a.count() == 6, "all rows", 10)
     assert clones(a) == 0
+
+
+@pytest.mark.matrix
+def test_neither_a_lock_nor_a_partly_received_transaction_delays_a_promotion(make_cluster):
+    cluster = make_cluster(synchronous="strict")
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    a.sql("CREATE TABLE shop.big (text LONGTEXT)")
+    large = ["INSERT INTO shop.big VALUES (REPEAT('x', 100000))"] * 500
+    with b.connect() as backup, ThreadPoolExecutor() as pool:
+        backup.query("LOCK TABLES shop.t READ")
+        a.insert(3)
+        pid, relay_log = int((a.data / "server.pid").read_text()), max(b.data.glob("*relay.0*"))
+        commit = pool.submit(a.sql, "SET binlog_format = ROW", "BEGIN", *large, "COMMIT")
+        while relay_log.stat().st_size < 1 << 20 and not commit.done():
+            time.sleep(0.001)
+        os.kill(pid, signal.SIGSTOP)
+        a.crash()
+        wait_for(b.writable, timeout=40)
+    assert b.count() == 3
 
 
 @pytest.mark.matrix

@@ -1,15 +1,22 @@
 """Brings a candidate up to date, as far as lineage.py requires for its promotion."""
 
+import asyncio
 import logging
-from typing import NoReturn
+import re
+from contextlib import suppress
+from typing import Final, NoReturn
 
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Action
 from coord.agent.drivers.mysql.context import Context
+from coord.agent.drivers.mysql.semisync_server import Server
 from coord.agent.roles import RetryLater
 from coord.errors import StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
+
+LOCK_CHECK_S: Final = 1.0
+INTERNAL_USERS: Final = ("system user", "event_scheduler")
 
 
 async def catch_up(context: Context, term: int) -> None:
@@ -34,6 +41,32 @@ async def catch_up(context: Context, term: int) -> None:
         except Unavailable as error:
             log.warning("%s", error.message)
             failed[source] = error.message
+
+
+async def release_locks(server: Server) -> None:
+    """Run during a promotion. A client's table lock, such as a backup's, would delay it
+    indefinitely. The server does not say who holds a lock, so all clients are disconnected."""
+    before: set[int] = set()
+    while True:
+        await asyncio.sleep(LOCK_CHECK_S)
+        try:
+            (sessions,) = await server.ask_each("SHOW PROCESSLIST")
+        except Unavailable:
+            continue
+        blocked = {
+            one["Id"]
+            for one in sessions
+            if one["User"] in (*INTERNAL_USERS, server.settings.role)
+            and re.fullmatch("Waiting for .* lock", one["State"] or "")
+        }
+        if blocked & before:
+            log.warning("a lock blocks the promotion; disconnecting clients")
+            for one in sessions:
+                replication = one["User"] in INTERNAL_USERS or "Binlog" in one["Command"]
+                if not replication and one["Id"] not in blocked:
+                    with suppress(Unavailable):  # It may have disconnected.
+                        await server.ask(f"KILL {one['Id']}")
+        before = blocked
 
 
 async def _drain(context: Context, term: int) -> History:

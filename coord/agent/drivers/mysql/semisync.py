@@ -6,6 +6,7 @@ its lease ends, so two never accept writes at once.
 
 import asyncio
 import logging
+import os
 import signal
 from contextlib import suppress
 from dataclasses import replace
@@ -13,12 +14,13 @@ from typing import Final
 
 from coord.agent.actions import Turn
 from coord.agent.drivers.database import Copies, Sole, mind_the_disk
+from coord.agent.drivers.mysql.configuration import INIT_FILE
 from coord.agent.drivers.mysql.connections import error_number, rejected
 from coord.agent.drivers.mysql.context import Context, repeat
 from coord.agent.drivers.mysql.control import Control
 from coord.agent.drivers.mysql.health import CONNECTION_LIMITS, Health
 from coord.agent.drivers.mysql.primary import Primary
-from coord.agent.drivers.mysql.promotion import catch_up
+from coord.agent.drivers.mysql.promotion import catch_up, release_locks
 from coord.agent.drivers.mysql.semisync_server import EMPTY, PID_FILE
 from coord.agent.drivers.mysql.standby import Standby
 from coord.agent.drivers.mysql.startup import Startup
@@ -59,10 +61,13 @@ class SemisyncRole(Driver):
         self._progress: int | None = None
         self._granted_term = 0
         self._disk_full = ""
+        self._cold_start = os.path.exists(self._server.data / INIT_FILE)
+        """An agent has run this data before, and others may have moved on since."""
 
     @property
     def trouble(self) -> str:  # type: ignore[override]
-        return self._disk_full or self._context.objection
+        unchecked = self._context.tracker.unchecked if self._cold_start else ""
+        return self._disk_full or self._context.objection or unchecked
 
     # ---- before the server starts ----
 
@@ -77,6 +82,7 @@ class SemisyncRole(Driver):
                 break
             await asyncio.sleep(MONITOR_S)
         if station.term:
+            self._cold_start = False
             await self._startup.for_primary(station)
         else:
             await self._startup.for_standby()
@@ -84,6 +90,7 @@ class SemisyncRole(Driver):
 
     def resume(self, station: Station) -> None:
         self._sole.resume()
+        self._cold_start = False
         self._no_state = None  # The previous agent's status holds until the first read.
         self._run(Primary(self._context, station) if station.term else self._standby())
 
@@ -146,10 +153,11 @@ class SemisyncRole(Driver):
     async def _promote(self, station: Station) -> None:
         self._run(None)
         if self._granted_term != station.term:  # An operator may have overruled the objection.
-            self._granted_term = station.term
+            self._granted_term, self._cold_start = station.term, False
             self._context.object("")
         if self._server.marked(EMPTY):
             raise Unavailable("its copy of the data is incomplete")
+        unblocking = asyncio.create_task(release_locks(self._server))
         try:
             await catch_up(self._context, station.term)
             self._context.object("")
@@ -162,6 +170,8 @@ class SemisyncRole(Driver):
             if rejected(error) and error_number(error) not in CONNECTION_LIMITS:
                 raise
             raise RetryLater(error.message) from None
+        finally:
+            unblocking.cancel()
         self._server.directory.cancel_reinit()
         self._run(primary)
 
