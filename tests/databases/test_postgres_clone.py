@@ -182,6 +182,7 @@ def test_the_primary_keeps_its_wal_during_a_long_clone(cluster, wrap):
     wait_for(lambda: b.count() == 4)
 
 
+@pytest.mark.matrix
 @pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")
 def test_clone_with_pgbackrest(cluster):
     a, b, repo = cluster.a, cluster.b, cluster.mkdir("repo")
