@@ -164,7 +164,8 @@ class Configuration:
             options += ["ignore-db-dirs=.coord", "ignore-db-dirs=lost+found"]
         options += [option for option in settings.options if canonical(option) not in managed]
         options += [f"{name}={value}" for name, value in managed.items()]
-        file = f"defaults-file={settings.config_file}" if settings.config_file else "no-defaults"
+        # With --no-defaults, MySQL would also ignore what SET PERSIST has saved.
+        file = f"defaults-file={settings.config_file or os.devnull}"
         return (str(settings.server), *(f"--{option}" for option in (file, *options)))
 
     def write_files(self) -> None:

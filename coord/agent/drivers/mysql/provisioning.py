@@ -121,12 +121,13 @@ class Provisioner(ABC):
             )
         data = await self._directory.stage(size, expendable=expendable)
         staging = Staging(data, await self._directory.scratch(), inherited, options)
-        # No InnoDB path is shared: it would lead to the member's own files.
+        # No InnoDB path is shared: it would lead to the member's own files. A small redo log
+        # would stall the initialization.
         shared = {
             name: value
             for name, value in options.items()
             if name.startswith(STORAGE_OPTIONS)
-            and name not in DIRECTORIES
+            and name not in (*DIRECTORIES, "innodb-redo-log-capacity")
             and not (name.startswith("innodb") and "/" in value)
         }
         write_private(staging.scratch / "my.cnf", option_file(shared), self._settings)
