@@ -22,9 +22,9 @@ def make_certificates(cluster, name):
     return ca, [f"ssl-cert={cert}", f"ssl-key={key}"]
 
 
-def assert_denied(host, user, password):
+def assert_denied(host, user, password, **where):
     with pytest.raises(pymysql.OperationalError, match="Access denied"):
-        host.connect(user=user, password=password)
+        host.connect(user=user, password=password, **where)
 
 
 def test_required_tls_with_a_long_password_and_a_reload(cluster):
@@ -75,10 +75,12 @@ def test_upgrading_the_agent_closes_root_on_running_servers(cluster):
     installed.unlink()
     installed.symlink_to(REPOSITORY)
     for host in (b, a):
-        host.connect(user="root", password="").close()
+        # MySQL's root@localhost was open to every local user, but only on the socket.
+        where = {"unix_socket": f"{host.data}/server.sock"} if cluster.database == "mysql" else {}
+        host.connect(user="root", password="", **where).close()
         host.reload()
         wait_for((host.data / "coord.applied").exists)
-        assert_denied(host, "root", "")
+        assert_denied(host, "root", "", **where)
         assert "restart pending" not in host.log()
     a.insert(3)
     wait_for(lambda: b.count() == 3)

@@ -13,6 +13,11 @@ NO_PASSWORD: Final = (
     "plugin IN ('', 'mysql_native_password', 'caching_sha2_password', 'sha256_password')"
 )
 """A condition on mysql.user."""
+MARIADB_NO_PASSWORD: Final = (
+    "IFNULL(JSON_VALUE(priv, '$.authentication_string'), '') = '' AND "
+    "IFNULL(JSON_VALUE(priv, '$.plugin'), '') IN ('', 'mysql_native_password')"
+)
+"""The same on mysql.global_priv."""
 
 
 def replication_credentials(settings: ServerSettings) -> tuple[str, str]:
@@ -46,13 +51,19 @@ def account_statements(settings: ServerSettings) -> list[str]:
 
     # Installers leave root and anonymous accounts without a password. An anonymous account also
     # takes precedence over the agent's for local connections.
-    if isinstance(settings, Mysql):
-        socket_only = (
-            "IF(EXISTS(SELECT 1 FROM information_schema.plugins WHERE plugin_name = 'auth_socket'),"
-            " ' IDENTIFIED WITH auth_socket', ' IDENTIFIED BY RANDOM PASSWORD')"
-        )
-    else:
-        socket_only = "' IDENTIFIED VIA unix_socket'"
+    if not isinstance(settings, Mysql):
+        # ALTER USER fails for root@HOSTNAME, which skip-name-resolve keeps from being loaded.
+        return [
+            *statements,
+            "UPDATE mysql.global_priv SET priv = JSON_SET(priv, '$.plugin', 'unix_socket') "
+            f"WHERE user = 'root' AND {MARIADB_NO_PASSWORD}",
+            f"DELETE FROM mysql.global_priv WHERE user = '' AND {MARIADB_NO_PASSWORD}",
+            "FLUSH PRIVILEGES",
+        ]
+    socket_only = (
+        "IF(EXISTS(SELECT 1 FROM information_schema.plugins WHERE plugin_name = 'auth_socket'),"
+        " ' IDENTIFIED WITH auth_socket', ' IDENTIFIED BY RANDOM PASSWORD')"
+    )
     statements += _for_passwordless("root", "ALTER USER", socket_only)
     return statements + _for_passwordless("", "DROP USER", "''")
 

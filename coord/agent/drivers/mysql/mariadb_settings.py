@@ -14,17 +14,7 @@ from coord.config.reading import Table
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mariadb(ServerSettings):
-    def ready(self) -> tuple[str, ...]:
-        """A command that succeeds where the server answers."""
-        where = (f"--host={self.host}", f"--port={self.port}", "--connect-timeout=2")
-        return (
-            str(self.programs / "mariadb-admin"),
-            "--no-defaults",
-            "--silent",
-            "--silent",
-            *where,
-            "ping",
-        )
+    """Selects the MariaDB driver."""
 
 
 def read_mariadb(table: Table, address: str, folder: Path) -> Mariadb:

@@ -14,12 +14,7 @@ from coord.config.reading import Table
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mysql(ServerSettings):
-    def ready(self) -> tuple[str, ...]:
-        """A command that succeeds where the server answers."""
-        # Access denied is an answer, too. Of an unknown user, the server would complain in its log.
-        where = (f"--host={self.host}", f"--port={self.port}", f"--user={self.role}")
-        admin = (str(self.programs / "mysqladmin"), "--no-defaults", "--silent")
-        return (*admin, *where, "--connect-timeout=2", "ping")
+    """Selects the MySQL driver."""
 
 
 def read_mysql(table: Table, address: str, folder: Path) -> Mysql:

@@ -94,8 +94,17 @@ class Reloader:
             return False
         old, new = self.applied(), self._wanted()
         credentials_changed = (old.user, old.password) != (new.user, new.password)
-        if credentials_changed or not old.accounts_secured:
+        if credentials_changed:
             await self.update_accounts()
+        elif not old.accounts_secured:
+            try:
+                await self.update_accounts()
+            except Unavailable as error:
+                if not rejected(error):
+                    raise
+                # Raising would interrupt every cycle of the driver's monitoring.
+                log.error("accounts without a password may remain: %s", error.message)
+                new.accounts_secured = False
         new.options = await self._set_options(old.options, new.options)
         if self._settings.tls:
             mysql = isinstance(self._settings, Mysql)
