@@ -3,8 +3,9 @@
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from coord.agent.drivers.mysql.options import Options
 
@@ -23,7 +24,8 @@ DIRECTORIES: Final = {
 """Options that move files out of the data directory, and the names of those files."""
 
 
-class Log(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Log:
     option: str
     """One of LOGS."""
     index: Path

@@ -108,8 +108,8 @@ class Reloader:
         new.options = await self._set_options(old.options, new.options)
         if self._settings.tls:
             mysql = isinstance(self._settings, Mysql)
-            if error := await self._try("ALTER INSTANCE RELOAD TLS" if mysql else "FLUSH SSL"):
-                log.warning("the server did not reload its certificate: %s", error)
+            if reason := await self._try("ALTER INSTANCE RELOAD TLS" if mysql else "FLUSH SSL"):
+                log.warning("the server did not reload its certificate: %s", reason)
         self._save(new)
         self._done = True
         return credentials_changed or old.tls != new.tls
