@@ -5,12 +5,20 @@ the promotion is complete even while the primary is read-only, and older agents 
 hold no data, so histories are compared without them.
 """
 
+import asyncio
 import re
+from contextlib import suppress
 from typing import ClassVar, Final
 
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.connections import error_number
-from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, SEMISYNC_STATUS, Control, Variables
+from coord.agent.drivers.mysql.control import (
+    POLL_S,
+    READ_TIMEOUT_S,
+    SEMISYNC_STATUS,
+    Control,
+    Variables,
+)
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.semisync import SemisyncRole
@@ -29,6 +37,7 @@ from coord.system import SystemChance
 
 MARKERS: Final = "00000000-0000-0000-0000-00000000c00d"
 """Takes the place of a server's UUID in the GTIDs of term markers."""
+AT_END: Final = "has read all relay log"
 COMMITTING: Final = "SELECT @@GLOBAL.gtid_owned AS gtids"
 VARIABLES: Final = (
     "SELECT @@gtid_executed AS applied, @@server_uuid AS writer, "
@@ -74,7 +83,32 @@ class MysqlControl(Control):
     def _assignment(self, name: str, value: str) -> tuple[str, ...]:
         return (*super()._assignment(name, value), f"RESET PERSIST IF EXISTS {name}")
 
+    async def _abort_partial_transaction(self) -> None:
+        """If the relay log ends inside a transaction, STOP REPLICA waits a minute for the rest.
+        An applier that is killed rolls it back at once."""
+        await self.execute("STOP REPLICA IO_THREAD")
+        while True:
+            state = await self.read()
+            if not (state.replica and state.replica.applying):
+                return
+            if not state.applied.contains(state.history or state.applied):
+                return  # It can stop after a complete transaction.
+            (begun,), sessions = await self.server.ask_each(COMMITTING, "SHOW PROCESSLIST")
+            at_end = AT_END in state.replica.row["Replica_SQL_Running_State"]
+            if state.replica.delayed or (at_end and not begun["gtids"]):
+                return
+            for session in sessions:
+                if session["User"] == "system user" and AT_END in (session["State"] or ""):
+                    with suppress(Unavailable):  # It may have exited.
+                        await self.execute(f"KILL {session['Id']}")
+            await asyncio.sleep(POLL_S)
+
+    async def detach(self) -> None:
+        await self._abort_partial_transaction()
+        await super().detach()
+
     async def change_source(self, place: str) -> None:
+        await self._abort_partial_transaction()
         replica = (await self.read()).replica
         delay = replica.row["SQL_Delay"] if replica else 0
         await self.execute(
