@@ -47,6 +47,7 @@ class Primary(Monitor):
         self._sync = SyncStandbys(context.identity.id, self._copies)
         self._session = Session(context.server)
         self._sessions.append(self._session)
+        self._settings = verify.ServerSettings(context.server, self._session)
         self._members: list[str] = []
         self._warnings: dict[str, str] = {}
 
@@ -85,7 +86,7 @@ class Primary(Monitor):
         awaited = self._sync.awaited if awaited is None else awaited
         await self.write_settings(awaited)
         await self._server.reload()
-        mismatch = await verify.await_reload(self._session, self._copies, awaited)
+        mismatch = await self._settings.await_reload(awaited)
         self.trouble = mismatch and (
             f"the server ignores the agent's settings: {mismatch}. Remove that setting, or fix "
             f"the errors in: SELECT * FROM pg_file_settings"
@@ -127,7 +128,7 @@ class Primary(Monitor):
             await self._update_lists(state.applied_lsn, streaming)
         except ConfigError as error:
             self._warn("settings", error.message)
-            settings = await verify.read_settings(self._session)
+            settings = await self._settings.read()
             if self._copies == Copies.STRICT and not settings.awaited:
                 self._context.restart("commits wait for no standby")
                 self._server.signal(signal.SIGQUIT)
@@ -138,7 +139,7 @@ class Primary(Monitor):
         await self._record(state, streaming)
 
     async def _verify(self) -> None:
-        sync, settings = self._sync, await verify.read_settings(self._session)
+        sync, settings = self._sync, await self._settings.read()
         sync.bypassed([one for one in sync.awaited if slot_of(one) not in settings.awaited])
         mismatch = settings.primary_mismatch(self._copies, sync.awaited)
         if sync.applied and (problem := mismatch or verify.pending_override(self._server)):

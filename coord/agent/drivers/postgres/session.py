@@ -27,6 +27,10 @@ class Session:
         self._running: asyncio.Task[list[Any]] | None = None
         self._lock = asyncio.Lock()
 
+    @property
+    def connected(self) -> bool:
+        return self._connection is not None
+
     async def query(self, query: str, *values: object) -> list[Any]:
         """Raises Unavailable with the server's message."""
         async with self._lock:

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Iterable
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -20,12 +21,13 @@ log = logging.getLogger("coord.agent")
 NOSYNC_SUFFIX: Final = "_nosync"
 DURABLE: Final = ("on", "remote_apply", "true", "yes", "1")
 """The values of synchronous_commit with which a commit waits for the standby's disk."""
-RELOAD_POLL_S: Final = 0.01
-RELOAD_POLLS: Final = 200
+RELOAD_DELAYS_S: Final = (0, 0.01, 0.05, 0.2, 0.5, 1)
 
 EFFECTIVE: Final = """
 SELECT name, setting, coalesce(sourcefile, source) FROM pg_settings WHERE name IN
     ('synchronous_standby_names', 'synchronous_commit', 'primary_conninfo', 'primary_slot_name')"""
+LAST_RELOAD: Final = """
+SELECT pg_conf_load_time()::text, EXISTS (SELECT FROM pg_file_settings WHERE error IS NOT NULL)"""
 COMMIT_IN_FILES: Final = """
 SELECT setting, sourcefile FROM pg_file_settings WHERE lower(name) = 'synchronous_commit'
 ORDER BY seqno DESC LIMIT 1"""
@@ -94,14 +96,39 @@ async def read_settings(session: Session) -> EffectiveSettings:
     return EffectiveSettings(values, sources)
 
 
-async def await_reload(session: Session, copies: Copies, members: tuple[str, ...]) -> str:
-    """Like `primary_mismatch`, but gives the server time to read its files."""
-    for _ in range(RELOAD_POLLS):
-        mismatch = (await read_settings(session)).primary_mismatch(copies, members)
-        if not mismatch:
-            break
-        await asyncio.sleep(RELOAD_POLL_S)
-    return mismatch
+class ServerSettings:
+    """Reads the settings that a new client would get.
+
+    An idle session rereads the files only at its next query. If they have changed again by then,
+    it disagrees with the postmaster. So after a reload a new connection is asked.
+    """
+
+    def __init__(self, server: Server, session: Session) -> None:
+        self._server = server
+        self._session = session
+        self._agreed_at: str | None = None
+        """The session's load time when a new connection last had the same values."""
+
+    async def read(self) -> EffectiveSettings:
+        if not self._session.connected:
+            return await read_settings(self._session)
+        settings = await read_settings(self._session)
+        ((loaded, broken),) = await self._session.query(LAST_RELOAD)
+        if broken or loaded != self._agreed_at:
+            with suppress(CoordError), closing(Session(self._server)) as new:
+                current = await read_settings(new)
+                self._agreed_at = loaded if current.values == settings.values else None
+                return current
+        return settings
+
+    async def await_reload(self, members: tuple[str, ...]) -> str:
+        """Like `primary_mismatch`, but gives the server time to read its files."""
+        for delay in RELOAD_DELAYS_S:
+            await asyncio.sleep(delay)
+            mismatch = (await self.read()).primary_mismatch(self._server.settings.copies, members)
+            if not mismatch:
+                break
+        return mismatch
 
 
 def pending_override(server: Server) -> str:
