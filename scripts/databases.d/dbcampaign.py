@@ -57,7 +57,8 @@ class Clients:
         self._cluster = cluster
         self._numbers = count(1)
         self._stopped = threading.Event()
-        jobs = [self._watch, *(partial(self._write, host) for host in cluster.hosts)]
+        jobs: list[Callable[[], None]] = [self._watch]
+        jobs += [partial(self._write, host) for host in cluster.hosts]
         self._threads = [threading.Thread(target=job, daemon=True) for job in jobs]
 
     def start(self, primary: Host) -> None:

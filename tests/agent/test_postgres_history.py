@@ -4,11 +4,18 @@ import struct
 
 import pytest
 
-from coord.agent.drivers.postgres.timeline import diverged, lsn, read_control
+from coord.agent.drivers.history import History
+from coord.agent.drivers.postgres.timeline import lsn, read_control
 
 BRANCHES = (
     "1\t0/5000000\tno recovery target specified\n\n2\t0/7000100\tno recovery target specified\n"
 )
+
+
+def diverged(timeline, position, of_primary, branches):
+    earlier = [line for line in branches.splitlines() if line.strip()][: timeline - 1]
+    own = History.postgres(timeline, position, "\n".join(earlier))
+    return not History.postgres(of_primary, lsn("FF/0"), branches).contains(own)
 
 
 def test_a_copy_has_diverged_if_it_went_on_after_the_primary_s_timeline_left_its_own() -> None:
@@ -17,7 +24,7 @@ def test_a_copy_has_diverged_if_it_went_on_after_the_primary_s_timeline_left_its
     assert diverged(1, at + 1, 3, BRANCHES)
     assert not diverged(2, lsn("0/7000000"), 3, BRANCHES)
     assert not diverged(3, lsn("F/0"), 3, BRANCHES)
-    assert diverged(4, 0, 3, BRANCHES), "a timeline that the primary never heard of"
+    assert diverged(4, lsn("F/0"), 3, BRANCHES), "a timeline that the primary never heard of"
 
 
 def test_a_control_file_names_the_database() -> None:

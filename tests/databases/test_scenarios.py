@@ -36,9 +36,13 @@ def wait_until_refused(host):
 
 
 def set_aside(host):
-    """The copies of the database beside the data directory."""
-    name = "pg_control" if host.cluster.database == "postgres" else "t.ibd"
-    return [path for path in host.home.rglob(name) if host.data not in path.parents]
+    """Whether the table, or after a rewind the WAL with its inserts, has been kept."""
+    cluster, replaced = host.cluster, host.home / "data.coord/replaced"
+    if cluster.database != "postgres":
+        return any(replaced.rglob("t.ibd"))
+    segments = replaced.rglob("0000000" + "?" * 17)
+    dumps = (cluster.run(cluster.bin / "pg_waldump", "-r", "Heap", one).stdout for one in segments)
+    return sum(dump.count("INSERT") for dump in dumps) >= 5
 
 
 def roll_back_primary(cluster):

@@ -32,23 +32,3 @@ def merged(parts: Spans) -> Spans:
         else:
             merged.append((first, last))
     return merged
-
-
-def count(gtids: str) -> int:
-    """How many transactions there are."""
-    return sum(last - first + 1 for parts in spans(gtids).values() for first, last in parts)
-
-
-def newest(gtids: str, source: str) -> int:
-    """The source's greatest number; 0: none."""
-    return max((last for _, last in spans(gtids).get(source, ())), default=0)
-
-
-def lacks(have: str, wanted: str) -> bool:
-    """Whether something in `wanted` is not in `have`."""
-    there = spans(have)
-    return any(
-        not any(start <= first and last <= end for start, end in there.get(key, ()))
-        for key, parts in spans(wanted).items()
-        for first, last in parts
-    )

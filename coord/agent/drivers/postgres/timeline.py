@@ -46,15 +46,3 @@ def lsn(text: str) -> int:
 def switch_points(history_file: str) -> list[tuple[int, int]]:
     """Each earlier timeline and the position at which it ended, oldest first."""
     return [(int(line[1]), lsn(line[2])) for line in _BRANCH.finditer(history_file)]
-
-
-def diverged(timeline: int, position: int, of_primary: int, branches: str) -> bool:
-    """Whether a copy at this place has something that the primary never had.
-
-    `branches`: the primary's timeline history, a line for each timeline that it left behind and
-    where.
-    """
-    if timeline == of_primary:
-        return False
-    left_at = dict(switch_points(branches))
-    return timeline not in left_at or position > left_at[timeline]
