@@ -29,7 +29,7 @@ IMPOSSIBLE: Final = re.compile(
     r"|could not (?:find previous|read) WAL record at \S+: (?:invalid|incorrect|unexpected).*"
     r"|WAL ends before (?:end of online backup|consistent recovery point)"
 )
-"""The errors that no retry can fix. All others count as transient, also a failed restore_command."""
+"""The errors that no retry can fix. All others are retried, also a failed restore_command."""
 END_OF_WAL: Final = re.compile(r"invalid record length|could not find a valid record")
 PAGE_ADDRESS: Final = struct.Struct("=8xQ")
 RECORDED: Final = {
