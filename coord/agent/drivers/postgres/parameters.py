@@ -27,6 +27,10 @@ LIMITS: Final = {
 """A standby needs at least the primary's values. In pg_control's order, with built-in defaults."""
 
 DEFAULTS: Final = {
+    # PostgreSQL's defaults too. Older agents wrote them, and a server that one of those started
+    # reports an error at every reload if they disappear from its files.
+    "wal_level": "replica",
+    "hot_standby": "on",
     "max_wal_senders": "16",
     "max_replication_slots": "16",
     # pg_rewind needs this or data checksums.
