@@ -76,7 +76,7 @@ def _transactions(index: Path, file: str, offset: int) -> Iterator[Transaction]:
                 number, domain, flags = GTID.unpack_from(event, HEADER.size)
                 standalone = bool(flags & STANDALONE)
                 server = int.from_bytes(event[5:9], "little")
-                begun = Transaction(entry, start, domain, number, server)
+                begun = Transaction(path.name, start, domain, number, server)
             elif begun and (
                 kind in (XID, XA_PREPARE)
                 or (standalone and kind in (QUERY, COMPRESSED_QUERY))
