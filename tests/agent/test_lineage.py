@@ -131,6 +131,13 @@ def test_a_primary_that_reopens_does_not_confirm_its_waiting_commits():
     assert record.confirmed == RECORD.confirmed
 
 
+@pytest.mark.parametrize(("start", "expendable"), [("10", True), ("8", False)])
+def test_a_timeline_is_not_settled_by_another_with_its_number(start, expendable):
+    own = History.postgres(2, 99, f"1\t0/{start}\n")
+    primary = History.postgres(3, 99, "1\t0/10\n2\t0/20\n")
+    assert lineage.following(own, primary, Record(settled=("2",))).expendable is expendable
+
+
 def test_received_transactions_do_not_hide_an_errant_one():
     assert str(lineage.errant(gtid("0-1-10,0-2-11", "0-1-20"), RECORD)) == "0-2-11"
 

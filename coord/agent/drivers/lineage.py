@@ -242,6 +242,8 @@ def following(
         )
     if extra := own - (primary | record.confirmed):
         unacknowledged = extra.written_by(*(one for one in record.settled if one != local_writer))
+        if own.timeline and not extra.ranges.keys() <= primary.ranges.keys():
+            unacknowledged = History()  # Two promotions can choose the same timeline number.
         action = Action.REWIND if can_rewind else Action.RECLONE
         return Decision(
             action,
