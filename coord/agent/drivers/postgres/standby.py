@@ -335,6 +335,8 @@ class Standby(Monitor):
         remote = await slots.read_slots(self._remote)
         await slots.mirror_slots(self.session, local, remote, own.applied_lsn)
         wanted = any(slot.failover for slot in remote.values()) and not context.identity.nofailover
+        # Only the synchronization worker can drop the copy of a slot that the primary has dropped.
+        wanted = wanted or any(slot.synced for slot in local.values())
         wanted = wanted and await self.session.query("SHOW wal_level") == [("logical",)]
         if wanted != server.marked(SLOT_SYNC):
             server.mark(SLOT_SYNC, on=wanted)

@@ -1,0 +1,35 @@
+"""Copies of failover slots on a PostgreSQL standby."""
+
+import os
+import signal
+import time
+
+import pytest
+
+from coord.agent.drivers.postgres.standby import SLOT_SYNC, SLOTS_CYCLE_MS
+from dbcluster import wait_for
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_the_copy_of_the_last_failover_slot_is_dropped_with_it(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.options += ["wal_level=logical"]
+    cluster.bootstrap(a, b)
+    if int(a.value("SHOW server_version_num")) < 170000:
+        pytest.skip("failover slots need PostgreSQL 17")
+    a.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)")
+    advance = "SELECT pg_logical_slot_get_changes('cdc', NULL, NULL)"
+    copied = "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary"
+
+    def synchronized():
+        a.sql("SELECT pg_log_standby_snapshot()", advance)
+        return b.value(copied)
+
+    wait_for(synchronized)
+    worker = b.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'slotsync worker'")
+    os.kill(worker, signal.SIGSTOP)  # An idle worker sleeps for up to 30 s.
+    a.sql("SELECT pg_drop_replication_slot('cdc')")
+    time.sleep(2 * SLOTS_CYCLE_MS / 1000)
+    os.kill(worker, signal.SIGCONT)
+    wait_for(lambda: not b.value(copied), "the copy is dropped", timeout=20)
+    wait_for(lambda: not (b.data / SLOT_SYNC).exists())
