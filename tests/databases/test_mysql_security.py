@@ -86,3 +86,18 @@ def test_upgrading_the_agent_closes_root_on_running_servers(cluster):
     wait_for(lambda: b.count() == 3)
     assert not b.writable()
     assert [(host.data / "server.pid").read_text() for host in (a, b)] == pids
+
+
+@pytest.mark.databases(matrix=["mariadb"])
+def test_replication_stops_while_the_primary_offers_no_tls(make_cluster):
+    cluster = make_cluster(synchronous="off")
+    a, b = cluster.a, cluster.b
+    a.options = b.options = make_certificates(cluster, "tls")[1]
+    b.tables["member"]["nofailover"] = True
+    cluster.bootstrap(a, b)
+    for options, running in (([], "No"), (b.options, "Yes")):
+        a.stop()
+        a.options = options
+        a.start()
+        wait_for(a.writable)
+        wait_for(lambda want=running: b.replica_status()["Slave_IO_Running"] == want, timeout=20)

@@ -5,9 +5,12 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from pymysql.constants import CR
+
 from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Action, Decision
+from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.context import Context, Source, repeat
 from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.options import canonical
@@ -102,6 +105,12 @@ class Standby:
             source, self._waiting = await context.source(left), "there is no primary"
         except Unavailable as error:
             source, self._waiting = None, f"cannot query the primary: {error.message}"
+            no_tls = error_number(error) == CR.CR_SSL_CONNECTION_ERROR
+            if no_tls and own.replica and own.replica.receiving:
+                # MariaDB's replication thread falls back to plaintext.
+                log.error("stopping replication: %s", error.message)
+                self._term = 0
+                await self._control.execute("STOP REPLICA IO_THREAD")
         history = own.history or own.applied
         if source is None:
             self._lag = None
