@@ -115,6 +115,12 @@ class Sole:
         with suppress(OSError):
             self._take()
 
+    def server_runs(self) -> bool:
+        """False if that is unknown; `begin` then reports why."""
+        with suppress(StorageError):
+            return bool(self._server())
+        return False
+
     def _take(self) -> None:
         """Until this process is gone."""
         if self._locks:

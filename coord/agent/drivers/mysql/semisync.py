@@ -63,6 +63,11 @@ class SemisyncRole(Driver):
         self._disk_full = ""
         self._cold_start = os.path.exists(self._server.data / INIT_FILE)
         """An agent has run this data before, and others may have moved on since."""
+        if not self._cold_start and os.path.isdir(self._server.data / "mysql"):
+            self._progress = 0  # See `LineageTracker.creation_objection`.
+        if self._sole.server_runs():
+            # The first heartbeat precedes `resume`, and an objection would cost a primary its role.
+            self._cold_start, self._no_state = False, None
 
     @property
     def trouble(self) -> str:  # type: ignore[override]
