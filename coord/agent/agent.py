@@ -214,6 +214,8 @@ class Agent:
         may_start = self._driver is not None and self._held is None
         log.info("joining %s as %s", self._member.group, self._member.member)
         stopping = asyncio.create_task(stop.wait())
+        if may_start:  # From the first heartbeat on, empty members must see that this one has data.
+            self._progress = await self._role.progress()
         while not stop.is_set():
             self._report()
             joining = asyncio.create_task(self._member.__aenter__())

@@ -218,8 +218,9 @@ def failover(
 
 def _awaits_override(view: View, group: Group, owner: Session) -> bool:
     """Whether this owner may be a database that refuses to open because it could lack commits."""
-    failed = view.reports.get(owner.handle, UNHEARD).health == FAILED
-    return failed and bool(group.data) and view.state.feature_level >= LINEAGE_LEVEL
+    report = view.reports.get(owner.handle, UNHEARD)
+    database = bool(group.data) or report.replication is not None
+    return report.health == FAILED and database and view.state.feature_level >= LINEAGE_LEVEL
 
 
 def _other_slots(view: View, group: Group, slot: SlotIndex, target: Session) -> tuple[Grant, ...]:

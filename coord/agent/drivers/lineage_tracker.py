@@ -22,6 +22,8 @@ OPTIONAL_PEER_S: Final = 0.3
 """For the last answer, if the decision does not need it. That host is usually dead."""
 ANSWER_MS: Final = 15_000
 """How long an answer counts if there is no record to show that no primary has opened since."""
+RESTART_MS: Final = 5000
+"""How long a group's first primary waits for the answer of a member that has data."""
 REFRESH_MS: Final = 900
 """The least time between two writes that change only the position."""
 
@@ -65,6 +67,19 @@ class LineageTracker:
         self._record = Record()
         self._written: Record | None = None
         self._written_ms = 0
+
+    async def creation_objection(self) -> str:
+        """For an empty member of a group without a recorded database: why it must not create one.
+        Only members with data report progress."""
+        me = self._me
+        members = await self._sync_state.client.members(me.group)
+        names = [m.member for m in members if m.progress is not None and m.member != me.member]
+        if not names:
+            return ""
+        return (
+            f"it is empty, and there is an existing database on {', '.join(names)}; start the "
+            f"agent on that database's primary, or stop those agents to get a new database"
+        )
 
     # ---- on a standby ----
 
@@ -159,17 +174,23 @@ class LineageTracker:
         default = None if left.data else History()
         peers: dict[str, History | None] = dict.fromkeys(self.addresses, default)
         required = me.copies == Copies.STRICT and not me.forced
+        # One that has just refused the role is restarting its server.
+        expected = {m.member for m in members if m.progress and term and not left.data}
+        until_ms = self._clock.member_ms() + RESTART_MS
 
         async def ask(member: str) -> None:
-            if (history := await self._ask(member, left)) is not None:
-                peers[member] = history
+            while (history := await self._ask(member, left)) is None:
+                if member not in expected or self._clock.member_ms() >= until_ms:
+                    return
+                await asyncio.sleep(OPTIONAL_PEER_S)
+            peers[member] = history
 
         asked = [m for m, at in self.addresses.items() if at and (required or m not in without)]
         tasks = {asyncio.create_task(ask(m)) for m in asked if m in left.heirs or not left.heirs}
         try:
             while tasks:
                 waits = lineage.promotion(me, record, peers).action is Action.WAIT
-                timeout = None if waits or len(tasks) > 1 else OPTIONAL_PEER_S
+                timeout = None if waits or expected or len(tasks) > 1 else OPTIONAL_PEER_S
                 done, tasks = await asyncio.wait(
                     tasks, timeout=timeout, return_when=asyncio.FIRST_COMPLETED
                 )

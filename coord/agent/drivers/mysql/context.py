@@ -53,6 +53,17 @@ class Context:
             log.warning("not promotable: %s", reason)
         self.objection = reason
 
+    def unmanaged_source(self, own: ServerState, left: Left) -> str:
+        """An objection for a replica that is adopted before its source, which may be writable or
+        ahead. Not with older nodes, which cannot report an operator's override."""
+        if left.data or not left.has_lineage or own.replica is None:
+            return ""
+        return (
+            f"it is a replica of {own.replica.source}, which coord does not manage yet; start the "
+            f"agent there, or stop that server and run: "
+            f"coordctl failover {self.group} --to {self.member}"
+        )
+
     async def _read_peer(self, address: str) -> History | None:
         state = self.peer_states[address] = await self.control.read(address)
         return state.history

@@ -23,6 +23,11 @@ async def catch_up(context: Context, term: int) -> None:
     """Return when the server has applied every acknowledged commit, or an operator has accepted
     the loss. Otherwise set the objection and raise RetryLater."""
     tracker = context.tracker
+    if not tracker.verified:
+        left = await context.sync_state.look()
+        why = context.unmanaged_source(await context.control.read(), left)
+        if why and not (left.forced and left.owner_term == term):
+            _refuse(context, why)
     failed: dict[str, str] = {}
     while True:
         decision = await tracker.promotion(await _drain(context, term), term, without=failed)

@@ -114,7 +114,8 @@ class Standby:
         history = own.history or own.applied
         if source is None:
             self._lag = None
-            context.object(self._defect(own) or await context.tracker.objection(history))
+            objection = self._defect(own) or context.unmanaged_source(own, left)
+            context.object(objection or await context.tracker.objection(history))
             return
         self._source, self._waiting = source, ""
         self._lag = max(0, source.state.applied.progress - own.applied.progress)

@@ -66,14 +66,26 @@ class Startup:
         if left.data and (self._foreign(left) or not self._has_data()):
             context.object(self._foreign(left) or "it has no complete copy of its group's data")
             raise RetryLater(context.objection)
-        context.object("")
-        if not server.name():
+        if server.name():
+            context.object("")
+        else:
+            await self._require_no_database()
             name = await server.create()
+            await self._require_no_database()  # A member may have joined meanwhile.
             try:
                 await context.sync_state.name(station.slot, station.term, name, (context.member,))
             except (Unavailable, OutcomeUnknown) as error:
                 raise RetryLater(error.message) from None
             await server.finish_creation(name)
+
+    async def _require_no_database(self) -> None:
+        context = self._context
+        try:
+            context.object(await context.tracker.creation_objection())
+        except Unavailable as error:
+            raise RetryLater(error.message) from None
+        if context.objection:
+            raise RetryLater(context.objection)
 
     async def for_standby(self) -> None:
         """Existing data is started even if cloning fails: a successor may have to query it."""
@@ -83,6 +95,8 @@ class Startup:
             try:
                 async with asyncio.timeout(COORDINATOR_TIMEOUT_S if self._has_data() else None):
                     left = await self._look()
+                    if not left.data and not server.name():
+                        context.object(await context.tracker.creation_objection())
             except (Unavailable, TimeoutError):
                 left = Left("", ())
             foreign = self._foreign(left)

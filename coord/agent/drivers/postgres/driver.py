@@ -72,7 +72,7 @@ class PostgresRole(Driver):
     ) -> None:
         """`hooks` run after the server has changed its role, for example to move an address."""
         self._hooks = hooks
-        self._server = server = Server(settings, identity.id, processes)
+        self._server = server = Server(settings, identity.id)
         self._cloner = Cloner(server, identity.id, processes)
         self._sole = Sole(settings.data, PID_FILE)
         self._sync_state = SyncState(identity, clock)
@@ -91,6 +91,10 @@ class PostgresRole(Driver):
         """Why the last promotion was refused. It holds until the next comparison."""
         self._must_compare = False
         self._resuming: asyncio.Task[None] | None = None
+        self._unadopted: Control | None = None
+        """Data that no agent has run yet, until the group is known to have a database."""
+        with suppress(StorageError, OSError):  # `prepare` reports it.
+            self._unadopted = None if server.marked(MANAGED_CONF) else server.control()
 
     async def _read_peer(self, address: str) -> History | None:
         return await eligibility.read_peer(self._context, address)
@@ -115,7 +119,9 @@ class PostgresRole(Driver):
         return replace(status, detail=status.detail or self._health.warning)
 
     async def progress(self) -> int | None:
-        return self._monitor.progress if self._monitor else None
+        if self._monitor and self._monitor.progress is not None:
+            return self._monitor.progress
+        return self._unadopted.checkpoint if self._unadopted else None
 
     async def startup_progress(self) -> object:
         self._recovery.advanced()
@@ -156,6 +162,7 @@ class PostgresRole(Driver):
 
     async def _check_data(self, left: Left | None) -> Control | None:
         if left and left.data:
+            self._unadopted = None
             await self._finish_creation(left.data)
             if why := eligibility.foreign_data(self._context, left):
                 raise StorageError(why, directory=self._server.data)
@@ -181,8 +188,10 @@ class PostgresRole(Driver):
                 directory=server.data,
             )
         if control is None:
+            await self._require_no_database()
             log.info("making a new database in %s", server.data)
             control, own = await self._cloner.create(), History()
+            await self._require_no_database()  # A member may have joined meanwhile.
         elif await self._may_skip_recovery(station, control, left):
             own = rejoin.stored_history(server, control.timeline, control.checkpoint)
         elif isinstance(last, Standby) and last.stalled and server.marked(REWIND):
@@ -203,13 +212,22 @@ class PostgresRole(Driver):
         await primary.write_settings()
         self._monitor = primary
 
+    async def _require_no_database(self) -> None:
+        with _retried():
+            if why := await self._lineage.creation_objection():
+                raise StorageError(why, directory=self._server.data)
+
     async def _may_skip_recovery(self, station: Station, control: Control, left: Left) -> bool:
         """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
         server = self._server
         if server.is_copy or server.marked(REWIND) or (self._monitor and self._monitor.trouble):
             return False
-        if not left.data or eligibility.upgraded(server, left):
+        if eligibility.upgraded(server, left):
             return True
+        if not left.data:  # It may be a former primary: no member may be on a newer timeline.
+            own = History.postgres(control.timeline, rejoin.END_OF_WAL)
+            with _retried():
+                return not (await self._lineage.promotion(own, station.term)).reason
         if not control.clean or left.record.primary != station.member:
             return False
         end = control.checkpoint + CHECKPOINT_RECORD_BYTES
@@ -235,6 +253,8 @@ class PostgresRole(Driver):
         if control is None:
             reason = "coord-agent reinit was requested" if reinit else "it has no data yet"
             if left is not None:
+                if not left.data:
+                    await self._require_no_database()
                 self._trouble = reason if left.data else ""
             with _retried():
                 source = await rejoin.find_source(context, SOURCE_TIMEOUT_S, wait=True)
@@ -301,9 +321,12 @@ class PostgresRole(Driver):
                 server.mark(FIRST, on=False)
         elif turn == Turn.DEMOTE:
             await self._demote()
-        elif isinstance(self._monitor, Standby) and station.primary not in ("", station.member):
-            with _retried():
-                await self._monitor.follow(station.primary_address)
+        elif isinstance(self._monitor, Standby):
+            # The owner may refuse to open. The monitor redirects an adopted standby once it has.
+            other = station.primary not in ("", station.member)
+            if other and not server.keeps_upstream:
+                with _retried():
+                    await self._monitor.follow(station.primary_address)
         if turn in self._hooks.turns:
             await self._hooks.tell(turn, station)
 

@@ -24,7 +24,6 @@ from coord.agent.drivers.postgres.files import remove_file, write_file
 from coord.agent.drivers.postgres.parameters import LIMITS, RECOVERY_TARGETS
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.postgres.timeline import Control, read_control
-from coord.agent.processes import Processes
 from coord.errors import CoordError, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -84,7 +83,7 @@ def startup_problems(settings: Postgres) -> list[str]:
 class Server:
     """Methods raise CoordError. Addresses are host:port."""
 
-    def __init__(self, settings: Postgres, member: str, processes: Processes) -> None:
+    def __init__(self, settings: Postgres, member: str) -> None:
         self.settings = settings
         self.data = settings.data
         self.runtime_options: dict[str, str] = {}

@@ -235,7 +235,9 @@ class Standby(Monitor):
                 self._restart(f"it needs WAL from {owner.member}")
             return None
         own = await read_state(self.session)
-        upstream = self._upstream = await self._read_primary(owner.address) if owner else None
+        # Without a recorded database, a writable server at that address is not the agent's.
+        upstream = await self._read_primary(owner.address) if owner and left.data else None
+        self._upstream = upstream
         if upstream is None:
             objection = await self._find_objection(left)
             if objection and objection != self._objection:
