@@ -51,15 +51,15 @@ class SyncState:
         self._chance = SystemChance()
         self._tried: tuple[object, str] = (None, "")
         """What was said last without an answer, and its request id."""
-        papers = {"tls": identity.tls, "token": identity.token or None}
+        credentials = {"tls": identity.tls, "token": identity.token or None}
         self._nodes = Nodes(
             identity.endpoints,
             clock=clock,
             chance=self._chance,
             options=OPTIONS,
-            **papers,  # type: ignore[arg-type]
+            **credentials,  # type: ignore[arg-type]
         )
-        self.client = Client(identity.endpoints, clock=clock, **papers)  # type: ignore[arg-type]
+        self.client = Client(identity.endpoints, clock=clock, **credentials)  # type: ignore[arg-type]
 
     async def look(self) -> Left:
         """What was said last, as a majority has it."""

@@ -1,5 +1,8 @@
 """A MySQL server. It is cloned by the clone plugin."""
 
+import asyncio
+import logging
+import shutil
 from pathlib import Path
 from typing import Final
 
@@ -8,7 +11,15 @@ from coord.agent.drivers.mysql.connections import split_address
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner, Staging
 from coord.agent.drivers.mysql.semisync_server import Server
+from coord.errors import Unavailable
 
+log = logging.getLogger("coord.agent")
+
+CLONE_ATTEMPTS: Final = 20
+RETRY_S: Final = 1.0
+DONOR_ERRORS: Final = frozenset({1158, 1159, 1160, 1161, 3862})
+"""The donor or the connection to it failed. A `strict` primary whose commits wait for a standby
+restarts once, so that its first standby can be cloned."""
 BEHIND: Final = "coord.behind"
 """Marks a member that was not the last primary."""
 CLOSED: Final = "coord.closed"
@@ -28,25 +39,34 @@ class MysqlProvisioner(Provisioner):
 
     async def _copy(self, staging: Staging, source: str) -> None:
         """Only a running server can request a clone, so an empty one is started for it."""
-        settings, recipient = self._settings, staging.scratch / "recipient"
-        host, port = split_address(source)
+        recipient = staging.scratch / "recipient"
         await self._initialize(staging, recipient)
         async with self._temporary_server(staging, recipient, "--skip-log-bin") as socket:
-            staging.data.rmdir()
-            await self._query(
-                socket,
-                f"SET GLOBAL clone_valid_donor_list = {quoted(f'{host}:{port}')}",
-                *(
-                    [f"SET GLOBAL clone_ssl_ca = {quoted(str(ca))}"]
-                    if (ca := settings.tls_ca)
-                    else []
-                ),
-                f"CLONE INSTANCE FROM {quoted(settings.role)}@{quoted(host)}:{port} "
-                f"IDENTIFIED BY {quoted(settings.password)} "
-                f"DATA DIRECTORY = {quoted(str(staging.data))}"
-                + (" REQUIRE SSL" if settings.tls else ""),
-                timeout_s=None,
-            )
+            for attempts_left in reversed(range(CLONE_ATTEMPTS)):
+                try:
+                    await self._clone_instance(staging, socket, source)
+                    break
+                except Unavailable as error:
+                    if not attempts_left or int(error.facts.get("errno", 0)) not in DONOR_ERRORS:
+                        raise
+                    log.warning("the clone failed and is retried: %s", error.message)
+                await asyncio.sleep(RETRY_S)
+
+    async def _clone_instance(self, staging: Staging, socket: str, source: str) -> None:
+        settings = self._settings
+        host, port = split_address(source)
+        # The target must not exist. It holds at most what an earlier attempt copied.
+        await asyncio.to_thread(shutil.rmtree, staging.data, ignore_errors=True)
+        await self._query(
+            socket,
+            f"SET GLOBAL clone_valid_donor_list = {quoted(f'{host}:{port}')}",
+            *([f"SET GLOBAL clone_ssl_ca = {quoted(str(ca))}"] if (ca := settings.tls_ca) else []),
+            f"CLONE INSTANCE FROM {quoted(settings.role)}@{quoted(host)}:{port} "
+            f"IDENTIFIED BY {quoted(settings.password)} "
+            f"DATA DIRECTORY = {quoted(str(staging.data))}"
+            + (" REQUIRE SSL" if settings.tls else ""),
+            timeout_s=None,
+        )
 
     async def _reset_replication(self, staging: Staging, socket: str) -> None:
         # The shutdown that follows saves the GTIDs of the binary log in mysql.gtid_executed.
