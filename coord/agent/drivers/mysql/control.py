@@ -64,6 +64,11 @@ class Control(ABC):
     async def begin_term(self, term: int) -> None:
         """Write what a new primary's binary log must have before its standbys connect."""
 
+    @abstractmethod
+    async def avoid_lost_gtids(self, term: int, recorded: History) -> bool:
+        """Ensure that no new transaction gets the GTID of one that a restore has removed from this
+        copy. `recorded`: the last primary's position. False: restart the server and call again."""
+
     async def execute(self, *statements: str) -> None:
         """Run statements in the order of the calls. A cancelled call continues on the server, and
         must not take effect after those of the member's next role."""

@@ -11,22 +11,27 @@ import re
 from typing import ClassVar, Final
 
 from coord.agent.drivers.history import History
+from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, SEMISYNC_STATUS, Control, Variables
 from coord.agent.drivers.mysql.mariadb_server import MariadbServer
 from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.options import quoted
+from coord.agent.drivers.mysql.promotion import INTERNAL_USERS
 from coord.agent.drivers.mysql.relay_logs import unapplied
 from coord.agent.drivers.mysql.semisync import SemisyncRole
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_status
 from coord.agent.processes import Processes
 from coord.agent.roles import HookRole
 from coord.agent.settings import Identity
-from coord.errors import StorageError
+from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 from coord.system import SystemChance
 
 log = logging.getLogger("coord.agent")
 
+SEQUENCE_GAP: Final = 10**9
+"""More transactions than a primary can have written since it last recorded its position."""
+UNKNOWN_THREAD: Final = 1094
 VARIABLES: Final = (
     "SELECT CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied, "
     "@@GLOBAL.server_id AS writer, @@read_only AS read_only, @@rpl_semi_sync_slave_enabled AS acks"
@@ -105,7 +110,7 @@ class MariadbControl(Control):
 
     async def _change_server_id(self) -> None:
         """Until the next start."""
-        log.info("changing server_id to apply transactions that this server once wrote")
+        log.info("changing server_id: this copy may lack transactions that it once wrote")
         await self.enforce({"server_id": 1 << 30 | int.from_bytes(SystemChance().token(3), "big")})
 
     async def start_applier(self) -> ServerState:
@@ -146,6 +151,31 @@ class MariadbControl(Control):
     async def _seek(self, file: str, offset: int, *then: str) -> None:
         place = f"RELAY_LOG_FILE = {quoted(file)}, RELAY_LOG_POS = {offset}"
         await self.execute(f"CHANGE MASTER TO MASTER_USE_GTID = no, {place}", *then)
+
+    async def avoid_lost_gtids(self, term: int, recorded: History) -> bool:
+        """A new server id shows other agents where the histories fork. The old one returns at the
+        next start, so sequence numbers are skipped too: the server refuses a replica whose
+        position is in the gap."""
+        await self._change_server_id()
+        await self._disconnect_clients()  # A session keeps the server id that it started with.
+        (row,) = await self.server.ask("SELECT @@gtid_domain_id AS domain")
+        used = {str(row["domain"]): 0} | _sequence_numbers((await self.read()).applied | recorded)
+        for domain, number in used.items():
+            await self.execute(
+                f"SET gtid_domain_id = {domain}",
+                f"SET gtid_seq_no = {number + SEQUENCE_GAP}",
+                "FLUSH PRIVILEGES",
+            )
+        return True
+
+    async def _disconnect_clients(self) -> None:
+        for session in await self.server.ask("SHOW PROCESSLIST"):
+            if session["User"] not in INTERNAL_USERS and "Binlog" not in session["Command"]:
+                try:
+                    await self.execute(f"KILL {session['Id']}")
+                except Unavailable as error:
+                    if error_number(error) != UNKNOWN_THREAD:
+                        raise
 
     async def begin_term(self, term: int) -> None:
         if not (await self.read()).applied:

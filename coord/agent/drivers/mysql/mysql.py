@@ -37,6 +37,8 @@ from coord.system import SystemChance
 
 MARKERS: Final = "00000000-0000-0000-0000-00000000c00d"
 """Takes the place of a server's UUID in the GTIDs of term markers."""
+UUID_FILE: Final = "auto.cnf"
+"""A server that starts without it generates a new UUID."""
 AT_END: Final = "has read all relay log"
 COMMITTING: Final = "SELECT @@GLOBAL.gtid_owned AS gtids"
 VARIABLES: Final = (
@@ -56,6 +58,8 @@ class MysqlControl(Control):
     replica_word = "replica"
     required: ClassVar[Variables] = {}
     commits_block_clones = True
+    _old_uuid: tuple[int, str] = (0, "")
+    """The last term that needed a new server UUID, and the UUID before."""
 
     async def read(self, place: str = "") -> ServerState:
         # gtid_executed comes after the sets from which transactions move into it.
@@ -130,6 +134,14 @@ class MysqlControl(Control):
                 f"it cannot apply what it had received: {error.message}", directory=self.server.data
             ) from None
         return await self.read()
+
+    async def avoid_lost_gtids(self, term: int, recorded: History) -> bool:
+        uuid = (await self.read()).writer
+        if self._old_uuid[0] == term and self._old_uuid[1] != uuid:
+            return True
+        self._old_uuid = (term, uuid)
+        self.server.mark(UUID_FILE, on=False)
+        return False
 
     async def begin_term(self, term: int) -> None:
         await self.execute(f"SET gtid_next = '{MARKERS}:{term}'", "BEGIN", "COMMIT")

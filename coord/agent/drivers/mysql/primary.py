@@ -21,7 +21,7 @@ from coord.agent.drivers.mysql.promotable import Promotable, eligible
 from coord.agent.drivers.mysql.semisync_server import FIRST
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.sync_state import Left
-from coord.agent.roles import Station
+from coord.agent.roles import RetryLater, Station
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")
@@ -64,10 +64,24 @@ class Primary:
         await control.enforce({control.wait_variable: 0})
         if server.marked(FIRST):
             await self._run_first_sql()
+        left = await self._context.sync_state.look()
+        if left.forced and left.owner_term == self._station.term != left.record.term:
+            await self._avoid_lost_gtids(left.record.position)
         await control.begin_term(self._station.term)
-        await self._record(await self._context.sync_state.look(), resumed=False)
+        await self._record(left, resumed=False)
         server.mark(BEHIND, on=False)
         await self._verify()
+
+    async def _avoid_lost_gtids(self, recorded: History) -> None:
+        """A forced copy may be a snapshot. If it wrote other transactions under the GTIDs that it
+        has lost, a member that has the original ones would seem to match it."""
+        own = await self._control.read()
+        if self._context.tracker.verified and own.applied.contains(recorded.written_by(own.writer)):
+            return
+        if not await self._control.avoid_lost_gtids(self._station.term, recorded):
+            reason = "it may have been restored, and needs a new server UUID"
+            self._context.restart(reason)
+            raise RetryLater(reason)
 
     async def _run_first_sql(self) -> None:
         if (file := self._context.settings.first_sql) is not None:
