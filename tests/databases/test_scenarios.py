@@ -83,6 +83,19 @@ def test_an_old_snapshot_waits_for_the_current_copy(cluster):
     wait_for_rows(21, cluster.a, cluster.b)
 
 
+@pytest.mark.databases(matrix=["mariadb"])
+def test_no_session_keeps_the_server_id_of_a_restored_copy(cluster):
+    """Its commits would count as errant at the next failover."""
+    roll_back_primary(cluster)
+    with cluster.a.connect() as pooled, pooled.cursor() as cursor:
+        old_id = cluster.a.value("SELECT @@global.server_id")
+        reboot(cluster.b)
+        wait_for_rows(21, cluster.a)
+        assert cluster.a.value("SELECT @@global.server_id") != old_id
+        with pytest.raises(SQL_ERRORS):
+            cursor.execute("SELECT @@server_id")
+
+
 @pytest.mark.matrix
 def test_an_operator_can_promote_a_snapshot_and_the_newer_copy_is_kept(cluster):
     roll_back_primary(cluster)

@@ -112,6 +112,7 @@ class MariadbControl(Control):
         """Until the next start."""
         log.info("changing server_id: this copy may lack transactions that it once wrote")
         await self.enforce({"server_id": 1 << 30 | int.from_bytes(SystemChance().token(3), "big")})
+        await self._disconnect_clients()  # A session keeps the server id that it started with.
 
     async def start_applier(self) -> ServerState:
         state = await self.read()
@@ -157,7 +158,6 @@ class MariadbControl(Control):
         next start, so sequence numbers are skipped too: the server refuses a replica whose
         position is in the gap."""
         await self._change_server_id()
-        await self._disconnect_clients()  # A session keeps the server id that it started with.
         (row,) = await self.server.ask("SELECT @@gtid_domain_id AS domain")
         used = {str(row["domain"]): 0} | _sequence_numbers((await self.read()).applied | recorded)
         for domain, number in used.items():
