@@ -128,7 +128,7 @@ class MariaPayer:
         self.acknowledged: set[int] = set()
         self._trio = trio
         self._over = False
-        self._paying = asyncio.create_task(asyncio.to_thread(self._pay))
+        self._paying = asyncio.create_task(self._run())
 
     async def more(self) -> None:
         """Returns when something more was paid."""
@@ -146,6 +146,12 @@ class MariaPayer:
         primary = await self._trio.primary()
         known = await asyncio.to_thread(self._trio.ask, primary, "SELECT id FROM shop.payments")
         return self.acknowledged - {int(str(row[0])) for row in known}
+
+    async def _run(self) -> None:
+        try:
+            await asyncio.to_thread(self._pay)
+        finally:
+            self._over = True  # Cancelling the task does not stop the thread.
 
     def _pay(self) -> None:
         number = 0
