@@ -260,7 +260,7 @@ def test_every_example_of_coordctl_runs(site, postgres, redis_client):  # noqa: 
 
 def test_every_example_of_coord_agent_runs(site):
     lines = re.findall(r"(?m)^ +(coord-agent .*?)  ", run("coord-agent --help"))
-    (with_program, from_file, check, status, reload) = lines
+    (with_program, from_file, check, status, reload, reinit) = lines
     config = '[agent]\nstate = "agent"\n'
     member = '[member]\ngroup = "payments"\nid = "gateway-1"\n'
     member += f"endpoints = {json.dumps(site.cluster.endpoints)}\n"
@@ -274,6 +274,9 @@ def test_every_example_of_coord_agent_runs(site):
             if process:
                 run(check)
                 run(reload)
+                code, output = invoke(reinit)  # tests/databases runs it on a database.
+                assert code != 0
+                assert "name one member with a database" in output
         finally:
             agent.terminate()
             agent.wait(TIMEOUT_S)
