@@ -47,6 +47,12 @@ LABELS_MAX: Final = 32
 WEIGHT_MAX: Final = 10_000
 """A hundred times the default: more only means that the others should have none."""
 LONGEST_MS: Final = 10 * 365 * 24 * 3600 * 1000
+LATEST_MS: Final = 253_402_128_000_000
+"""9999-12-30: in every time zone it has a date that JSON and `datetime` can show."""
+DURATION_MAX_MS: Final = 315_576_000_000_000
+"""10,000 years: the range of a protobuf Duration."""
+NUMBER_MAX: Final = (1 << 63) - 1
+"""The largest number that the stored formats hold."""
 SESSION_ID_BYTES: Final = 16
 
 _DURATIONS: Final = {
@@ -72,11 +78,14 @@ _CHOICES: Final = {
 
 
 def length(ms: float) -> Duration:
+    """Clamped like `moment`."""
+    ms = max(-DURATION_MAX_MS, min(ms, DURATION_MAX_MS))
     return Duration(seconds=int(ms // 1000), nanos=int(ms % 1000 * 1_000_000))
 
 
 def moment(at_ms: int) -> Timestamp:
-    """`at_ms`: since 1970, UTC."""
+    """`at_ms`: since 1970, UTC. Clamped: earlier versions stored times that JSON cannot show."""
+    at_ms = max(0, min(at_ms, LATEST_MS))
     return Timestamp(seconds=at_ms // 1000, nanos=at_ms % 1000 * 1_000_000)
 
 

@@ -1,0 +1,120 @@
+"""Limits on the fields of every API request, checked before any work is done for it.
+
+The check follows the message's descriptor, so a new field gets the default limit of its type. A new
+repeated field is refused until it is listed here. Rules that need the cluster's state, and the
+meaning of a value, are left to the handlers.
+"""
+
+from typing import Any, Final
+
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from coord.core.operators import SLOTS_MAX
+from coord.errors import InvalidArgument
+from coord.wire.api import LABELS_MAX, LATEST_MS, NUMBER_MAX, TEXT_MAX
+
+HEIRS_MAX: Final = 100
+LINEAGE_MAX_BYTES: Final = 256 << 10
+OPEN_MAX_BYTES: Final = 64 << 10
+"""The largest valid Open, with four bytes for every character, has 35 KiB."""
+BYTES_MAX: Final = 1024
+DURATION_MAX_S: Final = 1000 * 365 * 24 * 3600
+"""Added to the present time, it stays far below the last year that JSON can show."""
+_NANOS_PER_S: Final = 1_000_000_000
+
+_ENTRIES_MAX: Final = {
+    "Open.labels": LABELS_MAX,
+    "Beat.taken": SLOTS_MAX,
+    "Released.slot_terms": SLOTS_MAX,
+    "HeirsRequest.heirs": HEIRS_MAX,
+    "Lineage.settled": 10_000,
+    "Appointment.within": 32,
+    "Appointment.blocked": 32,
+}
+_CHARACTERS_MAX: Final = {
+    "ExplainRequest.what_if": TEXT_MAX + len("lose region "),
+    "GroupSpec.probe": TEXT_MAX + len("http:"),
+}
+_MESSAGE_BYTES_MAX: Final = {
+    "SessionRequest.open": OPEN_MAX_BYTES,
+    "HeirsRequest.lineage": LINEAGE_MAX_BYTES,
+}
+_ANY_VALUE: Final = frozenset(
+    {
+        # An error here would end the stream for all of its members. They get an OpenFailed.
+        "SessionRequest.open",
+        # Checked in `beats`, which corrects what it can: a bad status must not cost a lease.
+        "SessionRequest.beats",
+        "Beat.health",
+        "Beat.detail",
+        "Beat.replication",
+        # Checked in `beats`, once the caller is known to own a session of so large a group.
+        "Beat.taken",
+        "Released.slot_terms",
+        # Checked by `opening_from`.
+        "Open.labels",
+        # Opaque to the node.
+        "Lineage.writer",
+        "Lineage.position",
+        "Lineage.confirmed",
+        "Lineage.settled",
+        # Only hashed or compared.
+        "GetPrimaryRequest.key",
+        "CheckTermRequest.term",
+        "Beat.roles_mark",
+        # May be negative.
+        "Open.priority",
+    }
+)
+
+
+def validate_request(request: Message) -> None:
+    """Raises InvalidArgument, with the field's name as the fact `field`."""
+    prefix = f"{request.DESCRIPTOR.name}."
+    value: Any
+    for field, value in request.ListFields():
+        key = prefix + field.name
+        if field.is_repeated and len(value) > (most := _ENTRIES_MAX.get(key, 0)):
+            raise _invalid(field, f"at most {most} entries, not {len(value)}")
+        if key in _MESSAGE_BYTES_MAX and value.ByteSize() > (most := _MESSAGE_BYTES_MAX[key]):
+            raise _invalid(field, f"at most {most} bytes, not {value.ByteSize()}")
+        if key not in _ANY_VALUE:
+            for item in value if field.is_repeated else (value,):
+                _check_value(key, field, item)
+
+
+def _check_value(key: str, field: Any, value: Any) -> None:
+    if isinstance(value, str):
+        most = _CHARACTERS_MAX.get(key, TEXT_MAX)
+        if len(value) > most or not value.isprintable():
+            raise _invalid(
+                field,
+                f"at most {most} printable characters on one line, not {len(value)} characters "
+                f"starting {value[:20]!r}",
+            )
+    elif isinstance(value, bytes):
+        if len(value) > BYTES_MAX:
+            raise _invalid(field, f"at most {BYTES_MAX} bytes, not {len(value)}")
+    elif isinstance(value, Duration):
+        _check_time(field, value, DURATION_MAX_S, "a duration from 0 to 1000 years")
+    elif isinstance(value, Timestamp):
+        _check_time(field, value, LATEST_MS // 1000, "a time from 1970 to 9999-12-30")
+    elif isinstance(value, Message):
+        validate_request(value)
+    elif field.type == FieldDescriptor.TYPE_ENUM:
+        if value not in field.enum_type.values_by_number:
+            raise _invalid(field, f"{value} is unknown to this node; is the client newer?")
+    elif not 0 <= value <= NUMBER_MAX:
+        raise _invalid(field, f"0 to {NUMBER_MAX}, not {value}")
+
+
+def _check_time(field: Any, value: Duration | Timestamp, most_s: int, allowed: str) -> None:
+    if not (0 <= value.seconds <= most_s and 0 <= value.nanos < _NANOS_PER_S):
+        raise _invalid(field, f"{allowed}, not {value.seconds} s and {value.nanos} ns")
+
+
+def _invalid(field: Any, problem: str) -> InvalidArgument:
+    return InvalidArgument(f"{field.name}: {problem}", field=field.name)
