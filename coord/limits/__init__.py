@@ -1,0 +1,7 @@
+"""Admission control: bounds on what clients can take from a node.
+
+A node runs Raft, lease renewals and all its ports on one event loop, in one process. A client that
+blocks the loop, or uses up descriptors or memory, can therefore make a healthy primary lose its
+lease. `scheduler` bounds event loop time, `descriptors` and `listener` bound connections, and
+`logs` bounds the log lines that a client can cause. docs/limits.md lists every limit.
+"""
