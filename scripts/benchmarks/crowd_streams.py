@@ -1,22 +1,24 @@
 """Members of coord that only heartbeat, some or all of them on each connection.
 
-Arguments: see `lean.gather`.
+Arguments: see `crowd_connections.gather`.
 """
 
 import time
 from collections.abc import Sequence
 from typing import Any
 
+import grpc.aio
 import uvloop
 
 from coord.api.v1 import member_pb2
-from lean import Crowd, LeanStream, gather
+from crowd_connections import Crowd, gather
+from grpc_client import GrpcConnection
 
 GROUP_SIZE = 100
 """Members of a group: more would be unusual."""
 
 
-class Stream(LeanStream):
+class Stream(GrpcConnection):
     path = "/coord.api.v1.MemberService/Session"
 
     def __init__(self, crowd: Crowd, numbers: Sequence[int]) -> None:
@@ -25,19 +27,18 @@ class Stream(LeanStream):
         self._sequence = 0
         self._sent: dict[int, float] = {}
 
-    def began(self) -> None:
-        super().began()
+    async def join(self, channel: grpc.aio.Channel) -> None:
         for number in self.numbers:
-            self._join(f"group-{number // GROUP_SIZE}", f"member-{number}")
+            self._open(f"group-{number // GROUP_SIZE}", f"member-{number}")
 
-    def _join(self, group: str, name: str) -> None:
+    def _open(self, group: str, name: str) -> None:
         self._ask(open=member_pb2.Open(group=group, member=name, request_id=name))
 
     def _ask(self, **kind: Any) -> None:
-        if not self.transport.is_closing():
-            self.say(member_pb2.SessionRequest(**kind).SerializeToString())
+        if not self.lost:
+            self.send(member_pb2.SessionRequest(**kind).SerializeToString())
 
-    def heard(self, message: bytes) -> None:
+    def handle(self, message: bytes) -> None:
         response = member_pb2.SessionResponse.FromString(message)
         match response.WhichOneof("kind"):
             case "acks":
@@ -54,7 +55,7 @@ class Stream(LeanStream):
             case "open_failed":
                 # Too many at once for the nodes: the same wish again.
                 failed = response.open_failed
-                self.loop.call_later(1.0, self._join, failed.group, failed.member)
+                self.loop.call_later(1.0, self._open, failed.group, failed.member)
 
     def beat(self) -> None:
         self._sequence += 1

@@ -1,82 +1,72 @@
 """Leases of etcd that are only renewed, some or all of them on each connection.
 
-Arguments: see `lean.gather`.
+Arguments: see `crowd_connections.gather`.
 """
 
 import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from math import ceil
+from typing import Any
 
+import grpc.aio
 import uvloop
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from coord.server.outbox import varint
-from lean import Crowd, LeanStream, gather
+from crowd_connections import Crowd, gather
+from grpc_client import GrpcConnection
 
 
-class Stream(LeanStream):
+def define_message(name: str, **fields: int) -> Any:
+    """Returns a message class with int64 fields of these numbers. (aetcd, which has etcd's
+    messages, is not installed in this environment.)"""
+    file = descriptor_pb2.FileDescriptorProto(name=f"{name}.proto", syntax="proto3")
+    message = file.message_type.add(name=name)
+    for field, number in fields.items():
+        message.field.add(name=field, number=number, type="TYPE_INT64", label="LABEL_OPTIONAL")
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
+
+
+GrantRequest = define_message("LeaseGrantRequest", TTL=1, ID=2)
+KeepAliveRequest = define_message("LeaseKeepAliveRequest", ID=1)
+KeepAliveResponse = define_message("LeaseKeepAliveResponse", ID=2, TTL=3)
+
+
+class Stream(GrpcConnection):
     path = "/etcdserverpb.Lease/LeaseKeepAlive"
 
     def __init__(self, crowd: Crowd, numbers: Sequence[int]) -> None:
         super().__init__(crowd, numbers)
-        self._leases: list[bytes] = []
+        self._renewals: list[bytes] = []
         self._known: set[int] = set()
         """Leases that were renewed. Before, the leader may deny one that a follower granted."""
         self._sent: deque[float] = deque()
-        """When each answer that is still to come was asked for: they come in order."""
+        """When each unanswered renewal was sent: replies come in order."""
 
-    def began(self) -> None:
-        super().began()
-        self._join()
+    async def join(self, channel: grpc.aio.Channel) -> None:
+        grant: Any = channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
+        for number in self.numbers:
+            request = GrantRequest(TTL=ceil(self.crowd.lease_s), ID=number + 1)
+            await grant(request.SerializeToString())
+            self._renewals.append(KeepAliveRequest(ID=request.ID).SerializeToString())
+            self.opened()
 
-    def _join(self) -> None:
-        self._wanted = varint(self.numbers[len(self._leases)] + 1)
-        lease = b"\x08" + varint(ceil(self.crowd.lease_s)) + b"\x10" + self._wanted
-        self.call("/etcdserverpb.Lease/LeaseGrant", lease)
-
-    def answered(self) -> None:
-        self._leases.append(b"\x08" + self._wanted)
-        self.opened()
-        if len(self._leases) < len(self.numbers):
-            self._join()
-
-    def heard(self, message: bytes) -> None:
-        answer, sent_s = dict(fields(message)), self._sent.popleft()
-        lease, ttl_s = answer[2], answer.get(3)
-        if ttl_s:
-            self._known.add(lease)
+    def handle(self, message: bytes) -> None:
+        reply, sent_s = KeepAliveResponse.FromString(message), self._sent.popleft()
+        if reply.TTL > 0:
+            self._known.add(reply.ID)
             self.crowd.acks += 1
             self.renewed(sent_s)
-        elif lease in self._known:
+        elif reply.ID in self._known:
             self.lose("expired")
 
     def beat(self) -> None:
-        # A message each, there is none for several; but all in one go.
-        self._sent.extend([time.monotonic()] * len(self._leases))
-        self.say(*self._leases)
-
-
-def fields(message: bytes) -> Iterator[tuple[int, int]]:
-    """Numbers and values of a message's fields; of those with a length, the length. (aetcd, which
-    has the messages, is not installed here.)"""
-    place = 0
-
-    def number() -> int:
-        nonlocal place
-        value = shift = 0
-        while True:
-            byte = message[place]
-            place += 1
-            value |= (byte & 127) << shift
-            shift += 7
-            if byte < 128:
-                return value
-
-    while place < len(message):
-        key, value = number(), number()
-        if key & 7 == 2:
-            place += value
-        yield key >> 3, value
+        # etcd has no message for several leases.
+        self._sent.extend([time.monotonic()] * len(self._renewals))
+        for renewal in self._renewals:
+            self.send(renewal)
 
 
 if __name__ == "__main__":

@@ -1,38 +1,37 @@
 """Sessions of ZooKeeper that only ping. It has one on each connection, never more.
 
-Arguments: see `lean.gather`.
+Arguments: see `crowd_connections.gather`.
 """
 
-import struct
+import asyncio
 import time
 from collections import deque
+from contextlib import closing
 
 import uvloop
 
+from crowd_connections import Connection, gather
 from crowd_zookeeper import PING, connect
-from lean import Line, gather
 
 
-class Session(Line):
-    def began(self) -> None:
+class Session(Connection):
+    async def serve(self, address: str) -> None:
         self._sent: deque[float] = deque()
-        self._rest = b""
-        self.transport.write(connect(round(self.crowd.lease_s * 1000)))
-
-    def data_received(self, data: bytes) -> None:
-        data = self._rest + data
-        while len(data) >= 4 and len(data) >= (end := 4 + struct.unpack_from(">i", data)[0]):
-            data = data[end:]
-            if self._sent:
-                self.crowd.acks += 1
-                self.renewed(self._sent.popleft())
-            else:
-                self.opened()
-        self._rest = data
+        host, port = address.split(":")
+        reader, self._writer = await asyncio.open_connection(host, int(port))
+        with closing(self._writer):
+            self._writer.write(connect(round(self.crowd.lease_s * 1000)))
+            while True:
+                await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big"))
+                if self._sent:
+                    self.crowd.acks += 1
+                    self.renewed(self._sent.popleft())
+                else:
+                    self.opened()
 
     def beat(self) -> None:
         self._sent.append(time.monotonic())
-        self.transport.write(PING)
+        self._writer.write(PING)
 
 
 if __name__ == "__main__":
