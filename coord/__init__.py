@@ -16,8 +16,9 @@ The rooms, and who may know whom (downwards only):
     server | web | client | fencing       gRPC, HTTP, the SDK, guards for the protected resource
     node                                  heartbeats gathered, entries applied, answers given
     engine                                agreeing on order: Raft
-    config | wire | http2                 settings; records <-> protobuf; gRPC for a node's clients
+    config | wire                         settings; records <-> protobuf
     api | store                           generated: the public contract; what is on disk
+    limits                                admission control
     system                                clocks, dice, disks of this machine
     core                                  THE RULES: pure
     ports, errors

@@ -1,4 +1,4 @@
-"""Who this node is, from its files: contexts for links, clients and pages."""
+"""Who this node is, from its files: contexts for links and pages."""
 
 import ssl
 from dataclasses import dataclass
@@ -30,16 +30,6 @@ class Identity:
             context.load_verify_locations(self.ca_file)
             context.verify_mode = ssl.CERT_REQUIRED
         return called, calling
-
-    def clients(self, *, named: bool) -> ssl.SSLContext:
-        """For gRPC. `named`: whoever calls must show a certificate of this authority."""
-        context = self._context(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.set_alpn_protocols(["h2"])
-        if named:
-            context.load_verify_locations(self.ca_file)
-            context.verify_mode = ssl.CERT_REQUIRED
-        return context
 
     def pages(self, *, asking: bool = False) -> ssl.SSLContext:
         """For HTTP: load balancers show no certificate, and browsers only where they are asked."""

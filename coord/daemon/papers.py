@@ -12,10 +12,13 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
+import grpc
+
 from coord.config.schema import Config, Pages
 from coord.config.tls import Identity, identity
 from coord.errors import CoordError
 from coord.server.access import Doorkeeper
+from coord.server.transport import server_credentials
 
 log = logging.getLogger("coord.daemon")
 
@@ -37,7 +40,6 @@ class Papers:
         self._doorkeeper = doorkeeper
         self._read = read
         self._own = identity(config, name)
-        self._clients = self._for_clients()
         asking = config.security.pages is Pages.CERTIFICATE
         self.pages = self._own.pages(asking=asking) if self._own else None
         """For the HTTP port: the same object, whatever is in it."""
@@ -46,13 +48,12 @@ class Papers:
     def links(self) -> Links | None:
         return self._own.links() if self._own else None
 
-    def clients(self) -> ssl.SSLContext | None:
-        """For the gRPC port, which asks at every connection."""
-        return self._clients
-
-    def _for_clients(self) -> ssl.SSLContext | None:
-        named = self._config.security.require_client_cert
-        return self._own.clients(named=named) if self._own else None
+    def api_credentials(self) -> grpc.ServerCredentials | None:
+        """For the gRPC port. New connections use the certificate and CA that were loaded last."""
+        if (first := self._own) is None:
+            return None
+        required = self._config.security.require_client_cert
+        return server_credentials(lambda: self._own or first, require_client_cert=required)
 
     def reload(self) -> None:
         """Reads configuration and certificates again."""
@@ -79,7 +80,6 @@ class Papers:
         if found is None or found == self._own or self.pages is None:
             return
         self._own = found
-        self._clients = self._for_clients()
         self.pages.load_cert_chain(found.cert_file, found.key_file)
         self.on_links(found.links())
         log.info("new certificates count from now on", extra={"file": found.cert_file})

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from typing import Self
@@ -25,6 +25,7 @@ from coord.engine.peers import PeerLinks
 from coord.engine.settings import EngineSettings
 from coord.engine.syncobj import SyncObjEngine
 from coord.errors import StorageError
+from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.state_check import StateDiverged
@@ -147,13 +148,16 @@ async def _open_ports(
 ) -> tuple[Server, HttpServer]:
     """For everybody who is no node."""
     own = config.node(coordinator.name)
+    limits = connection_limits(raise_descriptor_limit())
+    log.info("connection limits", extra=asdict(limits))
     spans = open_spans(coordinator, parts)
     server = await start_server(
         coordinator,
         address=own.api,
         clock=clock,
         chance=chance,
-        tls=papers.clients,
+        credentials=papers.api_credentials(),
+        connections_max=limits.api,
         heartbeat_ms=config.timing.heartbeat_ms,
         doorkeeper=doorkeeper,
         config=config,

@@ -46,7 +46,12 @@ class _Client:
     """Virtual time: the share's virtual time when the client became active, plus its charges."""
     waiting: deque[asyncio.Future[bool]] = field(default_factory=deque)
     """Each resolves to True when it is its turn, or to False when it has waited too long."""
+    resumed: deque[asyncio.Future[bool]] = field(default_factory=deque)
+    """Steps of work that has started. They go before `waiting`."""
     in_heap: bool = False
+
+    def __len__(self) -> int:
+        return len(self.waiting) + len(self.resumed)
 
 
 class LoopShare:
@@ -105,13 +110,8 @@ class LoopShare:
             raise _overloaded(f"{queued} requests of this client are queued")
         loop = asyncio.get_running_loop()
         deadline = None if wait_s is None else loop.time() + wait_s
-        first = False
-        while True:
-            if not await self._wait(self._client(client), deadline, first=first):
-                raise _overloaded(f"the request was queued for {wait_s:.1f} s")
-            if self._refill() > 0:
-                return
-            first = True  # A step that was woken in the same batch has emptied the bucket.
+        if not await self._wait_for_time(client, deadline, resumed=False):
+            raise _overloaded(f"the request was queued for {wait_s:.1f} s")
 
     def charge(self, client: Hashable, seconds: float) -> None:
         self._balance_s = max(self._refill() - seconds, -PAUSE_MAX_S * self._share)
@@ -120,7 +120,7 @@ class LoopShare:
     def queued(self, client: Hashable) -> int:
         """The number of the client's steps that wait for their turn."""
         known = self._clients.get(client)
-        return len(known.waiting) if known else 0
+        return 0 if known is None else len(known)
 
     @types.coroutine
     def _run_steps(self, client: Hashable, work: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
@@ -138,7 +138,8 @@ class LoopShare:
                 self.charge(client, self._clock.engine_s() - started_s)
             try:
                 yield awaited
-                yield from self.turn(client).__await__()
+                if not self._is_free():
+                    yield from self._wait_for_time(client, None, resumed=True).__await__()
             except BaseException as thrown:
                 error = thrown
 
@@ -155,14 +156,26 @@ class LoopShare:
         client = self._clients.get(key)
         if client is None:
             if len(self._clients) >= CLIENTS_REMEMBERED + self._queued:
-                self._clients = {key: one for key, one in self._clients.items() if one.waiting}
+                self._clients = {key: one for key, one in self._clients.items() if len(one)}
             client = self._clients[key] = _Client(self._virtual_s)
         return client
 
-    async def _wait(self, client: _Client, deadline: float | None, *, first: bool) -> bool:
+    async def _wait_for_time(self, key: Hashable, deadline: float | None, *, resumed: bool) -> bool:
+        """Returns False if the deadline passes first."""
+        first = False
+        while await self._wait(self._client(key), deadline, resumed=resumed, first=first):
+            if self._refill() > 0:
+                return True
+            first = True  # A step that was woken in the same batch has emptied the bucket.
+        return False
+
+    async def _wait(
+        self, client: _Client, deadline: float | None, *, resumed: bool, first: bool
+    ) -> bool:
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[bool] = loop.create_future()
-        (client.waiting.appendleft if first else client.waiting.append)(waiter)
+        queue = client.resumed if resumed else client.waiting
+        (queue.appendleft if first else queue.append)(waiter)
         self._queued += 1
         self._push(client)
         self._schedule()
@@ -173,8 +186,8 @@ class LoopShare:
             self._queued -= 1
             if timer is not None:
                 timer.cancel()
-            if (waiter.cancelled() or not waiter.result()) and waiter in client.waiting:
-                client.waiting.remove(waiter)
+            if (waiter.cancelled() or not waiter.result()) and waiter in queue:
+                queue.remove(waiter)
 
     def _push(self, client: _Client) -> None:
         if not client.in_heap:
@@ -198,10 +211,10 @@ class LoopShare:
         while self._heap and woken < WAKE_BATCH and self._refill() > 0:
             position_s, _, client = heapq.heappop(self._heap)
             client.in_heap = False
-            if client.waiting and position_s == client.used_s:  # Else it was charged meanwhile.
+            if len(client) and position_s == client.used_s:  # Else it was charged meanwhile.
                 self._virtual_s = max(self._virtual_s, position_s)
-                woken += _resolve(client.waiting.popleft(), True)
-            if client.waiting:
+                woken += _resolve((client.resumed or client.waiting).popleft(), True)
+            if len(client):
                 self._push(client)
         self._schedule()
 

@@ -82,16 +82,10 @@ RPCS: Final[dict[str, Right]] = {
 }
 """Every rpc of coord. One that is missing here is refused to everybody, and a test fails."""
 
-STREAMS_MAX: Final = 5_000
-"""Open at a time for one identity, on one node: a thousand members that share a certificate are far
-below."""
-POINTS_PER_S: Final = 5_000
-POINTS_MAX: Final = 20_000
-ASKING_POINTS: Final = 25
-"""A member's call costs one point, any other 25: 200 a second, and bursts of 800, are more than
-people and their scripts need, and too little to keep a node busy."""
-OPENING_POINTS: Final = 4
-"""On a stream: 1,250 openings a second, and 5,000 at once after a node was lost."""
+CALLS_PER_S: Final = 200
+CALLS_BURST: Final = 800
+"""For each identity, on top of the limits by cost in `admission`. Calls of MemberService are not
+counted: an identity's reads must not keep its members from reconnecting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,9 +124,8 @@ def calling() -> Caller:
 
 @dataclass(slots=True)
 class _Use:
-    points: float
+    calls_left: float
     at_s: float
-    streams: int = 0
 
 
 class Doorkeeper:
@@ -253,48 +246,20 @@ class Doorkeeper:
                 identity=caller.identity,
                 role=caller.role.name.lower(),
             )
-        if caller.identity:
-            self._spend(caller, 1 if right is Right.JOIN else ASKING_POINTS)
+        if caller.identity and right is not Right.JOIN:
+            self._count_call(caller.identity)
 
     def may(self, method: str, caller: Caller) -> bool:
         return RPCS.get(method) in RIGHTS[caller.role]
 
-    def _refill(self, caller: Caller) -> _Use:
-        now_s, use = self._clock.engine_s(), self._use(caller)
-        use.points = min(POINTS_MAX, use.points + (now_s - use.at_s) * POINTS_PER_S)
+    def _count_call(self, identity: str) -> None:
+        now_s = self._clock.engine_s()
+        use = self._uses.setdefault(identity, _Use(CALLS_BURST, now_s))
+        use.calls_left = min(CALLS_BURST, use.calls_left + (now_s - use.at_s) * CALLS_PER_S)
         use.at_s = now_s
-        return use
-
-    def _spend(self, caller: Caller, points: int) -> None:
-        use = self._refill(caller)
-        if use.points < points:
-            raise TooMuch(f"'{caller.identity}' asks this node too often; wait a second")
-        use.points -= points
-
-    def owed_s(self, caller: Caller) -> float:
-        """For a member that opened or ended a session: how long it must rest until its identity has
-        points again."""
-        if not caller.identity:
-            return 0.0
-        use = self._refill(caller)
-        use.points -= OPENING_POINTS
-        return max(0.0, -use.points / POINTS_PER_S)
-
-    def _use(self, caller: Caller) -> _Use:
-        return self._uses.setdefault(caller.identity, _Use(POINTS_MAX, self._clock.engine_s()))
-
-    def begin_stream(self, caller: Caller) -> None:
-        """Raises TooMuch. Each success needs an `end_stream`."""
-        use = self._use(caller)
-        if caller.identity and use.streams >= STREAMS_MAX:
-            raise TooMuch(
-                f"'{caller.identity}' has {STREAMS_MAX} streams open at this node; use another"
-            )
-        use.streams += 1
-
-    def end_stream(self, caller: Caller) -> None:
-        use = self._use(caller)
-        use.streams = max(0, use.streams - 1)
+        if use.calls_left < 1:
+            raise TooMuch(f"'{identity}' asks this node too often; wait a second")
+        use.calls_left -= 1
 
 
 def most_bytes(method: str) -> int:

@@ -10,15 +10,26 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-import grpc
 from google.protobuf import message_factory
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause
 from coord.node.port import Coordinator
-from coord.server.gate import Context, caller, is_change, malformed, patience_ms
-from coord.server.gate import Handler as RpcHandler
+from coord.server.access import RPCS, Right
+from coord.server.admission import Admission
+from coord.server.cache import ReplyCache
+from coord.server.gate import (
+    ARRIVED_S,
+    Context,
+    Serve,
+    caller,
+    is_change,
+    malformed,
+    parse,
+    patience_ms,
+)
+from coord.server.validation import validate_request
 
 ON_LEADER: Final = frozenset(
     {
@@ -40,6 +51,7 @@ ON_LEADER: Final = frozenset(
 WITHOUT_LEADER: Final = frozenset(
     {"GetStatus", "GetGroup", "ListGroups", "ListMembers", "ListAppointments"}
 )
+READS: Final = frozenset(path.rpartition("/")[2] for path in RPCS if RPCS[path] is Right.SEE)
 PATIENCE_MS: Final = 60_000
 """For callers without a deadline of their own."""
 LEADER_MS: Final = 2_000
@@ -52,6 +64,8 @@ class Call:
 
     actor: str = ""
     patience_ms: int = PATIENCE_MS
+    arrived_s: float | None = None
+    """A read may get a reply that was computed since then. None: now."""
     warning: str = ""
     """Not empty: this node answers although the leader should."""
     request_ids: list[str] = field(default_factory=list)
@@ -59,14 +73,19 @@ class Call:
 
 
 Handler = Callable[[Any, Call], Awaitable[Message]]
+Compute = Callable[[str, Message, Call], Awaitable[bytes]]
 
 
 class Calls:
     """Every method of AdminService, and those of others that the leader answers."""
 
-    def __init__(self, coordinator: Coordinator, desks: Sequence[object]) -> None:
+    def __init__(
+        self, coordinator: Coordinator, desks: Sequence[object], admission: Admission
+    ) -> None:
         """`desks` have one method for each rpc, named like it. Every rpc must have one."""
         self._coordinator = coordinator
+        self._admission = admission
+        self._replies = ReplyCache(admission.clock)
         self._kinds: dict[str, type[Message]] = {}
         self._handlers: dict[str, Handler] = {}
         services = (
@@ -84,24 +103,33 @@ class Calls:
             )
         coordinator.serve_calls(self.answer_node)
 
-    def service(self) -> grpc.GenericRpcHandler:
-        """AdminService, to be added to a server."""
-        methods = admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods
-        return grpc.method_handlers_generic_handler(
-            "coord.api.v1.AdminService", {method.name: self._rpc(method.name) for method in methods}
-        )
+    def rpc(self, method: str) -> Serve:
+        """The gRPC handler of a method of AdminService."""
 
-    def _rpc(self, method: str) -> RpcHandler:
-        async def serve(request: Message, context: Context) -> Message | bytes:
-            call = Call(actor=caller(context), patience_ms=patience_ms(context, PATIENCE_MS))
+        async def serve(request: Message, context: Context) -> bytes:
+            call = Call(
+                actor=caller(context),
+                patience_ms=patience_ms(context, PATIENCE_MS),
+                arrived_s=ARRIVED_S.get(),
+            )
             return await self.answer(method, request, call)
 
-        return grpc.unary_unary_rpc_method_handler(
-            serve, request_deserializer=self._kinds[method].FromString
-        )
+        return serve
 
-    async def answer(self, method: str, request: Message, call: Call) -> Message | bytes:
-        """The response, as a message or (from the leader) in bytes. Raises CoordError."""
+    async def answer(self, method: str, request: Message, call: Call) -> bytes:
+        """The serialized response. Raises CoordError."""
+        return await self._shared(self._route, method, request, call)
+
+    async def _shared(self, compute: Compute, method: str, request: Message, call: Call) -> bytes:
+        """Computes the response, or shares it with equal reads."""
+        if method not in READS:
+            return await compute(method, request, call)
+        key = (compute, method, request.SerializeToString())
+        arrived_s = self._admission.clock.engine_s() if call.arrived_s is None else call.arrived_s
+        return await self._replies.get(key, arrived_s, lambda: compute(method, request, call))
+
+    async def _route(self, method: str, request: Message, call: Call) -> bytes:
+        """Runs the handler on the leader if it must run there."""
         if method not in ON_LEADER or self._coordinator.leading:
             return await self._handle(method, request, call)
         shown_anyway = method in WITHOUT_LEADER
@@ -127,11 +155,11 @@ class Calls:
         )
         return await self._handle(method, request, replace(call, warning=warning))
 
-    async def _handle(self, method: str, request: Message, call: Call) -> Message:
+    async def _handle(self, method: str, request: Message, call: Call) -> bytes:
         """Runs the handler here. Its checks can fail although the command was applied, in this
         call or in an earlier one with the same request id."""
         try:
-            return await self._handlers[method](request, call)
+            return (await self._handlers[method](request, call)).SerializeToString()
         except (Rejected, Unavailable) as error:
             for request_id in call.request_ids:
                 outcome = self._coordinator.state.requests.get(request_id)
@@ -143,25 +171,32 @@ class Calls:
             raise
 
     async def ask(self, method: str, request: bytes, actor: str = "") -> bytes:
-        """As `answer`, in bytes: for the HTTP server, which shows the same as the CLI."""
-        answer = await self.answer(method, self._parsed(method, request), Call(actor=actor))
-        return answer if isinstance(answer, bytes) else answer.SerializeToString()
+        """As `answer`, for the HTTP server."""
+        return await self._admit(self._route, method, request, actor)
 
-    def _parsed(self, method: str, raw: bytes) -> Message:
-        """Raises InvalidArgument, also for a method that there is not."""
-        try:
-            return self._kinds[method].FromString(raw)
-        except (KeyError, DecodeError):
-            raise malformed() from None
+    async def _admit(self, compute: Compute, method: str, raw: bytes, actor: str) -> bytes:
+        """Validates and meters a request that did not come through this node's gRPC port."""
+        if method not in self._kinds:
+            raise malformed()
+        admission = self._admission
+        call = Call(actor=actor, arrived_s=admission.clock.engine_s())
+
+        async def work() -> bytes:
+            request = parse(self._kinds[method], raw)
+            validate_request(request)
+            reply = await self._shared(compute, method, request, call)
+            admission.charge_reply((actor, method), reply)
+            return reply
+
+        share = admission.reads if method in READS else admission.commands
+        return await share.run((actor, method), work())
 
     async def answer_node(self, method: str, raw: bytes, actor: str) -> bytes:
         """What another node's client asked for. Raises NotLeader, or what the handler raises."""
         if not self._coordinator.leading:
             leader = self._coordinator.header().leader or ""
             raise NotLeader(f"node {self._coordinator.name} does not lead", leader=leader)
-        request = self._parsed(method, raw)
-        answer = await self._handle(method, request, Call(actor=actor))
-        return answer.SerializeToString()
+        return await self._admit(self._handle, method, raw, actor)
 
 
 def _unanswered(request: Message, why: str) -> CoordError:

@@ -16,12 +16,12 @@ from coord.core.ids import GroupName
 from coord.core.state import Transition
 from coord.errors import TooMuch
 from coord.node.port import Coordinator
+from coord.server.cache import GroupCache
 from coord.server.headers import Headers
-from coord.wire.api import group_told, transition_told
+from coord.wire.api import transition_told
 
 WAITING_MAX: Final = 100
 """Messages that a watcher may be behind; at the fastest that is two seconds of changes."""
-WATCHERS_MAX: Final = 10_000
 REMEMBERED: Final = 1_000
 """Changes that a watcher who comes back can catch up with; before that it is told everything."""
 SLICE: Final = 50
@@ -71,8 +71,9 @@ class Watcher:
 
 
 class Feed:
-    def __init__(self, coordinator: Coordinator, headers: Headers) -> None:
+    def __init__(self, coordinator: Coordinator, headers: Headers, groups: GroupCache) -> None:
         self._coordinator = coordinator
+        self._groups = groups
         self._headers = headers
         self._watchers: dict[Watcher, None] = {}
         self._changed: dict[GroupName, None] = {}
@@ -86,9 +87,7 @@ class Feed:
 
     def join(self, group: GroupName, after_index: int) -> tuple[Watcher, bytes]:
         """A new watcher and its first message: what changed after `after_index` where that is still
-        known, else everything. Raises TooMuch."""
-        if len(self._watchers) >= WATCHERS_MAX:
-            raise TooMuch(f"{WATCHERS_MAX} watchers are connected here; go on with another node")
+        known, else everything."""
         state = self._coordinator.state
         index = int(state.applied)
         changed: Iterable[GroupName]
@@ -186,7 +185,9 @@ class Feed:
             header=self._headers.now(),
             index=state.applied,
             groups=[
-                group_told(state, state.groups[name]) for name in names if name in state.groups
+                self._groups.to_proto(state, state.groups[name])
+                for name in names
+                if name in state.groups
             ],
             deleted_groups=[name for name in names if name not in state.groups],
             transitions=[transition_told(transition) for transition in transitions],

@@ -1,130 +1,364 @@
-"""What every call passes on its way in, and every error on its way out.
+"""Wraps every rpc handler: authorization, admission, parsing, validation and error statuses.
 
-Who may call what stands in `access`; here it is enforced, for every rpc of coord. One table
-(`coord.errors`) says how an error is told: its gRPC code, and a google.rpc.ErrorInfo with
-the reason and the facts, so that no client needs to read sentences. What nobody foresaw is logged
-under a reference, and only the reference is told.
+Every method is registered with gRPC as client-streaming, which is the same on the wire. For a unary
+method gRPC would otherwise receive the whole request, without a timeout, before the caller has
+been authorized or counted.
+
+Errors are sent with the gRPC code from `coord.errors` and a google.rpc.ErrorInfo, so that clients
+need not parse messages. An unexpected exception is logged, and the caller only gets a reference.
 """
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, NoReturn, TypeAlias
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Hashable
+from contextlib import aclosing
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any, Final, TypeAlias, TypeVar
+from urllib.parse import unquote
 
 import grpc
+from google.protobuf import message_factory
+from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import DecodeError, Message
 from google.rpc import error_details_pb2, status_pb2
 
 from coord.api.v1 import member_pb2
 from coord.core.ids import NodeName
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, TooMuch, Unavailable
+from coord.limits.logs import RateLimitedLog
+from coord.limits.quota import Quota
+from coord.limits.scheduler import WAIT_MAX_S, LoopShare
 from coord.node.port import Coordinator
 from coord.ports import Chance
-from coord.server.access import CALLER, Doorkeeper, calling, most_bytes
+from coord.server.access import CALLER, RPCS, Doorkeeper, Right, calling, most_bytes
 from coord.server.access import Context as Context
+from coord.server.admission import LARGE_BYTES, Admission
+from coord.server.renewals import Renewals
+from coord.server.transport import Handler
+from coord.server.validation import validate_request
 
 log = logging.getLogger(__name__)
 
 DOMAIN: Final = "coord"
 MESSAGE_MAX: Final = 1000
-"""Characters of an error's sentence: it travels in a header, and those end at 8 KiB."""
-MALFORMED: Final = object()
-"""Stands for a request that was no protobuf message of its kind."""
-TOO_LONG: Final = object()
-"""Stands for a request that nobody read, because of its size."""
+"""Characters of an error message. It is sent in a header, and clients limit those to 8 KiB."""
+REQUEST_TIMEOUT_S: Final = 10.0
+"""From a call's headers to the end of its request, and between reflection requests."""
+WRITE_WAIT_S: Final = 10.0
+"""How long a stream waits for its client's other streams to read their messages."""
 
-# In quotes: this class takes parameters in its type stubs only.
-Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+M = TypeVar("M", bound=Message)
 Serve: TypeAlias = Callable[[Any, Context], Awaitable[Any]]
 Around: TypeAlias = Callable[[str, Serve], Serve]
-"""Makes of a method's name and its handler a handler that does more."""
+"""Takes a method's path and its handler, and returns a handler that wraps it."""
+
+ARRIVED_S: Final[ContextVar[float]] = ContextVar("arrived_s")
+"""When the current call's request was received, before it was queued."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Method:
+    path: str
+    serve: Callable[[Any, Context], Any]
+    request_type: type[Message]
+    public: bool
+    """Health and reflection: served without credentials, and while the node is stopping."""
+    streams_requests: bool
+    streams_responses: bool
+    quota: Quota
+    share: LoopShare
 
 
 class Gate:
-    """Refuses whoever may not, and new work while the node is leaving; turns exceptions into
-    statuses."""
-
     def __init__(
         self,
         coordinator: Coordinator,
         chance: Chance,
         keeper: Doorkeeper,
+        admission: Admission,
+        renewals: Renewals,
         around: Around | None = None,
     ) -> None:
         self._coordinator = coordinator
-        self._around = around
-        self._keeper = keeper
         self._chance = chance
+        self._keeper = keeper
+        self._admission = admission
+        self._renewals = renewals
+        self._around = around
+        self._log = RateLimitedLog(log)
+        self._changes: set[asyncio.Task[Any]] = set()
+        """Calls that may have written to the log and have not been answered."""
 
-    def guard(self, method: str, handler: Handler) -> Handler:
-        """The same handler behind the gate. Made once a method, not once a call."""
-        # Health and reflection must answer in every state; they come with their own errors.
-        if not method.startswith("/coord."):
-            return handler
-        kind = next(
-            name
-            for name in ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
-            if getattr(handler, name) is not None
+    def handler(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> Handler:
+        """Wraps `serve(request, context)`: a coroutine function for a unary response, an async
+        generator for a stream. For Session it is `serve(client, context)`, which reads and writes
+        the stream itself."""
+        method = self._describe(descriptor, serve)
+
+        async def handle(_requests: object, context: Context) -> bytes | None:
+            result = await self._serve(method, context)
+            if not isinstance(result, _Status):
+                return result
+            # gRPC keeps the exception and its traceback with the call, in a reference cycle. So it
+            # is raised here, where no frame refers to the request.
+            await context.abort(result.code, result.message, result.trailers)
+
+        wrapped = handle if method.public or not self._around else self._around(method.path, handle)
+        if method.streams_responses:
+            return grpc.stream_stream_rpc_method_handler(wrapped)
+        return grpc.stream_unary_rpc_method_handler(wrapped)
+
+    async def interrupt_changes(self, grace_s: float | None) -> None:
+        """Before the server stops: ends calls that may have taken effect with OutcomeUnknown.
+
+        gRPC would end them with UNAVAILABLE, which tells a client that nothing happened.
+        """
+        if self._changes and grace_s:
+            await asyncio.wait(self._changes, timeout=grace_s)
+        if interrupted := set(self._changes):
+            for task in interrupted:
+                task.cancel()
+            await asyncio.wait(interrupted, timeout=1.0)
+
+    def _describe(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> _Method:
+        path = f"/{descriptor.containing_service.full_name}/{descriptor.name}"
+        admission, right = self._admission, RPCS.get(path)
+        public, streams = not path.startswith("/coord."), descriptor.server_streaming
+        if right is Right.JOIN:
+            quota = admission.sessions if streams else admission.member_calls
+        elif streams:
+            quota = admission.public_streams if public else admission.watches
+        else:
+            quota = admission.calls
+        return _Method(
+            path=path,
+            serve=serve,
+            request_type=message_factory.GetMessageClass(descriptor.input_type),
+            public=public,
+            streams_requests=descriptor.client_streaming,
+            streams_responses=streams,
+            quota=quota,
+            share=admission.reads if public or right is Right.SEE else admission.commands,
         )
-        serve, streams = getattr(handler, kind), kind.endswith("_stream")
-        keeper, most = self._keeper, most_bytes(method)
 
-        async def guarded(request: Any, context: Context) -> Any:
-            try:
-                asking = keeper.know(context)
-                keeper.admit(method, asking)
-                CALLER.set(asking)
-                if self._coordinator.draining:
-                    raise leaving(self._coordinator)
-                if request is MALFORMED:
-                    raise malformed()
-                if request is TOO_LONG:
-                    raise TooMuch(f"a request of this kind has at most {most} bytes", limit=most)
-                if not streams:
-                    return await serve(request, context)
-                keeper.begin_stream(asking)
-                try:
-                    return await serve(request, context)
-                finally:
-                    keeper.end_stream(asking)
-            except grpc.aio.AbortError:
-                raise
-            except asyncio.CancelledError:
-                if not is_change(request):
-                    raise
-                # When the node stops, the transport would answer UNAVAILABLE: nothing happened.
-                await tell(
-                    context,
-                    OutcomeUnknown(
-                        f"the call was interrupted at node {self._coordinator.name}; it may have "
-                        f"happened: try again with the same request id"
-                    ),
-                )
-            except CoordError as error:
-                await tell(context, error)
-            except Exception:
-                await self._tell_unforeseen(method, context)
+    async def _serve(self, method: _Method, context: Context) -> "bytes | _Status | None":
+        client: Hashable = ""
+        try:
+            client = self._authorize(method, context)
+            method.quota.take(client)
+            _on_done(context, method.quota, client, 1)
+            if not method.streams_responses:
+                return await self._unary(method, client, context)
+            if method.streams_requests and not method.public:
+                await method.serve(client, context)
+            else:
+                await self._stream(method, client, context)
+            return None
+        except grpc.aio.InternalError:
+            raise asyncio.CancelledError from None  # A write failed: the client is gone.
+        except TooMuch as error:
+            details = {"client": client or context.peer(), "call": method.path}
+            self._log.warning("request refused: over a limit", details | {"why": error.message})
+            return _Status.of(error)
+        except CoordError as error:
+            return _Status.of(error)
+        except Exception:
+            return self._internal_error(method)
 
-        build = getattr(grpc, f"{kind}_rpc_method_handler")
-        made: Handler = build(
-            self._around(method, guarded) if self._around else guarded,
-            request_deserializer=reader(handler.request_deserializer, most),
-            response_serializer=writer,
-        )
-        return made
+    def _authorize(self, method: _Method, context: Context) -> Hashable:
+        """Returns the client whose budgets the call uses."""
+        if method.public:
+            return ("address", _host(context))
+        asking = self._keeper.know(context)
+        self._keeper.admit(method.path, asking)
+        CALLER.set(asking)
+        if self._coordinator.draining:
+            raise leaving(self._coordinator)
+        return asking.identity or context.peer()
 
-    async def _tell_unforeseen(self, method: str, context: Context) -> NoReturn:
+    async def _unary(self, method: _Method, client: Hashable, context: Context) -> bytes:
+        raw = await self._receive_one(method, client, context)
+        share = method.share
+        if method.request_type is member_pb2.HeartbeatRequest and len(raw) <= LARGE_BYTES:
+            request = parse(member_pb2.HeartbeatRequest, raw)
+            if not any(map(request.HasField, ("open", "released", "close"))):
+                if self._renewals.admit([request.beat]):
+                    return await self._call(method, client, raw, context)
+                share = self._admission.excess
+        work = self._call(method, client, raw, context)
+        return await share.run((client, method.path), work, wait_s=_queue_wait_s(context))
+
+    async def _call(self, method: _Method, client: Hashable, raw: bytes, context: Context) -> bytes:
+        request = self._parse(method, raw)
+        changing = is_change(request)
+        if changing:
+            reply = _serialize(await self._change(method, request, context))
+        else:
+            reply = _serialize(await method.serve(request, context))
+        if len(reply) > LARGE_BYTES:
+            buffers = self._admission.buffers
+            # RESOURCE_EXHAUSTED would tell the caller of a change that it did not happen.
+            (buffers.force if changing else buffers.take)(client, len(reply))
+            _on_done(context, buffers, client, len(reply))
+            self._admission.charge_reply((client, method.path), reply)
+        return reply
+
+    async def _change(self, method: _Method, request: Message, context: Context) -> Any:
+        task = asyncio.current_task()
+        assert task is not None
+        self._changes.add(task)
+        task.add_done_callback(self._changes.discard)
+        try:
+            return await method.serve(request, context)
+        except asyncio.CancelledError:
+            raise OutcomeUnknown(
+                f"the call was interrupted at node {self._coordinator.name}; it may have "
+                f"happened: try again with the same request id"
+            ) from None
+
+    async def _stream(self, method: _Method, client: Hashable, context: Context) -> None:
+        """Each response to a request is computed within the share. Later messages are events, which
+        their source limits."""
+        key, buffers = (client, method.path), self._admission.buffers
+        raw = b"" if method.streams_requests else await self._receive_one(method, client, context)
+        async with aclosing(self._responses(method, client, raw, context)) as responses:
+            requested = True
+            while True:
+                if requested:
+                    step = _next(responses)
+                    reply = await method.share.run(key, step, wait_s=_queue_wait_s(context))
+                else:
+                    reply = await _next(responses)
+                if reply is None:
+                    return
+                if len(reply) <= LARGE_BYTES:
+                    await context.write(reply)
+                else:
+                    if requested:
+                        buffers.take(client, len(reply))
+                        self._admission.charge_reply(key, reply)
+                    else:
+                        await self._wait_for_buffer(client, len(reply))
+                    try:
+                        await context.write(reply)
+                    finally:
+                        buffers.release(client, len(reply))
+                requested, reply = method.streams_requests, None
+
+    async def _responses(
+        self, method: _Method, client: Hashable, raw: bytes, context: Context
+    ) -> AsyncGenerator[bytes, None]:
+        async def requests() -> AsyncIterator[Message]:
+            while (received := await self._receive(method, client, context)) is not None:
+                yield self._parse(method, received)
+
+        request = requests() if method.streams_requests else self._parse(method, raw)
+        async with aclosing(method.serve(request, context)) as responses:
+            async for response in responses:
+                yield _serialize(response)
+
+    async def _wait_for_buffer(self, client: Hashable, size: int) -> None:
+        try:
+            async with asyncio.timeout(WRITE_WAIT_S):
+                await self._admission.buffers.acquire(client, size)
+        except TimeoutError:
+            raise TooMuch(
+                "this client's streams are read too slowly; resume after the last index received"
+            ) from None
+
+    async def _receive_one(self, method: _Method, client: Hashable, context: Context) -> bytes:
+        raw = await self._receive(method, client, context)
+        if raw is None:
+            raise InvalidArgument("the call ended without a request message")
+        if len(raw) > LARGE_BYTES:
+            self._admission.buffers.take(client, len(raw))
+            _on_done(context, self._admission.buffers, client, len(raw))
+        ARRIVED_S.set(self._admission.clock.engine_s())
+        return raw
+
+    async def _receive(self, method: _Method, client: Hashable, context: Context) -> bytes | None:
+        if method.public:
+            self._admission.public_reads.take(client)
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                raw = await context.read()
+        except TimeoutError:
+            raise Unavailable(f"no request arrived within {REQUEST_TIMEOUT_S:.0f} s") from None
+        finally:
+            if method.public:
+                self._admission.public_reads.release(client)
+        if not isinstance(raw, bytes):
+            return None
+        if len(raw) > (limit := LARGE_BYTES if method.public else most_bytes(method.path)):
+            raise TooMuch(f"a request of this kind has at most {limit} bytes", limit=limit)
+        return raw
+
+    def _parse(self, method: _Method, raw: bytes) -> Message:
+        request = parse(method.request_type, raw)
+        if not method.public:
+            validate_request(request)
+        return request
+
+    def _internal_error(self, method: _Method) -> "_Status":
         reference = self._chance.token(6).hex()
-        log.exception("a call failed unexpectedly", extra={"call": method, "reference": reference})
-        await tell(
-            context,
-            CoordError(
-                f"{self._coordinator.name} failed on {method}: a defect of coord; its log has the "
-                f"details under {reference}",
-                reference=reference,
-            ),
-            grpc.StatusCode.INTERNAL,
+        details = {"call": method.path, "reference": reference}
+        logged = self._log.exception("a call failed unexpectedly", details)
+        where = f"under {reference}" if logged else "of a failure a few seconds earlier"
+        error = CoordError(
+            f"{self._coordinator.name} failed on {method.path}: a defect of coord; its log has the "
+            f"details {where}",
+            reference=reference,
         )
+        return _Status.of(error, grpc.StatusCode.INTERNAL)
+
+
+@dataclass(frozen=True, slots=True)
+class _Status:
+    code: grpc.StatusCode
+    message: str
+    trailers: tuple[tuple[str, bytes], ...]
+
+    @classmethod
+    def of(cls, error: CoordError, code: grpc.StatusCode | None = None) -> "_Status":
+        code = code or grpc.StatusCode[error.code]
+        message = error.message[:MESSAGE_MAX]
+        details = status_pb2.Status(code=code.value[0], message=message)
+        details.details.add().Pack(info(error))
+        return cls(code, message, (("grpc-status-details-bin", details.SerializeToString()),))
+
+
+def _on_done(context: Context, quota: Quota, client: Hashable, units: int) -> None:
+    """Releases the units when gRPC has sent the status, which is after the handler has returned."""
+    context.add_done_callback(lambda _: quota.release(client, units))  # type: ignore[arg-type]
+
+
+async def _next(responses: AsyncIterator[bytes]) -> bytes | None:
+    return await anext(responses, None)
+
+
+def _queue_wait_s(context: Context) -> float:
+    """At most half of the caller's time, so that it can still try another node."""
+    left_s = context.time_remaining()
+    return WAIT_MAX_S if left_s is None else min(WAIT_MAX_S, left_s / 2)
+
+
+def _serialize(message: Message | bytes) -> bytes:
+    """Handlers return bytes where one serialization serves many callers."""
+    return message if isinstance(message, bytes) else message.SerializeToString()
+
+
+def _host(context: Context) -> str:
+    address = unquote(context.peer())
+    return address.removeprefix("ipv4:").removeprefix("ipv6:").rpartition(":")[0] or address
+
+
+def parse(kind: type[M], raw: bytes) -> M:
+    """Raises InvalidArgument."""
+    try:
+        return kind.FromString(raw)
+    except DecodeError:
+        raise malformed() from None
 
 
 def is_change(request: object) -> bool:
@@ -136,41 +370,9 @@ def is_change(request: object) -> bool:
     return hasattr(request, "request_id") and not getattr(request, "dry_run", False)
 
 
-async def tell(
-    context: Context, error: CoordError, code: grpc.StatusCode | None = None
-) -> NoReturn:
-    """Ends the call with the error's status. Never returns."""
-    code = code or grpc.StatusCode[error.code]
-    sentence = error.message[:MESSAGE_MAX]
-    details = status_pb2.Status(code=code.value[0], message=sentence)
-    details.details.add().Pack(info(error))
-    await context.abort(code, sentence, (("grpc-status-details-bin", details.SerializeToString()),))
-
-
 def info(error: CoordError) -> error_details_pb2.ErrorInfo:
     facts = {name: fact[:MESSAGE_MAX] for name, fact in error.facts.items()}
     return error_details_pb2.ErrorInfo(reason=error.reason, domain=DOMAIN, metadata=facts)
-
-
-def reader(parse: Callable[[bytes], Any] | None, most: int) -> Callable[[bytes], Any]:
-    """A parser that does not raise: gRPC would answer UNKNOWN and fill the log with tracebacks."""
-
-    assert parse is not None
-
-    def read(raw: bytes) -> Any:
-        if len(raw) > most:
-            return TOO_LONG
-        try:
-            return parse(raw)
-        except DecodeError:
-            return MALFORMED
-
-    return read
-
-
-def writer(message: Message | bytes) -> bytes:
-    """Lets bytes through as they are: one serialisation can serve a thousand watchers."""
-    return message if isinstance(message, bytes) else message.SerializeToString()
 
 
 def malformed() -> InvalidArgument:
@@ -213,8 +415,7 @@ def caller(context: Context) -> str:
     """
     if identity := calling().identity:
         return identity
-    address = context.peer()
-    host = address.removeprefix("ipv4:").removeprefix("ipv6:").rpartition(":")[0] or address
+    host = _host(context)
     for key, said in context.invocation_metadata() or ():
         if key == "x-coord-actor":
             return f"{str(said)[:NAME_MAX]} ({host})"

@@ -1,8 +1,6 @@
 """Which node answers, and how far it had come: the part that all responses share."""
 
-import asyncio
-
-from coord.api.v1 import member_pb2, types_pb2
+from coord.api.v1 import types_pb2
 from coord.node.port import Coordinator, Header
 
 
@@ -13,8 +11,6 @@ class Headers:
         self._coordinator = coordinator
         self._facts: Header | None = None
         self._told = types_pb2.ResponseHeader()
-        self._written = b""
-        """For as long as the loop does one thing after the other without looking up."""
 
     def now(self) -> types_pb2.ResponseHeader:
         """Shared by all who ask: copy it into a message, never change it."""
@@ -29,14 +25,3 @@ class Headers:
                 leader=facts.leader or "",
             )
         return self._told
-
-    def written(self) -> bytes:
-        """The same as the beginning of a SessionResponse: a window's acks go to a thousand
-        connections at once, and all begin like this."""
-        if not self._written:
-            self._written = member_pb2.SessionResponse(header=self.now()).SerializeToString()
-            asyncio.get_running_loop().call_soon(self._expire)
-        return self._written
-
-    def _expire(self) -> None:
-        self._written = b""

@@ -9,11 +9,12 @@ starts, would go on saying SERVING whatever happens.
 """
 
 import asyncio
+from collections.abc import AsyncIterator
 from typing import Any, Final
 
-import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.server.gate import Context
 
@@ -50,16 +51,16 @@ class HealthService(health_pb2_grpc.HealthServicer):  # type: ignore[misc]
         status = self._status(request.service)
         if status == Status.SERVICE_UNKNOWN:
             known = ", ".join(("coord.quorum", "coord.leader", *SERVICES))
-            await context.abort(
-                grpc.StatusCode.NOT_FOUND, f"no health is known of that service; of these: {known}"
-            )
+            raise NotFound(f"unknown health service; the services are: {known}")
         return Status(status=status)
 
-    async def Watch(self, request: health_pb2.HealthCheckRequest, context: Context) -> None:
+    async def Watch(
+        self, request: health_pb2.HealthCheckRequest, context: Context
+    ) -> AsyncIterator[Any]:
         told = None
         while True:
             status = self._status(request.service)
             if status != told:
-                await context.write(Status(status=status))
+                yield Status(status=status)
                 told = status
             await asyncio.sleep(LOOK_EVERY_S)

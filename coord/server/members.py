@@ -12,33 +12,39 @@ here. So it ends no session; leaving is a message.
 
 import asyncio
 import logging
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine, Hashable, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Any, Final
+
+import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.core.ids import NOBODY, SessionId
 from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, SessionLost, TooMuch
-from coord.http2.call import Call
+from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
-from coord.server.access import Doorkeeper, calling
 from coord.server.acks import Acks
+from coord.server.admission import LARGE_BYTES, Admission
 from coord.server.beats import report_of, taken_of
 from coord.server.desk import Desk
-from coord.server.gate import MALFORMED, Context, malformed, patience_ms
+from coord.server.gate import Context, parse, patience_ms
 from coord.server.headers import Headers
 from coord.server.lines import SESSIONS_MAX, Lines
 from coord.server.outbox import WAITING_MAX, Outbox, overflow
-from coord.server.pace import Pace
+from coord.server.renewals import Renewals
 from coord.server.roles import Roles
 from coord.server.sessions import Sessions
 from coord.server.turns import Turns
+from coord.server.validation import validate_request
 
-log = logging.getLogger(__name__)
+log = RateLimitedLog(logging.getLogger(__name__))
 
 OPEN_PATIENCE_MS: Final = 10_000
+COMMAND_BYTES: Final = 2048
+"""A longer request counts as several against `Admission.member_commands`."""
 
 
 class MemberService(member_pb2_grpc.MemberServiceServicer):
@@ -49,14 +55,15 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         *,
         clock: Clock,
         chance: Chance,
+        admission: Admission,
+        renewals: Renewals,
         heartbeat_ms: int = 0,
         waiting_max: int = WAITING_MAX,
         acks: Acks | None = None,
-        keeper: Doorkeeper | None = None,
     ) -> None:
         self._coordinator = coordinator
-        self._clock = clock
-        self._keeper = keeper or Doorkeeper(clock, insecure=True)
+        self._admission = admission
+        self._renewals = renewals
         self._headers = headers
         self._heartbeat_ms = heartbeat_ms
         self._waiting_max = waiting_max
@@ -120,79 +127,101 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             forced=owned is not None and owned.forced,
         )
 
-    async def Session(self, requests: object, call: Call) -> None:
+    async def Session(self, client: Hashable, context: Context) -> None:
+        """`client`: whose budgets the stream uses."""
+        task = asyncio.current_task()
+        assert task is not None
         outbox = Outbox(
             self._headers,
             self._roles,
-            call,
             heartbeat_ms=self._heartbeat_ms,
             waiting_max=self._waiting_max,
-            on_overflow=call.cancel,
+            on_overflow=task.cancel,
             on_closed=lambda session: self._lines.drop(outbox, session),
             turns=self._turns,
         )
         under_way = self._streams[outbox] = set()
-        pace = Pace(
-            self._clock,
-            self._keeper,
-            calling(),
-            lambda: self._lines.live(outbox),
-            self._heartbeat_ms,
-        )
-
-        def take(request: Any) -> float:
-            return pace.rest_s(self._take(request, outbox))
-
+        writer = asyncio.create_task(_write(outbox, context))
         try:
-            await call.each(take)
-            # Half-closed: whoever said goodbye before may want to hear that it was heard.
+            while await self._receive(client, context, outbox):
+                pass
+            # Half-closed: the client may still wait for the answers to its last requests.
             if under_way:
                 await asyncio.wait(under_way)
-            outbox.flush(self._waiting_max)
+            outbox.finish()
+            await writer
         except asyncio.CancelledError:
             if not outbox.overflowed:
                 raise
+            task.uncancel()
             raise overflow() from None
         finally:
+            writer.cancel()
             del self._streams[outbox]
             self._lines.hang_up(outbox)
             outbox.hung_up()
 
-    def _take(self, request: member_pb2.SessionRequest, outbox: Outbox) -> int:
-        """One message of a stream. Returns how many heartbeats it had. Raises Rejected where the
-        whole stream makes no sense."""
-        if request is MALFORMED:
-            raise malformed()
-        match request.WhichOneof("kind"):
-            case "beats":
-                beats = request.beats.beats[:]  # A list is gone through quicker.
-                self._beat(beats, outbox)
-                return len(beats)
-            case "open":
-                self._run(self._open(request.open, outbox), outbox)
-            case "released":
-                session = SessionId(request.released.session_id)
-                self._run(
-                    self._end(self._sessions.release(request.released), session, outbox), outbox
-                )
-            case "close":
-                session = SessionId(request.close.session_id)
-                self._run(self._end(self._sessions.close(session), session, outbox), outbox)
-            case _:
-                raise InvalidArgument(
-                    "a session request without open, beats, released or close; is the client newer "
-                    "than this node?"
-                )
-        return 0
+    async def _receive(self, client: Hashable, context: Context, outbox: Outbox) -> bool:
+        """Handles a stream's next message. Returns False at the end of the stream. Raises Rejected
+        for a message that ends the stream."""
+        raw = await context.read()
+        if not isinstance(raw, bytes):
+            return False
+        excess = self._admission.excess
+        if len(raw) <= LARGE_BYTES:
+            request = parse(member_pb2.SessionRequest, raw)
+        else:
+            request = await excess.run(client, _parse_request(raw), wait_s=None)
+        if not request.HasField("beats"):
+            await self._start_command(client, request, 1 + len(raw) // COMMAND_BYTES, outbox)
+            return True
+        if len(request.beats.beats) > SESSIONS_MAX:
+            raise TooMuch(
+                f"{len(request.beats.beats)} heartbeats in one message; at most {SESSIONS_MAX}",
+                limit=SESSIONS_MAX,
+            )
+        beats = request.beats.beats[:]  # A list is faster to iterate.
+        if self._renewals.admit(beats):
+            await self._beat(beats, outbox)
+        else:
+            # Charged to the stream, so that it delays no other stream of the same identity.
+            await excess.run(id(outbox), self._beat(beats, outbox), wait_s=None)
+        return True
+
+    async def _start_command(
+        self, client: Hashable, request: member_pb2.SessionRequest, units: int, outbox: Outbox
+    ) -> None:
+        """Runs an open, release or close in a task, so that the heartbeats behind it do not wait.
+        The stream is read no further while its client has too many pending."""
+        validate_request(request)
+        if not request.WhichOneof("kind"):
+            raise InvalidArgument(
+                "a session request without open, beats, released or close; is the client newer "
+                "than this node?"
+            )
+        pending, under_way = self._admission.member_commands, self._streams[outbox]
+        await pending.acquire(client, units)
+        # Releases and closes have a queue of their own: a handover must not wait behind opens.
+        queue = (client, request.HasField("open"))
+        work = self._admission.commands.run(queue, self._command(request, outbox), wait_s=None)
+        task = asyncio.create_task(work)
+        under_way.add(task)
+        task.add_done_callback(under_way.discard)
+        task.add_done_callback(lambda _: pending.release(client, units))
+
+    async def _command(self, request: member_pb2.SessionRequest, outbox: Outbox) -> None:
+        if request.HasField("open"):
+            await self._open(request.open, outbox)
+        elif request.HasField("released"):
+            session = SessionId(request.released.session_id)
+            await self._end(self._sessions.release(request.released), session, outbox)
+        else:
+            session = SessionId(request.close.session_id)
+            await self._end(self._sessions.close(session), session, outbox)
 
     # ---- the way of a heartbeat ----
 
-    def _beat(self, beats: Sequence[member_pb2.Beat], outbox: Outbox) -> None:
-        if len(beats) > SESSIONS_MAX:
-            raise TooMuch(
-                f"{len(beats)} heartbeats in one message; at most {SESSIONS_MAX}",
-                limit=SESSIONS_MAX,
-            )
+    async def _beat(self, beats: Sequence[member_pb2.Beat], outbox: Outbox) -> None:
         carries, note, heard = self._lines.carries, self._coordinator.beat, outbox.heard
         for beat in beats:
             session, sequence = SessionId(beat.session_id), beat.sequence
@@ -225,18 +254,6 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
 
     # ---- what is rare ----
 
-    def _run(self, work: Coroutine[Any, Any, None], outbox: Outbox) -> None:
-        under_way = self._streams[outbox]
-        if len(under_way) >= SESSIONS_MAX:
-            work.close()
-            raise TooMuch(
-                f"{SESSIONS_MAX} requests of this connection are not answered yet; wait for some",
-                limit=SESSIONS_MAX,
-            )
-        task = asyncio.create_task(work)
-        under_way.add(task)
-        task.add_done_callback(under_way.discard)
-
     async def _open(self, wish: member_pb2.Open, outbox: Outbox) -> None:
         try:
             begun = await self._sessions.open(wish, OPEN_PATIENCE_MS)
@@ -264,3 +281,12 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
                 "a member gave something up, but it could not be committed; its lease will end it",
                 extra={"reason": error.reason, "message_told": error.message},
             )
+
+
+async def _parse_request(raw: bytes) -> member_pb2.SessionRequest:
+    return parse(member_pb2.SessionRequest, raw)
+
+
+async def _write(outbox: Outbox, context: Context) -> None:
+    with suppress(grpc.aio.BaseError):  # The stream has ended, and its reader will notice.
+        await outbox.write_all(context.write)

@@ -6,15 +6,14 @@ memory, and gets the present instead of the past. What cannot be merged is queue
 then the connection is closed, and its sessions go on on the next one.
 
 Acks go first: leases run out, and one message has them all. When a node fails, thousands of members
-come to the others in one moment, and each is told its roles. That is done a few at a time, so that
-heartbeats and pings are heard between them: a node that is deaf for a moment too long loses its
-connections, and has all that work again.
+come to the others in one moment, and each is told its roles. A stream has one write in
+progress at a time, so heartbeats are read between them.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Protocol
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 from coord.api.v1 import member_pb2
 from coord.core.ids import LogIndex, SessionId, SlotIndex, Term
@@ -23,26 +22,13 @@ from coord.errors import CoordError, TooMuch
 from coord.server.headers import Headers
 from coord.server.roles import Roles, release
 from coord.server.turns import Turns
-from coord.wire.api import SESSION_ID_BYTES, length
+from coord.wire.api import length
 
 WAITING_MAX: Final = 10_000
 """Messages that cannot be merged. Twice what a full stream (`lines.SESSIONS_MAX`) is told when all
 its sessions open at once; 3 MB."""
 
-AT_ONCE: Final = 10
-"""Messages written before others have their turn: about a millisecond's work."""
-
 Response = member_pb2.SessionResponse
-
-
-class Line(Protocol):
-    """The connection's own half, as `coord.http2.call.Call` has it."""
-
-    on_ready: Callable[[], object] | None
-
-    def has_room(self) -> bool: ...
-
-    def send(self, message: bytes) -> None: ...
 
 
 class Outbox:
@@ -52,7 +38,6 @@ class Outbox:
         self,
         headers: Headers,
         roles: Roles,
-        call: Line,
         *,
         heartbeat_ms: int = 0,
         waiting_max: int = WAITING_MAX,
@@ -68,10 +53,9 @@ class Outbox:
         self._waiting_max = waiting_max
         self._on_overflow = on_overflow
         self._on_closed = on_closed
-        self._line = call
-        call.on_ready = self.flush
-        self._due = False
-        """`flush` will be called."""
+        self._ready = asyncio.Event()
+        self._writing = False
+        self._finishing = False
         self._lives: deque[Response] = deque()
         """Sessions that began, ended, or could not begin."""
         self._roles_due: dict[SessionId, Session] = {}
@@ -102,7 +86,7 @@ class Outbox:
                 if newest == sequence:
                     del heard[session]
         if self._acks:
-            self._turns.add(self.flush)
+            self._turns.add(self._wake)
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
         self.roles_due(session)
@@ -184,37 +168,37 @@ class Outbox:
     # ---- to the client ----
 
     def _wake(self) -> None:
-        """What comes in one go leaves in one go."""
-        if not self._due:
-            self._due = True
-            asyncio.get_running_loop().call_soon(self.flush)
+        self._ready.set()
 
-    def flush(self, most: int = AT_ONCE) -> None:
-        """Writes what there is, as long as it is read, and goes on when others had their turn; or
-        when there is room again."""
-        self._due = False
-        for _ in range(most):
-            if not (self.waiting and self._line.has_room()):
+    async def write_all(self, write: Callable[[bytes], Awaitable[None]]) -> None:
+        """Writes messages one at a time, until `finish` was called and none is left."""
+        while True:
+            self._ready.clear()
+            while (response := self.take()) is not None:
+                self._writing = True
+                await write(response.SerializeToString())
+                self._writing = False
+            if self._finishing:
                 return
-            if self._acks:
-                self._line.send(self._headers.written() + acks_told(self._acks))
-                self._acks.clear()
-            elif (response := self.take()) is not None:
-                self._line.send(response.SerializeToString())
-        if self.waiting:
-            self._wake()
+            await self._ready.wait()
+
+    def finish(self) -> None:
+        self._finishing = True
+        self._wake()
 
     @property
     def waiting(self) -> bool:
         """Something was not written yet."""
-        return bool(self._acks or self._roles_due or self._lives or self._asks)
+        return bool(self._writing or self._acks or self._roles_due or self._lives or self._asks)
 
     def take(self) -> Response | None:
         """The next message, most urgent first, as true as at this moment. None: nothing is left."""
         if self._acks:
-            acks = [member_pb2.Ack(session_id=s, sequence=q) for s, q in self._acks.items()]
+            response = Response()
+            add = response.acks.acks.add
+            for session_id, sequence in self._acks.items():
+                add(session_id=session_id, sequence=sequence)
             self._acks.clear()
-            response = Response(acks=member_pb2.Acks(acks=acks))
         elif self._lives:
             response = self._lives.popleft()
         elif self._roles_due:
@@ -226,37 +210,6 @@ class Outbox:
             return None
         response.header.CopyFrom(self._headers.now())
         return response
-
-
-def acks_told(acks: Mapping[SessionId, int]) -> bytes:
-    """The field `acks` of a SessionResponse. By far the most frequent answer, always of the same
-    shape: written by hand, in a third of the time."""
-    told = b"".join(
-        [
-            _ACK[len(number := varint(sequence))] + session + b"\x10" + number
-            for session, sequence in acks.items()
-        ]
-    )
-    return b"\x22" + varint(len(told)) + told
-
-
-def varint(number: int) -> bytes:
-    """As protobuf writes a number."""
-    if number < 128:
-        return _SHORT[number]
-    written = bytearray()
-    while number >= 128:
-        written.append(number & 127 | 128)
-        number >>= 7
-    written.append(number)
-    return bytes(written)
-
-
-_SHORT: Final = [bytes((number,)) for number in range(128)]
-_ACK: Final = [
-    bytes((0x0A, 3 + SESSION_ID_BYTES + size, 0x0A, SESSION_ID_BYTES)) for size in range(11)
-]
-"""How an Ack begins, by the length of its sequence."""
 
 
 def opened(session: Session, heartbeat_ms: int) -> member_pb2.Opened:

@@ -5,8 +5,9 @@
 import asyncio
 import hashlib
 import heapq
+from collections.abc import Coroutine
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.ids import NOBODY, GroupName
@@ -15,6 +16,7 @@ from coord.core.state import Group, State
 from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.ports import Clock
+from coord.server.cache import GroupCache
 from coord.server.calls import Call
 from coord.server.drills import drills_noted
 from coord.server.headers import Headers
@@ -22,14 +24,14 @@ from coord.server.measured import Recheck
 from coord.server.nodes import nodes_told, violations_between
 from coord.server.shown import members_told
 from coord.server.warnings import cluster_warnings, group_warnings
-from coord.wire.api import audit_told, delays_told, group_told, length, transition_told
+from coord.wire.api import audit_told, delays_told, length, transition_told
 from coord.wire.appointments import appointments_told
 from coord.wire.states import encode_state
 
 TOLD: Final = 100
 """Entries of a list when the caller names no limit."""
-GROUPS_AT_ONCE: Final = 20
-"""Groups shown before heartbeats get their turn again: about a millisecond."""
+ITEMS_PER_STEP: Final = 100
+"""Slots and members that are converted before the event loop runs other work: a few ms."""
 CHECK_EVERY_S: Final = 5.0
 """Invariants are checked over the whole state; a page that reloads each second must not."""
 
@@ -40,13 +42,16 @@ class Overview:
         coordinator: Coordinator,
         headers: Headers,
         clock: Clock,
+        groups: GroupCache,
         recheck: Recheck | None = None,
     ) -> None:
         """`recheck`: whether the timing certificate still holds."""
         self._coordinator = coordinator
         self._headers = headers
         self._clock = clock
+        self._group_cache = groups
         self._recheck = recheck
+        self._backup_lock = asyncio.Lock()
         self._checked_s = -CHECK_EVERY_S
         self._violations: list[str] = []
 
@@ -103,7 +108,7 @@ class Overview:
     def group(self, group: Group) -> types_pb2.Group:
         """One group with everything there is to say about it."""
         state = self._coordinator.state
-        told = group_told(state, group)
+        told = self._group_cache.to_proto(state, group)
         told.members.extend(members_told(state, group, self._coordinator.facts))
         now_ms = self._clock.wall_ms()
         if state.appointments:
@@ -118,13 +123,15 @@ class Overview:
         return told
 
     async def _groups(self) -> list[types_pb2.Group]:
-        told = []
-        for number, name in enumerate(sorted(self._coordinator.state.groups), 1):
+        told, items = [], 0
+        for name in sorted(self._coordinator.state.groups):
+            if items >= ITEMS_PER_STEP:
+                items = 0
+                await asyncio.sleep(0)
             group = self._coordinator.state.groups.get(name)
             if group is not None:
                 told.append(self.group(group))
-            if number % GROUPS_AT_ONCE == 0:
-                await asyncio.sleep(0)
+                items += len(group.slots) + len(told[-1].members)
         return told
 
     async def _broken(self) -> list[str]:
@@ -189,11 +196,24 @@ class Overview:
         self, request: admin_pb2.BackupRequest, call: Call
     ) -> admin_pb2.BackupResponse:
         await self._coordinator.confirm()
-        # In a thread: a large state takes longer to write than a heartbeat may wait.
-        state = await asyncio.to_thread(encode_state, self._coordinator.state.copy())
+        # In a thread, because a large state takes longer to encode than a heartbeat may wait. One
+        # at a time, because each holds a copy of the state and competes for the GIL.
+        async with self._backup_lock:
+            encoding = asyncio.to_thread(encode_state, self._coordinator.state.copy())
+            state = await _to_completion(encoding)
         return admin_pb2.BackupResponse(
             header=self._headers.now(), state=state, sha256=hashlib.sha256(state).hexdigest()
         )
+
+
+async def _to_completion(work: Coroutine[Any, Any, bytes]) -> bytes:
+    """Delays a cancellation until `work` has ended, since its thread cannot be stopped."""
+    task = asyncio.create_task(work)
+    try:
+        return await asyncio.shield(task)
+    finally:
+        if not task.done():
+            await asyncio.wait([task])
 
 
 def group_named(state: State, name: str) -> Group:

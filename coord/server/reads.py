@@ -2,7 +2,7 @@
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from typing import Final
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
@@ -11,6 +11,7 @@ from coord.core.keys import slot_for
 from coord.core.state import Group
 from coord.errors import NotFound
 from coord.node.port import Coordinator
+from coord.server.cache import GroupCache
 from coord.server.calls import PATIENCE_MS, Call, Calls
 from coord.server.feed import Feed
 from coord.server.gate import Context, caller, patience_ms
@@ -22,11 +23,13 @@ CONFIRM_MS: Final = 5_000
 
 
 class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
-    def __init__(self, coordinator: Coordinator, headers: Headers, calls: Calls) -> None:
+    def __init__(
+        self, coordinator: Coordinator, headers: Headers, calls: Calls, groups: GroupCache
+    ) -> None:
         self._coordinator = coordinator
         self._headers = headers
         self._calls = calls
-        self._feed = Feed(coordinator, headers)
+        self._feed = Feed(coordinator, headers, groups)
         self.on_stale_term: Callable[[], None] = lambda: None
         """Called when somebody asks about a term that is not the newest any more."""
 
@@ -68,7 +71,9 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
             owner=owner.member if owner else "",
         )
 
-    async def Watch(self, request: discovery_pb2.WatchRequest, context: Context) -> None:
+    async def Watch(
+        self, request: discovery_pb2.WatchRequest, context: Context
+    ) -> AsyncIterator[bytes]:
         state = self._coordinator.state
         unknown = bool(request.group) and GroupName(request.group) not in state.groups
         if request.after_index > state.applied or (unknown and not request.after_index):
@@ -80,7 +85,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         watcher, message = self._feed.join(GroupName(request.group), request.after_index)
         try:
             while True:
-                await context.write(message)
+                yield message
                 message = await watcher.next()
         finally:
             self._feed.leave(watcher)

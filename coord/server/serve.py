@@ -1,23 +1,26 @@
 """Starts and stops the gRPC server of one node."""
 
 import asyncio
-import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
-from grpc_health.v1 import health, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
+import grpc.aio
+from google.protobuf.descriptor import FileDescriptor
+from grpc_health.v1 import health, health_pb2
+from grpc_reflection.v1alpha import reflection, reflection_pb2
 
-from coord.api.v1 import discovery_pb2_grpc, member_pb2_grpc
+from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config.schema import Config
-from coord.errors import ConfigError
-from coord.http2 import server as http2
+from coord.limits.descriptors import API_MAX
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
-from coord.server.access import BEATS_BYTES_MAX, Doorkeeper
+from coord.server.access import Doorkeeper
 from coord.server.acks import Acks
+from coord.server.admission import Admission
 from coord.server.agenda import Agenda
+from coord.server.cache import GroupCache
 from coord.server.calls import Calls
 from coord.server.drills import Drills
 from coord.server.gate import Around, Gate, endpoints_elsewhere
@@ -32,14 +35,13 @@ from coord.server.outbox import WAITING_MAX
 from coord.server.overview import Overview
 from coord.server.prober import Prober
 from coord.server.reads import DiscoveryService
+from coord.server.renewals import Renewals
+from coord.server.transport import Handler, create_server
 from coord.server.wishes import Wishes
 
 GOODBYE_MS: Final = 300
 """How long connected members are given to read where to go on."""
 GRACE_S: Final = 0.2
-LOOK_S: Final = 1.0
-"""How often connections are looked for whose other end has gone without a word. The lease is what
-decides about members; this only frees what a dead one has left behind."""
 
 
 @dataclass(slots=True)
@@ -53,7 +55,8 @@ class Server:
     keeper: Keeper
     acks: Acks
     _coordinator: Coordinator
-    _grpc: http2.Server
+    _gate: Gate
+    _grpc: grpc.aio.Server
     _beside: tuple[asyncio.Task[None], ...]
     """What this node does while it leads, without being asked."""
 
@@ -72,6 +75,7 @@ class Server:
         """Ends all calls, at once or after `grace_s`. Streams are told nothing: see `drain`."""
         for task in self._beside:
             task.cancel()
+        await self._gate.interrupt_changes(grace_s)
         await self._grpc.stop(grace_s)
 
 
@@ -81,7 +85,8 @@ async def start_server(
     address: str,
     clock: Clock,
     chance: Chance,
-    tls: Callable[[], ssl.SSLContext | None] = lambda: None,
+    credentials: grpc.ServerCredentials | None = None,
+    connections_max: int = API_MAX,
     heartbeat_ms: int = 0,
     waiting_max: int = WAITING_MAX,
     doorkeeper: Doorkeeper | None = None,
@@ -91,15 +96,16 @@ async def start_server(
     """Serves `coordinator` at `address` (host:port; port 0: the kernel chooses).
 
     `heartbeat_ms`: what members are told; 0: a third of their lease. `waiting_max`: news that a
-    member's connection may be behind. `tls`: asked at every connection. `doorkeeper`: who may
+    member's connection may be behind. `credentials`: None: no TLS. `doorkeeper`: who may
     call; None: everybody. `config`: what its certificate is compared with, as the nodes are
     measured; None: with nothing. `around`: goes around every method. Raises ConfigError if the
     address cannot be bound.
     """
     headers, acks = Headers(coordinator), Acks(coordinator, clock)
     doorkeeper = doorkeeper or Doorkeeper(clock, insecure=True)
-    gate = Gate(coordinator, chance, doorkeeper, around)
-    server = http2.Server(guard=gate.guard, message_max=BEATS_BYTES_MAX, look_s=LOOK_S)
+    admission, groups = Admission(), GroupCache()
+    renewals = Renewals(coordinator, admission.clock, heartbeat_ms)
+    gate = Gate(coordinator, chance, doorkeeper, admission, renewals, around)
     members = MemberService(
         coordinator,
         headers,
@@ -108,40 +114,44 @@ async def start_server(
         heartbeat_ms=heartbeat_ms,
         waiting_max=waiting_max,
         acks=acks,
-        keeper=doorkeeper,
+        admission=admission,
+        renewals=renewals,
     )
-    member_pb2_grpc.add_MemberServiceServicer_to_server(members, server)
     recheck = Recheck(coordinator, clock, config) if config else None
-    overview = Overview(coordinator, headers, clock, recheck)
+    overview = Overview(coordinator, headers, clock, groups, recheck)
     wishes, drills = Wishes(coordinator, clock, chance), Drills(coordinator, clock, chance)
     keeper = Keeper(coordinator, drills, clock, chance)
     operations = Operations(coordinator, headers, overview, wishes, drills, clock=clock)
     membership = Membership(coordinator, headers, wishes)
     agenda = Agenda(coordinator, headers, wishes, keeper, clock)
-    calls = Calls(coordinator, [overview, operations, agenda, membership])
-    server.add_generic_rpc_handlers([calls.service()])
-    discovery = DiscoveryService(coordinator, headers, calls)
-    discovery_pb2_grpc.add_DiscoveryServiceServicer_to_server(discovery, server)
-    health_pb2_grpc.add_HealthServicer_to_server(HealthService(coordinator), server)
-    reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
-        reflection.aio.ReflectionServicer(
-            (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
-        ),
-        server,
+    calls = Calls(coordinator, [overview, operations, agenda, membership], admission)
+    discovery = DiscoveryService(coordinator, headers, calls, groups)
+    reflected = reflection.aio.ReflectionServicer(
+        (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
     )
-    host, _, port = address.rpartition(":")
-    try:
-        server.start(host.strip("[]"), int(port), tls)
-    except OSError as error:
-        raise ConfigError(
-            f"cannot listen for clients on {address}: the port is in use (by another node?) or the "
-            f"address is not this machine's; look with: ss -ltnp",
-            address=address,
-        ) from error
+    services = {
+        **_handlers(gate, member_pb2.DESCRIPTOR, partial(getattr, members)),
+        **_handlers(gate, admin_pb2.DESCRIPTOR, calls.rpc),
+        **_handlers(gate, discovery_pb2.DESCRIPTOR, partial(getattr, discovery)),
+        **_handlers(gate, health_pb2.DESCRIPTOR, partial(getattr, HealthService(coordinator))),
+        **_handlers(gate, reflection_pb2.DESCRIPTOR, partial(getattr, reflected)),
+    }
+    server, port = create_server(services, address, credentials, connections_max)
+    await server.start()
     beside = (
         asyncio.create_task(keeper.run()),
         asyncio.create_task(Prober(coordinator).run()),
         asyncio.create_task(membership.run()),
         *([asyncio.create_task(recheck.run())] if recheck else []),
     )
-    return Server(server.port, members, calls, discovery, keeper, acks, coordinator, server, beside)
+    return Server(port, members, calls, discovery, keeper, acks, coordinator, gate, server, beside)
+
+
+def _handlers(
+    gate: Gate, file: FileDescriptor, find: Callable[[str], Any]
+) -> dict[str, dict[str, Handler]]:
+    """The handlers of a .proto file's services, by service and method name."""
+    return {
+        service.full_name: {one.name: gate.handler(one, find(one.name)) for one in service.methods}
+        for service in file.services_by_name.values()
+    }

@@ -10,8 +10,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-AT_ONCE: Final = 200
-"""Connections in one turn of the loop: up to 20 ms. At 50, a busy node read more than it wrote."""
+AT_ONCE: Final = 100
+"""Connections in one turn of the loop: about 10 ms."""
 
 
 class Turns:

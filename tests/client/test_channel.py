@@ -9,12 +9,12 @@ from typing import Any
 import grpc
 import grpc.aio
 import pytest
+from hyperframe.frame import DataFrame, PingFrame
 
 import coord
 from coord.client.channel import dial, endpoints_or_default, error_of, metadata_for
 from coord.config import certs
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, Unauthenticated, Unavailable
-from coord.http2 import frames
 from tests.client.cluster import PATIENCE_S, Cluster
 
 
@@ -98,6 +98,9 @@ async def test_both_sides_show_their_certificates_and_the_client_its_token(tmp_p
         await server.stop(0)
 
 
+PREFACE_BYTES, FRAME_HEADER_BYTES, ACK_FLAG = 24, 9, 1
+
+
 async def carry(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, node: str, seen: Counter[int]
 ) -> None:
@@ -111,11 +114,11 @@ async def carry(
 
     answering = asyncio.create_task(answer())
     try:
-        asking.write(await reader.readexactly(len(frames.PREFACE)))
+        asking.write(await reader.readexactly(PREFACE_BYTES))
         while True:
-            head = await reader.readexactly(frames.HEAD_BYTES)
+            head = await reader.readexactly(FRAME_HEADER_BYTES)
             asking.write(head + await reader.readexactly(int.from_bytes(head[:3], "big")))
-            if not (head[3] == frames.PING and head[4] & frames.ACK):  # Its answer to a ping.
+            if not (head[3] == PingFrame.type and head[4] & ACK_FLAG):  # Its answer to a ping.
                 seen[head[3]] += 1
     finally:
         asking.close()
@@ -134,7 +137,7 @@ async def test_heartbeats_are_not_followed_by_pings() -> None:
         relay = await asyncio.start_server(join, "127.0.0.1", 0)
         address = "{}:{}".format(*relay.sockets[0].getsockname())
         async with asyncio.timeout(PATIENCE_S), coord.Member("payments", "a", endpoints=[address]):
-            while seen[frames.DATA] < 40:  # noqa: ASYNC110 -- told by gRPC
+            while seen[DataFrame.type] < 40:  # noqa: ASYNC110 -- told by gRPC
                 await asyncio.sleep(0.01)
         relay.close()
-    assert seen[frames.PING] <= 1
+    assert seen[PingFrame.type] <= 1

@@ -53,12 +53,10 @@ def node(tmp_path: Path) -> Running:
 def test_a_renewed_certificate_is_taken_up_once(node: Running) -> None:
     node.papers.look()
     assert node.links == []
-    first = node.papers.clients()
     renew(node.folder, "n1")
     node.papers.look()
     node.papers.look()
     assert len(node.links) == 1
-    assert node.papers.clients() is not first
 
 
 def test_files_that_do_not_fit_leave_the_old_ones_in_force(

@@ -17,8 +17,8 @@ from coord.config.access import Access, Role, token_digest
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import TooMuch
-from coord.server import access
-from coord.server.access import ASKING_POINTS, POINTS_MAX, RPCS, Doorkeeper
+from coord.server.access import CALLS_BURST, RPCS, Doorkeeper
+from coord.server.transport import server_credentials
 from tests.server.one_node import OneNode
 from tests.server.service import Service
 
@@ -138,8 +138,9 @@ async def test_a_certificate_tells_nodes_from_clients(
     ca = ca_file.read_bytes()
     papers = {name: [path.read_bytes() for path in pair] for name, pair in files.items()}
     node = one_node()
-    own = Identity(ca_file, *files["n1"], ca, *papers["n1"]).clients(named=True)
-    async with serving(node, tls=lambda: own, doorkeeper=keeper(node)) as world:
+    own = Identity(ca_file, *files["n1"], ca, *papers["n1"])
+    credentials = server_credentials(lambda: own, require_client_cert=True)
+    async with serving(node, credentials=credentials, doorkeeper=keeper(node)) as world:
         told = {}
         for name, (own_cert, own_key) in papers.items():
             shown = grpc.ssl_channel_credentials(ca, own_key, own_cert)
@@ -166,7 +167,7 @@ def test_whoever_asks_too_often_has_to_wait(one_node: Any) -> None:
     door = keeper(node)
     otto, vera = door.bearer("Bearer otto"), door.bearer("Bearer vera")
     status = "/coord.api.v1.AdminService/GetStatus"
-    for _ in range(POINTS_MAX // ASKING_POINTS):
+    for _ in range(CALLS_BURST):
         door.admit(status, otto)
     with pytest.raises(TooMuch, match="'otto' asks this node too often"):
         door.admit(status, otto)
@@ -175,19 +176,13 @@ def test_whoever_asks_too_often_has_to_wait(one_node: Any) -> None:
     door.admit(status, otto)
 
 
-def test_streams_are_counted_for_each_identity(
-    one_node: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(access, "STREAMS_MAX", 2)
+def test_reads_do_not_keep_an_identitys_members_from_connecting(one_node: Any) -> None:
     door = keeper(one_node())
-    gateway, ledger = door.bearer("Bearer gateway"), door.bearer("Bearer ledger")
-    door.begin_stream(gateway)
-    door.begin_stream(gateway)
-    with pytest.raises(TooMuch, match="2 streams open"):
-        door.begin_stream(gateway)
-    door.begin_stream(ledger)
-    door.end_stream(gateway)
-    door.begin_stream(gateway)
+    gateway = door.bearer("Bearer gateway")
+    with pytest.raises(TooMuch):  # noqa: PT012
+        while True:
+            door.admit("/coord.api.v1.DiscoveryService/GetPrimary", gateway)
+    door.admit("/coord.api.v1.MemberService/Session", gateway)
 
 
 def test_entries_are_exchanged_while_the_node_runs(one_node: Any) -> None:

@@ -8,20 +8,8 @@ import pytest
 from coord.core.commands import Open
 from coord.core.state import Opening, Session
 from coord.server.headers import Headers
-from coord.server.outbox import AT_ONCE, Outbox
+from coord.server.outbox import Outbox
 from coord.server.roles import Roles
-
-
-class Silent:
-    """A connection that is not read."""
-
-    on_ready = None
-
-    def has_room(self) -> bool:
-        return False
-
-    def send(self, message: bytes) -> None:
-        raise AssertionError("there is no room")
 
 
 @pytest.fixture
@@ -33,7 +21,7 @@ def node(one_node: Any) -> Any:
 
 @pytest.fixture
 def outbox(node: Any) -> Outbox:
-    return Outbox(Headers(node), Roles(node), Silent(), waiting_max=3)
+    return Outbox(Headers(node), Roles(node), waiting_max=3)
 
 
 def member(node: Any, name: str) -> Session:
@@ -104,32 +92,21 @@ async def test_nothing_follows_the_end_of_a_session(node: Any, outbox: Outbox) -
     assert kinds(outbox) == ["closed"]
 
 
-class Reader:
-    """A connection with room for everything."""
+async def test_messages_are_written_one_at_a_time_until_the_end(node: Any, outbox: Outbox) -> None:
+    written, read = [], asyncio.Event()
 
-    on_ready = None
+    async def write(message):
+        written.append(message)
+        await read.wait()
 
-    def __init__(self) -> None:
-        self.read = 0
-
-    def has_room(self) -> bool:
-        return True
-
-    def send(self, message: bytes) -> None:
-        self.read += 1
-
-
-async def test_much_news_is_written_in_parts_and_others_have_their_turn(node: Any) -> None:
-    reader = Reader()
-    outbox = Outbox(Headers(node), Roles(node), reader)
-    for number in range(3 * AT_ONCE):
-        outbox.roles_due(member(node, f"m{number}"))
-    written = []
-    async with asyncio.timeout(30):
-        while outbox.waiting:
-            await asyncio.sleep(0)
-            written.append(reader.read)
-    assert written == [AT_ONCE, 2 * AT_ONCE, 3 * AT_ONCE]
+    outbox.begin(member(node, "m1"))
+    writer = asyncio.create_task(outbox.write_all(write))
+    await asyncio.sleep(0)
+    assert (len(written), outbox.waiting) == (1, True)
+    read.set()
+    outbox.finish()
+    await writer
+    assert (len(written), outbox.waiting) == (2, False)
 
 
 async def test_what_cannot_be_merged_is_bounded(node: Any, outbox: Outbox) -> None:

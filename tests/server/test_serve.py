@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from coord.errors import ConfigError
-from coord.http2.call import Call
 from coord.server.outbox import Outbox
 
 
@@ -21,7 +20,7 @@ async def test_nothing_is_left_of_a_stream_that_has_ended(serving: Any, eventual
     """Nodes run for years, and their garbage collector hardly ever looks at what is old."""
 
     def left() -> list[object]:
-        return [one for one in gc.get_objects() if isinstance(one, Outbox | Call)]
+        return [one for one in gc.get_objects() if isinstance(one, Outbox)]
 
     async with serving() as world:
         world.node.create("payments")
@@ -32,7 +31,7 @@ async def test_nothing_is_left_of_a_stream_that_has_ended(serving: Any, eventual
             session = (await service.join("payments", "gateway-1")).session_id
             await service.beat(session)
             await service.read("acks")
-            assert len(left()) == 2
+            assert len(left()) == 1
             service.call.cancel()
             await eventually(lambda: not left())
         finally:

@@ -1,0 +1,55 @@
+"""The budgets of the gRPC port: what each class of request may use of the node.
+
+Raft messages and lease renewals run unmetered. All other work runs in one of three shares of the
+event loop, so that a flood of one class does not delay the others. Budgets are divided between
+clients. A client is an identity; a connection where nodes run without authentication; and a source
+address for health and reflection, which need no credentials.
+"""
+
+from collections.abc import Hashable
+from typing import Final
+
+from coord.limits.quota import Quota
+from coord.limits.scheduler import LoopShare
+from coord.system import SystemClock
+
+READS_SHARE: Final = 0.25
+COMMANDS_SHARE: Final = 0.4
+EXCESS_SHARE: Final = 0.1
+CALL_OVERHEAD_S: Final = 100e-6
+"""gRPC's own work for a call or message, which happens outside of the handler."""
+REPLY_COST_S_PER_BYTE: Final = 10e-9
+"""Copying, encrypting and sending a reply. It also keeps replies that are forwarded between nodes
+below 25 MB/s, because they use the same connection as Raft."""
+
+STREAMS_PER_CLIENT: Final = 5_000
+CALLS_PER_CLIENT: Final = 1_000
+LARGE_BYTES: Final = 8 << 10
+"""Larger messages count against `Admission.buffers`, and are parsed only within a share."""
+
+
+class Admission:
+    def __init__(self) -> None:
+        self.clock = clock = SystemClock()
+        self.reads = LoopShare(clock, READS_SHARE, overhead_s=CALL_OVERHEAD_S)
+        self.commands = LoopShare(clock, COMMANDS_SHARE, overhead_s=CALL_OVERHEAD_S)
+        """Changes by operators, and members' requests other than heartbeats."""
+        self.excess = LoopShare(clock, EXCESS_SHARE, overhead_s=CALL_OVERHEAD_S)
+        """Heartbeats that no lease needs, and the parsing of members' large messages."""
+
+        self.sessions = Quota("Session streams", per_client=STREAMS_PER_CLIENT, total=30_000)
+        self.member_calls = Quota("open member calls", per_client=STREAMS_PER_CLIENT, total=20_000)
+        self.member_commands = Quota("pending member requests", per_client=5_000, total=20_000)
+        self.watches = Quota("Watch streams", per_client=STREAMS_PER_CLIENT, total=10_000)
+        self.calls = Quota("open calls", per_client=CALLS_PER_CLIENT, total=2_000)
+        self.public_streams = Quota("health and reflection streams", per_client=200, total=1_000)
+        self.public_reads = Quota(
+            "health and reflection calls that wait for a request", per_client=16, total=32
+        )
+        """gRPC buffers up to the largest allowed message for each call that is being read."""
+        self.buffers = Quota(
+            "bytes of queued requests and unsent replies", per_client=16 << 20, total=64 << 20
+        )
+
+    def charge_reply(self, client: Hashable, reply: bytes) -> None:
+        self.reads.charge(client, len(reply) * REPLY_COST_S_PER_BYTE)

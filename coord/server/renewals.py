@@ -1,0 +1,47 @@
+"""Separates the heartbeats that leases need from those that a client sends in excess.
+
+A renewal is a heartbeat for a live session that has not had one on this node very recently.
+Renewals are handled at once. Everything else is delayed in the excess share, not refused: a refused
+client would reconnect immediately, and the other members on its stream would lose their leases.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from coord.api.v1 import member_pb2
+from coord.core.ids import Handle, SessionId
+from coord.node.port import Coordinator
+from coord.ports import Clock
+
+RENEWALS_PER_LEASE: Final = 12
+"""Four times what members send by default."""
+EXTRA_ITEMS: Final = 8
+"""A message may have this many more other items (heartbeats, taken slots) than renewals."""
+
+
+class Renewals:
+    def __init__(self, coordinator: Coordinator, clock: Clock, heartbeat_ms: int = 0) -> None:
+        """`heartbeat_ms`: the configured interval; 0: a third of each lease."""
+        self._coordinator = coordinator
+        self._clock = clock
+        self._interval_max_s = heartbeat_ms / 2000 if heartbeat_ms else float("inf")
+        self._due_s: dict[Handle, float] = {}
+
+    def admit(self, beats: Sequence[member_pb2.Beat]) -> bool:
+        """Whether a message consists mainly of renewals. Records the renewals that it finds."""
+        state, now_s = self._coordinator.state, self._clock.engine_s()
+        if len(self._due_s) > 2 * len(state.sessions) + 1000:
+            self._due_s = {key: at_s for key, at_s in self._due_s.items() if key in state.sessions}
+        renewals = others = 0
+        for beat in beats:
+            handle = state.handles.get(SessionId(beat.session_id))
+            if handle is not None and self._due_s.get(handle, now_s) <= now_s:
+                interval_s = state.sessions[handle].ttl_ms / (1000 * RENEWALS_PER_LEASE)
+                self._due_s[handle] = now_s + min(interval_s, self._interval_max_s)
+                renewals += 1
+            else:
+                others += 1
+            others += len(beat.taken)
+            if others > renewals + EXTRA_ITEMS:
+                return False
+        return renewals > 0

@@ -1,0 +1,111 @@
+"""Creates the grpc.aio server: its options, its TLS credentials and its port."""
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeAlias
+
+import grpc
+import grpc.aio
+
+from coord.config.tls import Identity
+from coord.errors import ConfigError
+from coord.server.access import BEATS_BYTES_MAX
+from coord.server.admission import CALLS_PER_CLIENT, STREAMS_PER_CLIENT
+
+# In quotes: this class takes parameters in its type stubs only.
+Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+
+MEMBER_SERVICE: Final = "coord.api.v1.MemberService"
+
+OPTIONS: Final = {
+    # Otherwise two nodes can bind the same port without an error.
+    "grpc.so_reuseport": 0,
+    # A connection must complete TLS and send its HTTP/2 settings within this time.
+    "grpc.server_handshake_timeout_ms": 5_000,
+    # A connection without calls is closed. Clients reconnect when they need it.
+    "grpc.max_connection_idle_ms": 60_000,
+    # Keepalive only frees what a dead client left behind; leases decide about members. A short
+    # timeout would disconnect every member of a host that is briefly short of CPU.
+    "grpc.keepalive_time_ms": 20_000,
+    "grpc.keepalive_timeout_ms": 10_000,
+    "grpc.http2.ping_timeout_ms": 10_000,
+    "grpc.keepalive_permit_without_calls": 1,
+    "grpc.http2.max_pings_without_data": 0,
+    # Clients ping every second to notice a dead node, and must not be disconnected for it.
+    "grpc.http2.min_ping_interval_without_data_ms": 100,
+    "grpc.http2.max_ping_strikes": 0,
+    # Clients queue calls beyond this silently, so it is above the limits that return an error.
+    "grpc.max_concurrent_streams": STREAMS_PER_CLIENT + CALLS_PER_CLIENT,
+    # Calls that the event loop has not accepted yet. The default of 1,000 cancels most streams of
+    # members that reconnect together. Between the two limits, calls are cancelled at random.
+    "grpc.server.max_pending_requests": 5_000,
+    "grpc.server.max_pending_requests_hard_limit": 6_000,
+    "grpc.server_max_unrequested_time_in_server": 10,
+    # A fixed window bounds the unread bytes of each stream. Probing for a larger one would also
+    # follow each heartbeat with a ping.
+    "grpc.http2.bdp_probe": 0,
+    "grpc.http2.lookahead_bytes": 16 << 10,
+    "grpc.max_receive_message_length": BEATS_BYTES_MAX,
+    "grpc.max_metadata_size": 8 << 10,
+    "grpc.absolute_max_metadata_size": 16 << 10,
+    "grpc.enable_channelz": 0,
+}
+
+
+def create_server(
+    services: Mapping[str, dict[str, Handler]],
+    address: str,
+    credentials: grpc.ServerCredentials | None,
+    connections_max: int,
+) -> tuple[grpc.aio.Server, int]:
+    """Returns the server, not started, and its port. Raises ConfigError if it cannot bind."""
+    logging.getLogger("grpc._cython.cygrpc").addFilter(_is_not_a_disconnect)
+    options = {**OPTIONS, "grpc.max_allowed_incoming_connections": connections_max}
+    server = grpc.aio.server(options=list(options.items()))
+    for name, methods in services.items():
+        if name == MEMBER_SERVICE:
+            # gRPC keeps a queue of new calls for each registered method and one for all others, so
+            # members never wait behind reads. Each queue makes accepting any call a little slower.
+            server.add_registered_method_handlers(name, methods)
+        else:
+            server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, methods)])
+    try:
+        if credentials is None:
+            return server, server.add_insecure_port(address)
+        return server, server.add_secure_port(address, credentials)
+    except RuntimeError as error:
+        raise ConfigError(
+            f"cannot listen for clients on {address}: the port is in use (by another node?) or the "
+            f"address is not this machine's; look with: ss -ltnp",
+            address=address,
+        ) from error
+
+
+def server_credentials(
+    current: Callable[[], Identity], *, require_client_cert: bool
+) -> grpc.ServerCredentials:
+    """Credentials that follow `current`, which gRPC's threads call for each new connection."""
+    loaded = current()
+
+    def fetch() -> grpc.ServerCertificateConfiguration | None:
+        nonlocal loaded
+        latest = current()
+        if latest is loaded:
+            return None
+        loaded = latest
+        return _configuration(latest)
+
+    return grpc.dynamic_ssl_server_credentials(
+        _configuration(loaded),
+        fetch,  # type: ignore[arg-type]  # None means unchanged, as gRPC documents.
+        require_client_cert,
+    )
+
+
+def _configuration(identity: Identity) -> grpc.ServerCertificateConfiguration:
+    return grpc.ssl_server_certificate_configuration([(identity.key, identity.cert)], identity.ca)
+
+
+def _is_not_a_disconnect(record: logging.LogRecord) -> bool:
+    """grpcio logs a traceback if a client disconnects just before its status is sent."""
+    return not (record.exc_info and isinstance(record.exc_info[1], grpc.aio.InternalError))
