@@ -98,11 +98,11 @@ class Gate:
 
         async def handle(_requests: object, context: Context) -> bytes | None:
             result = await self._serve(method, context)
-            if not isinstance(result, _Status):
-                return result
-            # gRPC keeps the exception and its traceback with the call, in a reference cycle. So it
-            # is raised here, where no frame refers to the request.
-            await context.abort(result.code, result.message, result.trailers)
+            if isinstance(result, _Status):
+                # gRPC keeps the exception and its traceback with the call, in a reference cycle. So
+                # it is raised here, where no frame refers to the request.
+                await context.abort(result.code, result.message, result.trailers)
+            return result
 
         wrapped = handle if method.public or not self._around else self._around(method.path, handle)
         if method.streams_responses:

@@ -193,7 +193,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     ) -> None:
         """Runs an open, release or close in a task, so that the heartbeats behind it do not wait.
         The stream is read no further while its client has too many pending."""
-        validate_request(request)
+        if not request.HasField("open"):  # A bad open fails alone, and the stream continues.
+            validate_request(request)
         if not request.WhichOneof("kind"):
             raise InvalidArgument(
                 "a session request without open, beats, released or close; is the client newer "

@@ -22,7 +22,7 @@ from coord.errors import CoordError, TooMuch
 from coord.server.headers import Headers
 from coord.server.roles import Roles, release
 from coord.server.turns import Turns
-from coord.wire.api import length
+from coord.wire.api import TEXT_MAX, length
 
 WAITING_MAX: Final = 10_000
 """Messages that cannot be merged. Twice what a full stream (`lines.SESSIONS_MAX`) is told when all
@@ -145,11 +145,11 @@ class Outbox:
 
     def refused(self, wish: member_pb2.Open, error: CoordError) -> None:
         told = member_pb2.OpenFailed(
-            group=wish.group,
-            member=wish.member,
+            group=wish.group[:TEXT_MAX],
+            member=wish.member[:TEXT_MAX],
             reason=error.reason,
             message=error.message,
-            request_id=wish.request_id,
+            request_id=wish.request_id[:TEXT_MAX],
         )
         self._put(self._lives, Response(open_failed=told))
 
