@@ -1,0 +1,99 @@
+"""A TCP port with limits on open connections and on the rate of new ones."""
+
+import asyncio
+import errno
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Any, Final
+
+from coord.limits.listener import Connection, Listener
+from coord.limits.scheduler import LoopShare
+from coord.ports import Clock
+
+BACKLOG: Final = 256
+KERNEL_BUFFER_BYTES: Final = 64 * 1024
+"""Per connection and direction; Linux doubles it. By default a buffer grows to megabytes."""
+ACCEPT_SHARE: Final = 0.15
+CONNECTION_COST_S: Final = 0.0002
+TLS_CONNECTION_COST_S: Final = 0.001
+"""Estimates, because the event loop sets up and closes a connection where it cannot be measured.
+They allow about 700 new connections per second, or 150 with TLS."""
+
+
+class BoundedPort:
+    """Listens on every address of a host. Create it with `open_port`."""
+
+    def __init__(self, listeners: list[Listener]) -> None:
+        self._listeners = listeners
+        self.number = listeners[0].port
+
+    def stop_accepting(self) -> None:
+        for listener in self._listeners:
+            listener.stop_accepting()
+
+    async def close(self) -> None:
+        """Aborts all connections."""
+        self.stop_accepting()
+        for listener in self._listeners:
+            await listener.close()
+
+
+async def open_port(
+    host: str | None,
+    port: int,
+    factory: Callable[[Connection], asyncio.Protocol],
+    *,
+    clock: Clock,
+    limit: int,
+    tls: ssl.SSLContext | None = None,
+) -> BoundedPort:
+    """`host`: None for all interfaces. Its addresses divide `limit` equally. Raises OSError."""
+    cost_s = TLS_CONNECTION_COST_S if tls else CONNECTION_COST_S
+    share = LoopShare(clock, ACCEPT_SHARE)
+    sockets = [_PacedSocket(sock, share, cost_s) for sock in await _bind(host, port)]
+    each = max(1, limit // len(sockets))
+    return BoundedPort([Listener(sock, factory, limit=each, tls=tls) for sock in sockets])
+
+
+class _PacedSocket(socket.socket):
+    """Fails to accept while the share has no time. The listener then pauses, and new clients wait
+    in the kernel's backlog."""
+
+    def __init__(self, listening: socket.socket, share: LoopShare, cost_s: float) -> None:
+        super().__init__(fileno=listening.detach())
+        self._share = share
+        self._cost_s = cost_s
+        for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):  # Accepted sockets inherit them.
+            self.setsockopt(socket.SOL_SOCKET, option, KERNEL_BUFFER_BYTES)
+
+    def accept(self) -> tuple[socket.socket, Any]:
+        accepted = self._share.try_call(None, super().accept)
+        if accepted is None:
+            raise OSError(errno.EBUSY, "too many new connections")
+        self._share.charge(None, self._cost_s)
+        return accepted
+
+
+async def _bind(host: str | None, port: int) -> list[socket.socket]:
+    """Skips addresses that this machine lacks (often IPv6), provided that one remains."""
+    found = await asyncio.get_running_loop().getaddrinfo(
+        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )
+    sockets: list[socket.socket] = []
+    missing = OSError(errno.EADDRNOTAVAIL, "the host has no address")
+    with ExitStack() as opened:
+        for family, _, _, _, address in dict.fromkeys(found):
+            try:
+                sock = socket.create_server(address, family=family, backlog=BACKLOG)
+            except OSError as error:
+                if error.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
+                    raise
+                missing = error
+            else:
+                sockets.append(opened.enter_context(sock))
+        if not sockets:
+            raise missing
+        opened.pop_all()
+    return sockets
