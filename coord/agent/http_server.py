@@ -10,14 +10,18 @@ from aiohttp import web
 from coord.agent.agent import Agent
 from coord.agent.health_api import document, passes
 from coord.errors import InvalidArgument, NotFound
+from coord.limits.http import HttpGuards
+from coord.limits.ports import BoundedPort, open_port
+from coord.limits.scheduler import LoopShare
+from coord.system import SystemClock
 
 log = logging.getLogger("coord.agent")
-_protocol_log = logging.Logger("coord.agent.http", logging.CRITICAL)
-"""aiohttp would log a traceback for each malformed request."""
 
 CONNECTIONS_MAX: Final = 128
 """One more closes the oldest, so idle clients cannot lock a load balancer out."""
-BACKLOG: Final = 64
+PARSING_SHARE: Final = 0.1
+"""Of the event loop, which also sends the heartbeats. Each connection gets one response, so the
+port's accept rate bounds the remaining work."""
 BIND_RETRY_S: Final = 1.0
 RESUME_S: Final = 1.0
 """How long a request waits for an agent that has just replaced another."""
@@ -28,7 +32,9 @@ class HttpServer:
     def __init__(self, address: tuple[str, int], agent: Agent) -> None:
         self._address = address
         self._agent = agent
-        self._http = web.Server(self._handle, access_log=None, logger=_protocol_log)
+        self._clock = SystemClock()
+        self._guards = HttpGuards(LoopShare(self._clock, PARSING_SHARE), log)
+        self._http = web.Server(self._handle, **self._guards.server_options())
         self.state = ""
         """For `coord-agent status`."""
 
@@ -38,17 +44,19 @@ class HttpServer:
         try:
             await asyncio.Future()
         finally:
-            listener.close()
-            for connection in self._http.connections:
-                connection.force_close()
+            await listener.close()
 
-    async def _listen(self) -> asyncio.Server:
+    async def _listen(self) -> BoundedPort:
         """Retries, because a port that is in use is no reason to stop a database."""
         host, port = self._address
         while True:
             try:
-                listener = await asyncio.get_running_loop().create_server(
-                    self._accept, None if host == "*" else host, port, backlog=BACKLOG
+                listener = await open_port(
+                    None if host == "*" else host,
+                    port,
+                    self._guards.factory(self._http),
+                    clock=self._clock,
+                    limit=CONNECTIONS_MAX,
                 )
             except (OSError, UnicodeError) as error:
                 state = f"cannot listen on {host}:{port}: {error}"
@@ -59,11 +67,6 @@ class HttpServer:
             else:
                 self.state = f"{host}:{port}"
                 return listener
-
-    def _accept(self) -> asyncio.BaseProtocol:
-        for connection in self._http.connections[: 1 - CONNECTIONS_MAX]:
-            connection.force_close()
-        return self._http()
 
     async def _handle(self, request: web.BaseRequest) -> web.Response:
         with suppress(TimeoutError):

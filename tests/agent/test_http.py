@@ -18,6 +18,7 @@ from coord.agent.plan import load
 from coord.client.witness import ask
 from coord.daemon.local import _reserve_ports, spawn
 from coord.errors import ConfigError, InvalidArgument
+from tests.web.raw_client import MALFORMED_HTTP, exchange
 
 HAPROXY = Path(__file__).parents[2] / "deploy/haproxy/agents.cfg"
 WRITES = {"", "primary", "master", "read-write", "leader"}
@@ -152,6 +153,8 @@ async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(stage
         await until(idle[0][0].at_eof)
         for _, writer in idle:
             writer.close()
+        for request in MALFORMED_HTTP.values():
+            await exchange(port, request)
         assert await status(port, "/switchover", "POST") == 405
         assert await status(port, "/nothing") == 404
         assert await status(port, "/replica?lag=much") == 400
