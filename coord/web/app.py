@@ -1,29 +1,26 @@
-"""The port itself: opens it, puts the pages together, answers errors."""
+"""The port itself: opens it and puts the pages together."""
 
-import asyncio
-import logging
 import ssl
-from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from aiohttp import web
 
-from coord.errors import ConfigError, CoordError
+from coord.errors import ConfigError
+from coord.limits.descriptors import HTTP_MAX
+from coord.limits.ports import BoundedPort, open_port
 from coord.node.port import Coordinator
+from coord.system import SystemClock
 from coord.web import assets
+from coord.web.admission import Admission
+from coord.web.errors import error_middleware
 from coord.web.live import Live
-from coord.web.login import Knows, signed_in
+from coord.web.login import Admit, Knows, signed_in
 from coord.web.metrics import Metrics
 from coord.web.probes import Probes
-from coord.web.reads import Call, Reads
+from coord.web.reads import Call, Reads, call_in_task
 from coord.web.signing import Signing
 
-log = logging.getLogger(__name__)
-
-CONNECTIONS_MAX: Final = 512
-"""Each costs a file descriptor, of which the node's peers and members must never run short."""
-IDLE_S: Final = 60.0
-"""A connection that asks for nothing is closed after this long."""
 REQUEST_MAX: Final = 4096
 """Bytes of a request's body: an operator's wish has a few hundred."""
 GOODBYE_S: Final = 2.0
@@ -41,41 +38,30 @@ HEADERS: Final = {
     "Cross-Origin-Opener-Policy": "same-origin",
 }
 
-STATUS: Final = {
-    "INVALID_ARGUMENT": 400,
-    "UNAUTHENTICATED": 401,
-    "PERMISSION_DENIED": 403,
-    "NOT_FOUND": 404,
-    "ALREADY_EXISTS": 409,
-    "FAILED_PRECONDITION": 409,
-    "ABORTED": 409,
-    "RESOURCE_EXHAUSTED": 429,
-    "UNAVAILABLE": 503,
-    "DEADLINE_EXCEEDED": 504,
-}
-"""gRPC's codes, which every CoordError has, as HTTP's; any other is 500."""
-
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-
 
 class HttpServer:
     """The open port. `port` is the real one where the address asked for 0."""
 
     def __init__(
-        self, runner: web.AppRunner, server: asyncio.Server, live: Live, metrics: Metrics
+        self, runner: web.AppRunner, server: BoundedPort, live: Live, metrics: Metrics
     ) -> None:
         self._runner = runner
         self._server = server
         self._live = live
         self.metrics = metrics
-        self.port: int = server.sockets[0].getsockname()[1]
+        self.port: int = server.number
+
+    @property
+    def routes(self) -> list[web.AbstractRoute]:
+        return list(self._runner.app.router.routes())
 
     async def close(self) -> None:
         """Takes no more requests, lets viewers go, and returns when all connections are shut."""
-        self._server.close()
+        self._server.stop_accepting()
         self._live.close()
         self.metrics.close()
         await self._runner.cleanup()
+        await self._server.close()
 
 
 async def start_http(
@@ -86,19 +72,25 @@ async def start_http(
     tls: ssl.SSLContext | None = None,
     knows: Knows | None = None,
     signing: Signing | None = None,
+    admit: Admit | None = None,
+    connections_max: int = HTTP_MAX,
 ) -> HttpServer:
     """Serves the node's pages on `address` ("host:port"; port 0: any free one).
 
     `call` runs methods of AdminService, as this node's gRPC port would. `knows` raises unless a
     token or certificate is of somebody who may look; None: everybody may. Probes are for all.
-    `signing`: how operators sign in to act; None: the pages are read only. Raises ConfigError if
-    the port cannot be opened.
+    `signing`: how operators sign in to act; None: the pages are read only. `admit` applies the
+    rpcs' role table and rate limit to the caller that `knows` returns. Raises ConfigError if the
+    port cannot be opened.
     """
     host, port = _parted(address)
-    loop = asyncio.get_running_loop()
-    live, metrics = Live(coordinator, call), Metrics(coordinator, loop.time)
+    clock, call = SystemClock(), partial(call_in_task, call)
+    admission = Admission(clock, connections_max)
+    live = Live(coordinator, call, admission, connections_max)
+    metrics = Metrics(coordinator, clock.engine_s)
+    login = [signed_in(knows, admit)] if knows else []
     app = web.Application(
-        middlewares=[_tell_errors, *([signed_in(knows)] if knows else [])],
+        middlewares=[admission.admit, error_middleware(), *login],
         client_max_size=REQUEST_MAX,
     )
     app.on_response_prepare.append(_add_headers)
@@ -112,13 +104,14 @@ async def start_http(
             web.get("/metrics", metrics.serve),
         ]
     )
-    runner = web.AppRunner(
-        app, access_log=None, keepalive_timeout=IDLE_S, shutdown_timeout=GOODBYE_S
-    )
+    runner = web.AppRunner(app, shutdown_timeout=GOODBYE_S, **admission.guards.server_options())
     await runner.setup()
+    assert runner.server is not None
+    factory = admission.guards.factory(runner.server)
     try:
-        server = await loop.create_server(lambda: _next_connection(runner), host, port, ssl=tls)
+        server = await open_port(host, port, factory, clock=clock, limit=connections_max, tls=tls)
     except OSError as error:
+        live.close()
         metrics.close()
         await runner.cleanup()
         raise ConfigError(
@@ -136,47 +129,7 @@ def _parted(address: str) -> tuple[str, int]:
     return host.strip("[]"), int(port)
 
 
-class _Full(asyncio.Protocol):
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        transport.close()
-
-
-def _next_connection(runner: web.AppRunner) -> asyncio.BaseProtocol:
-    server = runner.server
-    if server is None or len(server.connections) >= CONNECTIONS_MAX:
-        return _Full()
-    return server()
-
-
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
     for name, value in HEADERS.items():
         response.headers.setdefault(name, value)
     response.headers.setdefault("Cache-Control", "no-store")
-
-
-@web.middleware
-async def _tell_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Scripts get an error's parts, everybody else its sentence."""
-    try:
-        return await handler(request)
-    except CoordError as error:
-        status = STATUS.get(error.code, 500)
-        if status == 401 and request.method == "GET":
-            # A browser asks for it, and then sends it along with everything, events too.
-            return web.Response(
-                status=status,
-                text=f"{error.message}\n",
-                headers={"WWW-Authenticate": 'Basic realm="coord: any name, token as password"'},
-            )
-        if not request.path.startswith("/v1/"):
-            return web.Response(status=status, text=f"{error.message}\n")
-        told = {"reason": error.reason, "message": error.message, "facts": error.facts}
-        return web.json_response({"error": told}, status=status)
-    except web.HTTPNotFound:
-        known = "/, /v1/status, /metrics, /healthz, /readyz, /primary/GROUP/MEMBER"
-        return web.Response(status=404, text=f"nothing here; there is {known}\n")
-    except web.HTTPException:
-        raise
-    except Exception:
-        log.exception("an HTTP request failed unforeseen", extra={"path": request.path})
-        return web.Response(status=500, text="this node made a mistake; its log has more\n")

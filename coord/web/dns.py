@@ -1,61 +1,43 @@
 """The node's DNS port, UDP and TCP. What it says stands in `names`."""
 
 import asyncio
-from collections.abc import Callable
+import logging
+import socket
+from contextlib import ExitStack, suppress
 from typing import Final
 
 from coord.errors import ConfigError
+from coord.limits.descriptors import DNS_MAX
+from coord.limits.listener import Connection
+from coord.limits.logs import RateLimitedLog
+from coord.limits.ports import BoundedPort, open_port
+from coord.limits.scheduler import LoopShare
 from coord.node.port import Coordinator
+from coord.system import SystemClock
 from coord.web.names import QUERY_BYTES_MAX, Names
 
-WINDOW_S: Final = 0.1
-SHARE: Final = 0.2
-"""Of the node's time: heartbeats are read in the same loop, and anybody can send a flood of
-questions. An answer takes 0.4 ms of a busy core, so this is enough for 500 a second."""
-CONNECTIONS_MAX: Final = 32
+log = logging.getLogger(__name__)
+
+SHARE: Final = 0.1
+"""Of the event loop. An answer takes about 0.4 ms, so this allows 250 per second."""
 IDLE_S: Final = 5.0
 """For one question and its answer over TCP; resolvers ask and leave."""
-UNSENT_BYTES_MAX: Final = 65_536
+UNREAD_BYTES_MAX: Final = 16_384
+"""Pipelined questions on one connection. More abort it."""
 
 
-class Ration:
-    """Answers, as long as there is time for them."""
+class _StreamProtocol(asyncio.StreamReaderProtocol):
+    """Bounds unread input. The base class pauses only after it has stored a read of any size."""
 
-    def __init__(self, names: Names, now_s: Callable[[], float]) -> None:
-        self._names = names
-        self._now_s = now_s
-        self._window_ends_s = 0.0
-        self._spent_s = 0.0
+    unread = 0
+    connection: Connection
 
-    def wait_s(self) -> float:
-        """Until there is time again; 0: there is."""
-        now_s = self._now_s()
-        if now_s >= self._window_ends_s:
-            self._window_ends_s, self._spent_s = now_s + WINDOW_S, 0.0
-        return self._window_ends_s - now_s if self._spent_s >= WINDOW_S * SHARE else 0.0
-
-    def answer(self, packet: bytes, *, over_tcp: bool = False) -> bytes | None:
-        begun_s = self._now_s()
-        try:
-            return self._names.answer(packet, over_tcp=over_tcp)
-        finally:
-            self._spent_s += self._now_s() - begun_s
-
-
-class _Datagrams(asyncio.DatagramProtocol):
-    def __init__(self, ration: Ration) -> None:
-        self._ration = ration
-
-    def connection_made(self, transport: asyncio.DatagramTransport) -> None:  # type: ignore[override]
-        self._transport = transport
-
-    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
-        """What there is no time for is dropped: resolvers ask again, or another node."""
-        unsent = self._transport.get_write_buffer_size()  # type: ignore[attr-defined]
-        if self._ration.wait_s() or unsent > UNSENT_BYTES_MAX:
-            return
-        if answer := self._ration.answer(data):
-            self._transport.sendto(answer, addr)
+    def data_received(self, data: bytes) -> None:
+        self.unread += len(data)
+        if self.unread > UNREAD_BYTES_MAX:
+            self.connection.abort()
+        else:
+            super().data_received(data)
 
 
 class DnsServer:
@@ -64,70 +46,149 @@ class DnsServer:
     udp_port: int
     tcp_port: int
 
-    def __init__(self, ration: Ration) -> None:
-        self._ration = ration
-        self._connections: set[asyncio.StreamWriter] = set()
-        self._datagrams: asyncio.DatagramTransport | None = None
-        self._listener: asyncio.Server | None = None
+    def __init__(self, names: Names) -> None:
+        self._names = names
+        self._clock = SystemClock()
+        self._share = LoopShare(self._clock, SHARE)
+        self._log = RateLimitedLog(log)
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._connections: set[Connection] = set()
+        self._udp: socket.socket | None = None
+        self._tcp: BoundedPort | None = None
 
-    async def open(self, host: str, port: int) -> None:
-        loop = asyncio.get_running_loop()
-        self._listener = await asyncio.start_server(
-            self._converse, host, port, limit=2 * QUERY_BYTES_MAX
+    async def open(self, host: str, port: int, connections_max: int = DNS_MAX) -> None:
+        self._tcp = await open_port(
+            host, port, self._create_protocol, clock=self._clock, limit=connections_max
         )
-        self._datagrams, _ = await loop.create_datagram_endpoint(
-            lambda: _Datagrams(self._ration), local_addr=(host, port)
-        )
-        self.tcp_port = self._listener.sockets[0].getsockname()[1]
-        self.udp_port = self._datagrams.get_extra_info("sockname")[1]
+        self._udp = await _bind_udp(host, port)
+        self.tcp_port = self._tcp.number
+        self.udp_port = self._udp.getsockname()[1]
+        self._keep(asyncio.create_task(self._serve_udp(self._udp)))
 
     def close(self) -> None:
-        if self._datagrams is not None:
-            self._datagrams.close()
-        if self._listener is not None:
-            self._listener.close()
-        for writer in self._connections:
-            writer.transport.abort()
+        for task in self._tasks:
+            task.cancel()
+        for connection in self._connections:
+            connection.abort()
+        if self._tcp is not None:
+            self._tcp.stop_accepting()
+        if self._udp is not None:
+            asyncio.get_running_loop().remove_reader(self._udp.fileno())
+            self._udp.close()
+            self._udp = None
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if len(self._connections) >= CONNECTIONS_MAX:
-            writer.close()
-            return
-        self._connections.add(writer)
+    def _keep(self, task: asyncio.Task[None]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _answer(self, packet: bytes, *, over_tcp: bool = False) -> bytes | None:
         try:
-            while await self._exchange(reader, writer):
-                pass
-        except (OSError, EOFError):  # A TimeoutError is an OSError.
-            pass
+            return self._names.answer(packet, over_tcp=over_tcp)
+        except Exception:
+            self._log.exception("unexpected exception while answering a DNS query")
+            return None
+
+    async def _serve_udp(self, sock: socket.socket) -> None:
+        await self._share.run("udp", self._answer_datagrams(sock), wait_s=None)
+
+    async def _answer_datagrams(self, sock: socket.socket) -> None:
+        """Reads only while the share has time, so the kernel drops a flood at no cost to the event
+        loop. Resolvers ask again, or another node."""
+        while True:
+            with suppress(OSError):  # Includes a full send buffer: the answer is dropped.
+                try:
+                    packet, address = sock.recvfrom(QUERY_BYTES_MAX + 1)
+                except BlockingIOError:
+                    await _wait_until_readable(sock)
+                    continue
+                if answer := self._answer(packet):
+                    sock.sendto(answer, address)
+            await asyncio.sleep(0)
+
+    def _create_protocol(self, connection: Connection) -> asyncio.Protocol:
+        def start(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            # `drain` then waits until the kernel has the whole answer, so an abort loses none.
+            writer.transport.set_write_buffer_limits(0)
+            self._connections.add(connection)
+            self._keep(asyncio.create_task(self._serve_tcp(protocol, reader, writer)))
+
+        protocol = _StreamProtocol(asyncio.StreamReader(), start)
+        protocol.connection = connection
+        return protocol
+
+    async def _serve_tcp(
+        self, protocol: _StreamProtocol, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        client = (writer.get_extra_info("peername") or ("",))[0]
+        try:
+            with suppress(OSError, EOFError):  # A TimeoutError is an OSError.
+                while not writer.is_closing():
+                    async with asyncio.timeout(IDLE_S):
+                        exchange = self._exchange(protocol, reader, writer)
+                        if not await self._share.run(client, exchange, wait_s=None):
+                            break
         finally:
-            self._connections.discard(writer)
-            writer.close()
+            self._connections.discard(protocol.connection)
+            protocol.connection.abort()
 
-    async def _exchange(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+    async def _exchange(
+        self, protocol: _StreamProtocol, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> bool:
         """One question and its answer; False: this was no question."""
-        async with asyncio.timeout(IDLE_S):
-            size = int.from_bytes(await reader.readexactly(2), "big")
-            if size > QUERY_BYTES_MAX:
-                return False
-            packet = await reader.readexactly(size)
-            while wait_s := self._ration.wait_s():  # noqa: ASYNC110 -- time has no event
-                await asyncio.sleep(wait_s)
-            answer = self._ration.answer(packet, over_tcp=True)
-            if answer is not None:
-                writer.write(len(answer).to_bytes(2, "big") + answer)
-                await writer.drain()
-            return answer is not None
+        size = int.from_bytes(await reader.readexactly(2), "big")
+        if size > QUERY_BYTES_MAX:
+            return False
+        packet = await reader.readexactly(size)
+        protocol.unread -= 2 + size
+        protocol.connection.in_use = False  # Puts it last in the order of eviction.
+        if writer.is_closing() or (answer := self._answer(packet, over_tcp=True)) is None:
+            return False
+        writer.write(len(answer).to_bytes(2, "big") + answer)
+        await writer.drain()
+        return True
 
 
-async def start_dns(coordinator: Coordinator, address: str) -> DnsServer:
+async def _bind_udp(host: str, port: int) -> socket.socket:
+    """Binds the first of the host's addresses that works. Raises OSError."""
+    failure = OSError(f"{host} has no address")
+    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+    for family, kind, _, _, address in found:
+        try:
+            with ExitStack() as opened:
+                sock = opened.enter_context(socket.socket(family, kind))
+                sock.setblocking(False)
+                sock.bind(address)
+                opened.pop_all()
+        except OSError as error:
+            failure = error
+        else:
+            return sock
+    raise failure
+
+
+async def _wait_until_readable(sock: socket.socket) -> None:
+    """uvloop has no `sock_recvfrom`."""
+    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+
+    def wake() -> None:
+        loop.remove_reader(sock.fileno())
+        readable.set()
+
+    loop.add_reader(sock.fileno(), wake)
+    await readable.wait()
+
+
+async def start_dns(
+    coordinator: Coordinator, address: str, *, connections_max: int = DNS_MAX
+) -> DnsServer:
     """Answers on `address` ("host:port"; port 0: any free ones).
 
     Raises ConfigError if they cannot be opened.
     """
     host, _, port = address.rpartition(":")
-    server = DnsServer(Ration(Names(coordinator), asyncio.get_running_loop().time))
+    server = DnsServer(Names(coordinator))
     try:
-        await server.open(host.strip("[]"), int(port))
+        await server.open(host.strip("[]"), int(port), connections_max)
     except OSError as error:
         server.close()
         raise ConfigError(

@@ -20,14 +20,17 @@ from aiohttp import web
 from coord.api.v1 import admin_pb2
 from coord.core.events import Answered, Event, Moved, Passed, Renewed, TakenOver
 from coord.errors import CoordError, TooMuch, Unavailable
+from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
+from coord.web.admission import Admission
 from coord.web.picture import Picture
 from coord.web.reads import Call
 
 log = logging.getLogger(__name__)
 
 VIEWERS_MAX: Final = 64
-"""Whole control rooms; each viewer holds one connection and up to one message."""
+"""Whole control rooms; each viewer holds one connection and up to one message. Viewers never
+get more than a quarter of the port's connections."""
 REST_S: Final = 0.25
 """Between two pictures at least: four a second look alive, more nobody can read."""
 PERIOD_S: Final = 1.0
@@ -41,16 +44,22 @@ PATIENCE_S: Final = 3.0
 SILENCE_S: Final = 5.0
 """Proxies cut connections on which nothing comes."""
 STUCK_S: Final = 30.0
-"""A viewer that has read nothing for this long is gone."""
+"""A viewer that takes longer to read one message is disconnected."""
 TRANSITIONS_TOLD: Final = 60
 
 
 class Live:
     """One picture for all viewers, drawn only while somebody looks."""
 
-    def __init__(self, coordinator: Coordinator, call: Call) -> None:
+    def __init__(
+        self, coordinator: Coordinator, call: Call, admission: Admission, connections_max: int
+    ) -> None:
         self._coordinator = coordinator
         self._call = call
+        self._share = admission.pages
+        self._sender = admission.sender
+        self._log = RateLimitedLog(log)
+        self._viewers_max = min(VIEWERS_MAX, max(1, connections_max // 4))
         self._viewers = 0
         self._drawing: asyncio.Task[None] | None = None
         self._picture = Picture()
@@ -65,16 +74,16 @@ class Live:
     async def serve(self, request: web.Request) -> web.StreamResponse:
         if self._closed:
             raise Unavailable(f"{self._coordinator.name} is about to stop")
-        if self._viewers >= VIEWERS_MAX:
-            raise TooMuch(f"{VIEWERS_MAX} viewers are watching this node; ask another one")
+        if self._viewers >= self._viewers_max:
+            raise TooMuch(f"{self._viewers} viewers are watching this node; ask another one")
         response = web.StreamResponse(headers={"X-Accel-Buffering": "no"})
         response.content_type = "text/event-stream"
         self._enter()
         try:
             await response.prepare(request)
-            await self._show(response)
+            await self._show(request, response)
         except (ConnectionError, TimeoutError):
-            pass  # The viewer left, or stopped reading.
+            self._sender.abort(request)  # The viewer left, or stopped reading.
         finally:
             self._leave()
         return response
@@ -90,7 +99,7 @@ class Live:
         if self._drawing is None:
             # What an earlier viewer saw is old by now.
             self._picture, self._moved = Picture(), True
-            self._drawing = asyncio.create_task(self._draw())
+            self._drawing = asyncio.create_task(self._draw_within_share())
 
     def _leave(self) -> None:
         self._viewers -= 1
@@ -98,7 +107,7 @@ class Live:
             self._drawing.cancel()
             self._drawing = None
 
-    async def _show(self, response: web.StreamResponse) -> None:
+    async def _show(self, request: web.Request, response: web.StreamResponse) -> None:
         seen = 0
         while not self._closed:
             picture = self._picture
@@ -110,7 +119,7 @@ class Live:
                 seen = picture.version
             if message:
                 async with asyncio.timeout(STUCK_S):
-                    await response.write(message)
+                    await self._sender.write(request, response, message)
 
     def _notice(self, events: Sequence[Event]) -> None:
         for event in events:
@@ -118,6 +127,9 @@ class Live:
                 self._moved = True
             if not isinstance(event, Renewed | Answered | Passed):
                 self._stirred.set()
+
+    async def _draw_within_share(self) -> None:
+        await self._share.run("dashboard", self._draw(), wait_s=None)
 
     async def _draw(self) -> None:
         now_s = asyncio.get_running_loop().time
@@ -149,7 +161,7 @@ class Live:
         except CoordError as error:
             trouble = error.message
         except Exception:
-            log.exception("the dashboard's picture could not be drawn")
+            self._log.exception("the dashboard's picture could not be drawn")
             trouble = f"{name} made a mistake; its log has more"
         else:
             return ""

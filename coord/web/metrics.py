@@ -9,6 +9,7 @@ entries, so that no other room needs to know that there are metrics. The excepti
 and `acknowledged`.
 """
 
+import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -18,6 +19,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, Histogram, PlatformCollector, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.exposition import choose_encoder
+from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from coord.core.events import Event, Moved, Renewed, TakenOver
@@ -26,9 +28,10 @@ from coord.core.replication import Replication, SyncMode
 from coord.core.state import Cause, Group, Transition
 from coord.core.transfers import eligible
 from coord.engine.port import RaftRole
-from coord.errors import CoordError
+from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr
 from coord.node.port import Coordinator
+from coord.web.building import BuildQueue
 from coord.web.standing import standing_of
 
 MEMBER: Final = ("group", "member")
@@ -84,7 +87,7 @@ FAILOVER_PHASE: Final = "coord_failover_phase_seconds"
 """Histogram by phase of failovers after a lease ran out: detect, decide, acknowledge."""
 COMMIT: Final = "coord_commit_seconds"
 """Histogram: an empty entry to the leader, onto a majority's disks, and back. One is sent for each
-scrape, so this is what a transition would take."""
+scrape, but at most one per second, so this is what a transition would take."""
 
 ACK: Final = "coord_heartbeat_ack_seconds"
 """Histogram: from a heartbeat's arrival at this node until its ack leaves. One at a time is
@@ -96,12 +99,17 @@ COMMIT_BUCKETS_S: Final = (0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1, 0.
 ACK_BUCKETS_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1, 2, 5)
 COMMIT_PATIENCE_MS: Final = 1000
 """Prometheus gives up after ten seconds; a commit that takes one is news enough."""
+COMMIT_INTERVAL_S: Final = 1.0
+"""A timed commit costs every node a disk write, and anybody may be allowed to scrape."""
+SLICE_SAMPLES: Final = 250
+"""Read or encoded (about 2 ms) before the event loop may run other work."""
+OPENMETRICS_END: Final = b"# EOF\n"
 
 Reading = tuple[str, tuple[str, ...], float]
 """Name, the labels' values, value."""
 
 
-class Metrics(Collector):
+class Metrics:
     def __init__(self, coordinator: Coordinator, now_s: Callable[[], float]) -> None:
         """`now_s`: a steady clock, such as the event loop's `time`."""
         self._coordinator = coordinator
@@ -110,8 +118,9 @@ class Metrics(Collector):
         self._transitions: Counter[tuple[GroupName, Cause]] = Counter()
         self._stale_terms = 0
         self._caught_up = False
+        self._next_commit_s = now_s()
+        self._builds = BuildQueue()
         self._registry = CollectorRegistry()
-        self._registry.register(self)
         ProcessCollector(registry=self._registry)
         PlatformCollector(registry=self._registry)
         self._failover = Histogram(
@@ -151,40 +160,51 @@ class Metrics(Collector):
         self._ack.observe(seconds)
 
     async def serve(self, request: web.Request) -> web.Response:
+        try:
+            encode, content_type = choose_encoder(request.headers.get("Accept", ""))
+            content_type.encode("ascii")  # It may repeat a part of the request's header.
+        except ValueError:
+            raise InvalidArgument("the Accept header has an invalid version") from None
         await self._time_a_commit()
-        encode, content_type = choose_encoder(request.headers.get("Accept", ""))
-        return web.Response(body=encode(self._registry), headers={"Content-Type": content_type})
+        async with self._builds.turn(request.remote):
+            body = await _encode_in_slices(await self._collect(), encode)
+        body += encode(self._registry)
+        return web.Response(body=body, headers={"Content-Type": content_type})
 
     async def _time_a_commit(self) -> None:
-        if not self._coordinator.status().quorum:
-            return
         begun_s = self._now_s()
+        if begun_s < self._next_commit_s or not self._coordinator.status().quorum:
+            return
+        self._next_commit_s = begun_s + COMMIT_INTERVAL_S
         with suppress(CoordError):  # It counts for the time that it took to fail.
             await self._coordinator.confirm(timeout_ms=COMMIT_PATIENCE_MS)
         self._commit.observe(self._now_s() - begun_s)
 
-    def collect(self) -> Iterator[GaugeMetricFamily | CounterMetricFamily]:
+    async def _collect(self) -> list[Metric]:
         families: dict[str, GaugeMetricFamily | CounterMetricFamily] = {}
         for name, (meaning, labels) in READ.items():
             family = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
             families[name] = family(name, meaning, labels=labels)
-        for name, labels, value in self._readings():
+        for number, (name, labels, value) in enumerate(self._readings(), 1):
             families[name].add_metric(labels, value)
-        yield from families.values()
+            if number % SLICE_SAMPLES == 0:
+                await asyncio.sleep(0)
+        return list(families.values())
 
     def _readings(self) -> Iterator[Reading]:
-        yield from _of_node(self._coordinator)
+        """The state may change between two readings; each group is read at one moment."""
+        yield from list(_of_node(self._coordinator))
         for name in ("coord_heartbeats_committed_total", "coord_heartbeats_refused_total"):
             yield name, (), self._counts[name]
         if self._stale_terms:  # Whoever checks terms may not tell us; then a zero would be a lie.
             yield "coord_stale_terms_refused_total", (), self._stale_terms
-        state = self._coordinator.state
-        for group in state.groups.values():
-            yield from _of_group(self._coordinator, group)
-            # Told from the start: a rate needs to have seen the zero.
-            yield self._count(group.name, Cause.EXPIRED)
-        for name, cause in self._transitions:
-            if cause != Cause.EXPIRED and name in state.groups:
+        for name in list(self._coordinator.state.groups):
+            if group := self._coordinator.state.groups.get(name):
+                yield from list(_of_group(self._coordinator, group))
+                # Told from the start: a rate needs to have seen the zero.
+                yield self._count(group.name, Cause.EXPIRED)
+        for name, cause in list(self._transitions):
+            if cause != Cause.EXPIRED and name in self._coordinator.state.groups:
                 yield self._count(name, cause)
 
     def _count(self, group: GroupName, cause: Cause) -> Reading:
@@ -217,6 +237,29 @@ class Metrics(Collector):
             self._phase.labels("detect").observe(told.detect_ms / 1000)
             self._phase.labels("decide").observe(told.decide_ms / 1000)
             self._phase.labels("acknowledge").observe(told.acknowledged_ms / 1000)
+
+
+class _OneFamily(Collector):
+    def __init__(self, family: Metric) -> None:
+        self._family = family
+
+    def collect(self) -> list[Metric]:
+        return [self._family]
+
+
+async def _encode_in_slices(families: list[Metric], encode: Callable[[Collector], bytes]) -> bytes:
+    """Joins the library's encodings of parts of each family. The end marker is left out."""
+    encoded = bytearray()
+    for family in families:
+        samples, family.samples = family.samples, []
+        header = encode(_OneFamily(family)).removesuffix(OPENMETRICS_END)
+        encoded += header
+        for start in range(0, len(samples), SLICE_SAMPLES):
+            family.samples = samples[start : start + SLICE_SAMPLES]
+            encoded += encode(_OneFamily(family)).removeprefix(header).removesuffix(OPENMETRICS_END)
+            if len(samples) > SLICE_SAMPLES // 10:
+                await asyncio.sleep(0)
+    return bytes(encoded)
 
 
 def _took_over(transition: Transition) -> bool:

@@ -11,11 +11,14 @@ from typing import Any, Final
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.node.port import Coordinator
+from coord.web.encoding import encode_json
 from coord.web.standing import standing_of
 from coord.wire.json import to_json_dict
 
-GROUPS_AT_ONCE: Final = 3
-"""Groups turned into JSON (about a millisecond each) before others may use the event loop."""
+SLICE_MEMBERS: Final = 100
+"""Members examined (about a millisecond) before the event loop may run other work."""
+SLICE_BYTES: Final = 4096
+"""The same for serialized groups. Converting them to JSON takes about 3 ms."""
 SLOTS_TOLD: Final = 64
 """Of a group with more slots, only those without an owner or on the move are told."""
 
@@ -50,25 +53,26 @@ class Picture:
         leases: dict[str, dict[str, list[int | None]]] = {}
         groups: dict[str, tuple[bytes, str]] = {}
         changed: list[str] = []
+        sliced_bytes = 0
         for group in status.groups:
-            leases[group.name] = _take_leases(group)
+            leases[group.name] = await _take_leases(group)
             _shorten(group)
             compared = group.SerializeToString(deterministic=True)
             known = self._groups.get(group.name)
             if known is None or known[0] != compared:
-                known = (compared, json.dumps(to_json_dict(group)))
+                known = (compared, (await encode_json(group)).decode())
                 changed.append(known[1])
-                if len(changed) % GROUPS_AT_ONCE == 0:
-                    await asyncio.sleep(0)
             groups[group.name] = known
+            sliced_bytes += len(compared)
+            if sliced_bytes >= SLICE_BYTES:
+                sliced_bytes = 0
+                await asyncio.sleep(0)
+        moved = "" if transitions is None else await _encode_transitions(transitions)
         del status.groups[:]
         gone = [name for name in self._groups if name not in groups]
         self._groups = groups
         self._head = {**to_json_dict(status), "leases": leases}
-        moved = ""
-        if transitions is not None:
-            moved = json.dumps([to_json_dict(t) for t in transitions.transitions])
-            self._transitions = moved
+        self._transitions = moved or self._transitions
         self._publish(coordinator, changed, gone, moved)
 
     def cloud(self, coordinator: Coordinator, trouble: str) -> None:
@@ -106,10 +110,20 @@ class Picture:
         return f"event: status\ndata: {data}\n\n".encode()
 
 
-def _take_leases(group: types_pb2.Group) -> dict[str, list[int | None]]:
+async def _encode_transitions(response: admin_pb2.ListTransitionsResponse) -> str:
+    encoded = []
+    for transition in response.transitions:
+        encoded.append((await encode_json(transition)).decode())
+        await asyncio.sleep(0)
+    return f"[{', '.join(encoded)}]"
+
+
+async def _take_leases(group: types_pb2.Group) -> dict[str, list[int | None]]:
     """Takes out of a group what changes with every heartbeat, so that the rest can be compared."""
     leases: dict[str, list[int | None]] = {}
-    for member in group.members:
+    for number, member in enumerate(group.members, 1):
+        if number % SLICE_MEMBERS == 0:
+            await asyncio.sleep(0)
         if member.HasField("lease_left"):
             leases[member.id] = [
                 member.lease_left.ToMilliseconds(),

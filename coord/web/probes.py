@@ -19,6 +19,11 @@ from coord.web.standing import standing_of
 Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
+def is_probe(path: str) -> bool:
+    """Load balancers and supervisors request these paths, without credentials."""
+    return path in ("/healthz", "/readyz") or path.startswith(("/primary/", "/standby/"))
+
+
 class Probes:
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator

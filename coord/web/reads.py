@@ -3,7 +3,9 @@
 Every path is one method of the API; the answer is that method's response as JSON.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from typing import Final, cast
 
 from aiohttp import web
@@ -11,18 +13,31 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import InvalidArgument
-from coord.wire.json import to_json_dict
+from coord.web.building import BuildQueue
+from coord.web.encoding import encode_json
 
 Call = Callable[[str, bytes], Awaitable[bytes]]
 """Runs a method of AdminService by name ("GetStatus") on its serialised request."""
 
 MOST_TRANSITIONS: Final = 1000
 """More than any group remembers; a larger number in a URL is a mistake or worse."""
+LARGE_BYTES: Final = 16_384
+"""A serialized response beyond this waits for its turn to be converted."""
+
+
+async def call_in_task(call: Callable[..., Awaitable[bytes]], *arguments: str | bytes) -> bytes:
+    """The API meters its own work. In a separate task the pages' share is not charged for it."""
+
+    async def run() -> bytes:
+        return await call(*arguments)
+
+    return await asyncio.create_task(run())
 
 
 class Reads:
     def __init__(self, call: Call) -> None:
         self._call = call
+        self._builds = BuildQueue()
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -38,47 +53,57 @@ class Reads:
         ]
 
     async def _status(self, request: web.Request) -> web.Response:
-        return told(await self._ask("GetStatus", admin_pb2.GetStatusRequest()))
+        return await self._answer(request, "GetStatus", admin_pb2.GetStatusRequest())
 
     async def _groups(self, request: web.Request) -> web.Response:
-        return told(await self._ask("ListGroups", admin_pb2.ListGroupsRequest()))
+        return await self._answer(request, "ListGroups", admin_pb2.ListGroupsRequest())
 
     async def _group(self, request: web.Request) -> web.Response:
-        return told(await self._ask("GetGroup", admin_pb2.GetGroupRequest(name=_group(request))))
+        asked = admin_pb2.GetGroupRequest(name=_group(request))
+        return await self._answer(request, "GetGroup", asked)
 
     async def _members(self, request: web.Request) -> web.Response:
         """As DiscoveryService.ListMembers answers; the group's own answer has them all."""
         asked = admin_pb2.GetGroupRequest(name=_group(request))
-        found = cast(admin_pb2.GetGroupResponse, await self._ask("GetGroup", asked))
-        return told(
-            discovery_pb2.ListMembersResponse(header=found.header, members=found.group.members)
-        )
+        return await self._answer(request, "GetGroup", asked, _select_members)
 
     async def _explain(self, request: web.Request) -> web.Response:
         """`?what_if=lose zone b`: what would happen then."""
         asked = admin_pb2.ExplainRequest(
             group=_group(request), what_if=request.query.get("what_if", "")
         )
-        return told(await self._ask("Explain", asked))
+        return await self._answer(request, "Explain", asked)
 
     async def _history(self, request: web.Request) -> web.Response:
         """Newest first; `?limit=N`."""
         asked = admin_pb2.ListTransitionsRequest(group=_group(request), limit=_limit(request))
-        return told(await self._ask("ListTransitions", asked))
+        return await self._answer(request, "ListTransitions", asked)
 
     async def _drills(self, request: web.Request) -> web.Response:
-        return told(
-            await self._ask("ListDrills", admin_pb2.ListDrillsRequest(group=_group(request)))
-        )
+        asked = admin_pb2.ListDrillsRequest(group=_group(request))
+        return await self._answer(request, "ListDrills", asked)
 
-    async def _ask(self, method: str, asked: Message) -> Message:
-        response: Message = getattr(admin_pb2, f"{method}Response")()
-        response.ParseFromString(await self._call(method, asked.SerializeToString()))
-        return response
+    async def _answer(
+        self,
+        request: web.Request,
+        method: str,
+        asked: Message,
+        select: Callable[[Message], Message] = lambda response: response,
+    ) -> web.Response:
+        raw = await self._call(method, asked.SerializeToString())
+        kind: type[Message] = getattr(admin_pb2, f"{method}Response")
+        async with self._builds.turn(request.remote) if len(raw) > LARGE_BYTES else nullcontext():
+            return await message_response(select(kind.FromString(raw)))
 
 
-def told(message: Message) -> web.Response:
-    return web.json_response(to_json_dict(message))
+async def message_response(message: Message) -> web.Response:
+    body = await encode_json(message)
+    return web.Response(body=body, content_type="application/json", charset="utf-8")
+
+
+def _select_members(response: Message) -> Message:
+    found = cast(admin_pb2.GetGroupResponse, response)
+    return discovery_pb2.ListMembersResponse(header=found.header, members=found.group.members)
 
 
 def _group(request: web.Request) -> str:
@@ -87,7 +112,8 @@ def _group(request: web.Request) -> str:
 
 def _limit(request: web.Request) -> int:
     limit = request.query.get("limit", "0")
-    if not (limit.isascii() and limit.isdecimal() and int(limit[:9]) <= MOST_TRANSITIONS):
+    is_number = limit.isascii() and limit.isdecimal() and len(limit) <= 20
+    if not is_number or int(limit) > MOST_TRANSITIONS:
         raise InvalidArgument(
             f"limit must be a number up to {MOST_TRANSITIONS}, not {limit[:20]!r}", field="limit"
         )

@@ -14,20 +14,23 @@ On an insecure cluster everybody may do everything, but only from this machine. 
 browser could come from anywhere under a name that leads here; so the name must be an address.
 """
 
+import asyncio
 import json
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
 from google.protobuf import json_format
 
 from coord.api.v1 import admin_pb2
 from coord.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from coord.ports import Chance, Clock
 from coord.web.login import certificate_of, token_in
-from coord.web.reads import told
+from coord.web.reads import call_in_task, message_response
 
 ACTIONS: Final = (
     "Switchover",
@@ -43,7 +46,8 @@ SERVICE: Final = "/coord.api.v1.AdminService/"
 SESSION_S: Final = 8 * 3600
 """A working day."""
 SESSIONS_MAX: Final = 1_000
-"""The oldest make room."""
+"""Beyond this, the identity with the most sessions loses its oldest."""
+BODY_TIMEOUT_S: Final = 10.0
 ADDRESS: Final = re.compile(r"localhost|[\d.]+|[\da-f:]*:[\da-f:.]*")
 
 
@@ -71,6 +75,12 @@ Act = Callable[[str, bytes, str], Awaitable[bytes]]
 """Runs a method by its name on a serialised request, in somebody's name."""
 
 
+class _Session(NamedTuple):
+    expires_s: float
+    identity: str
+    known: Callable[[], Known]
+
+
 class Signing:
     def __init__(self, doors: Doors, act: Act, clock: Clock, chance: Chance, host: str) -> None:
         """`host`: under which this node is configured to be reached."""
@@ -79,8 +89,8 @@ class Signing:
         self._clock = clock
         self._chance = chance
         self._host = host
-        self._sessions: dict[str, tuple[float, Callable[[], Known]]] = {}
-        """By the cookie: until when, and who that is."""
+        self._sessions: dict[str, _Session] = {}
+        """By cookie, oldest first."""
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -115,12 +125,9 @@ class Signing:
             raise PermissionDenied(error.message if token else "a token is needed") from None
         if not known().identity:
             self._check_address(request)
-        now_s = self._clock.engine_s()
-        self._sessions = {key: had for key, had in self._sessions.items() if had[0] > now_s}
-        while len(self._sessions) >= SESSIONS_MAX:
-            del self._sessions[next(iter(self._sessions))]
+        self._make_room()
         key = self._chance.token(32).hex()
-        self._sessions[key] = now_s + SESSION_S, known
+        self._sessions[key] = _Session(self._clock.engine_s() + SESSION_S, known().identity, known)
         response = self._told(known())
         response.set_cookie(
             _cookie(request),
@@ -132,6 +139,14 @@ class Signing:
             secure=request.secure,
         )
         return response
+
+    def _make_room(self) -> None:
+        now_s = self._clock.engine_s()
+        sessions = {key: one for key, one in self._sessions.items() if one.expires_s > now_s}
+        if len(sessions) >= SESSIONS_MAX:
+            [(identity, _)] = Counter(one.identity for one in sessions.values()).most_common(1)
+            del sessions[next(key for key, one in sessions.items() if one.identity == identity)]
+        self._sessions = sessions
 
     async def _sign_out(self, request: web.Request) -> web.Response:
         self._own_page(request)
@@ -149,19 +164,18 @@ class Signing:
         asked = getattr(admin_pb2, f"{method}Request")()
         try:
             json_format.ParseDict(body, asked)
-        except json_format.ParseError as error:
+        except (json_format.ParseError, OverflowError) as error:
             raise InvalidArgument(f"no {method}Request: {error}"[:300]) from None
         actor = caller.identity or f"dashboard ({request.remote})"
-        response = getattr(admin_pb2, f"{method}Response")()
-        response.ParseFromString(await self._act(method, asked.SerializeToString(), actor))
-        return told(response)
+        raw = await call_in_task(self._act, method, asked.SerializeToString(), actor)
+        return await message_response(getattr(admin_pb2, f"{method}Response").FromString(raw))
 
     def _known(self, request: web.Request) -> Known:
         """Raises Unauthenticated."""
-        until_s, known = self._sessions.get(request.cookies.get(_cookie(request), ""), (0.0, None))
-        if known is None or until_s < self._clock.engine_s():
+        session = self._sessions.get(request.cookies.get(_cookie(request), ""))
+        if session is None or session.expires_s < self._clock.engine_s():
             raise Unauthenticated("sign in first")
-        return known()
+        return session.known()
 
     def _told(self, known: Known) -> web.Response:
         may = [method for method in ACTIONS if self._doors.may(SERVICE + method, known)]
@@ -177,7 +191,12 @@ class Signing:
         if request.content_type != "application/json":
             raise InvalidArgument("send application/json")
         try:
-            body = json.loads(await request.read())
+            async with asyncio.timeout(BODY_TIMEOUT_S):
+                raw = await request.read()
+        except (OSError, web.RequestPayloadError, HttpProcessingError):
+            raise InvalidArgument("the request body is malformed or incomplete") from None
+        try:
+            body = json.loads(raw)
             json.dumps(body, ensure_ascii=False).encode()  # Half a character is no text.
         except (ValueError, RecursionError):
             body = None
@@ -187,8 +206,11 @@ class Signing:
 
     def _own_page(self, request: web.Request) -> None:
         """Raises PermissionDenied unless this comes from a page that this very node served."""
-        origin = urlsplit(request.headers.get("Origin", ""))
-        if not origin.netloc or origin.netloc != request.host:
+        try:
+            origin = urlsplit(request.headers.get("Origin", "")).netloc
+        except ValueError:
+            origin = ""
+        if not origin or origin != request.host:
             raise PermissionDenied(
                 "this can be asked by this node's own page only; scripts use coordctl, and a proxy "
                 "between must leave the Host header as it is"
@@ -196,7 +218,7 @@ class Signing:
 
     def _check_address(self, request: web.Request) -> None:
         """Raises PermissionDenied."""
-        host = (request.url.host or "").lower()
+        host = _parse_host(request)[0].lower()
         if not ADDRESS.fullmatch(host) and host != self._host:
             raise PermissionDenied(
                 f"open this page by the node's address, not as '{host[:100]}': this cluster asks "
@@ -206,5 +228,12 @@ class Signing:
 
 def _cookie(request: web.Request) -> str:
     """Browsers keep one jar for all ports of a host; several nodes may share a host."""
-    port = request.url.port
-    return f"coord-{port}"
+    return f"coord-{_parse_host(request)[1]}"
+
+
+def _parse_host(request: web.Request) -> tuple[str, int | None]:
+    """Raises InvalidArgument."""
+    try:
+        return request.url.host or "", request.url.port
+    except ValueError:
+        raise InvalidArgument("the Host header must be a host with an optional port") from None

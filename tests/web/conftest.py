@@ -23,6 +23,7 @@ class Port:
     api: FakeApi
     server: HttpServer
     client: aiohttp.ClientSession
+    doors: Doorkeeper
 
     async def get(self, path: str, method: str = "GET", **headers: str) -> tuple[int, str]:
         """Status and text."""
@@ -38,15 +39,22 @@ STAFF = [
 
 
 @asynccontextmanager
-async def _serving(*, insecure: bool = False) -> AsyncIterator[Port]:
-    """Otto may act there, Vera may only look. `insecure`: everybody may act."""
+async def _serving(
+    *, insecure: bool = False, closed: bool = False, **options
+) -> AsyncIterator[Port]:
+    """Otto may act there, Vera may only look. `insecure`: everybody may act. `closed`:
+    pages need a token."""
     node, api = FakeNode(), FakeApi()
     doors = Doorkeeper(SystemClock(), (), STAFF, insecure=insecure)
     signing = Signing(doors, api, SystemClock(), SimChance("pages"), host="n1.internal")
-    server = await start_http(node, address="127.0.0.1:0", call=api, signing=signing)
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as client:
-        yield Port(node, api, server, client)
-    await server.close()
+    if closed:
+        options |= {"knows": doors.look, "admit": doors.admit}
+    server = await start_http(node, address="127.0.0.1:0", call=api, signing=signing, **options)
+    try:
+        async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as client:
+            yield Port(node, api, server, client, doors)
+    finally:
+        await server.close()
 
 
 @pytest.fixture

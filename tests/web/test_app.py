@@ -2,11 +2,9 @@
 
 from typing import Any
 
-import aiohttp
 import pytest
 
 from coord.errors import ConfigError
-from coord.web import app
 from coord.web.app import start_http
 from tests.web.fake_node import FakeApi, FakeNode
 
@@ -47,11 +45,3 @@ async def test_a_mistake_of_ours_tells_nothing_to_the_caller(serving: Any) -> No
         status, text = await port.get("/v1/status")
         assert status == 500
         assert "secret" not in text
-
-
-async def test_connections_are_bounded(serving: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(app, "CONNECTIONS_MAX", 1)
-    async with serving() as port, port.client.get("/events") as first:
-        assert first.status == 200
-        with pytest.raises(aiohttp.ClientConnectionError):
-            await port.get("/healthz")

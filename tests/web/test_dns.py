@@ -1,6 +1,9 @@
 """What resolvers hear."""
 
 import asyncio
+import socket
+import struct
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -16,9 +19,13 @@ from hypothesis import strategies as st
 
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId
 from coord.errors import ConfigError
-from coord.web.dns import DnsServer, Ration, start_dns
+from coord.limits.scheduler import BURST_S
+from coord.system import SystemClock
+from coord.web import dns as dns_port
+from coord.web.dns import DnsServer, start_dns
 from coord.web.names import Names
 from tests.web.fake_node import FakeNode
+from tests.web.raw_client import connect, read_to_end
 
 LOCAL = "127.0.0.1"
 PATIENCE_S = 60
@@ -181,22 +188,52 @@ def test_no_packet_and_no_members_address_breaks_it(noise: bytes, cut: int, host
     assert names.answer(answer) is None, "two of them would answer each other for ever"
 
 
-class SlowNames(Names):
-    """Each answer takes a millisecond, and nothing else takes any time."""
+async def test_idle_connections_do_not_lock_out_a_resolver():
+    async with answering() as port, connect(port.server.tcp_port, dns_port.DNS_MAX + 8):
+        query = dns.message.from_wire(QUERY)
+        answer = await dns.asyncquery.tcp(query, LOCAL, PATIENCE_S, port.server.tcp_port)
+        assert answer.rcode() == dns.rcode.NXDOMAIN
 
-    now_s = 0.0
 
-    def answer(self, packet: bytes, *, over_tcp: bool = False) -> bytes | None:
-        self.now_s += 0.001
+async def test_pipelined_questions_are_answered_up_to_a_limit():
+    framed = len(QUERY).to_bytes(2, "big") + QUERY
+    async with answering() as port:
+        for questions, all_answered in ((20, True), (1000, False)):
+            async with connect(port.server.tcp_port) as [(reader, writer)]:
+                writer.write(framed * questions)
+                writer.write_eof()
+                answers = (await read_to_end(reader)).count(QUERY[12:])
+                assert (answers == questions) == all_answered
+
+
+async def test_datagrams_wait_while_the_share_is_used_up(monkeypatch):
+    clock, answered_s = SystemClock(), []
+
+    def answer_slowly(self, packet, *, over_tcp=False):
+        answered_s.append(clock.engine_s())
+        time.sleep(0.02)
         return packet
 
+    monkeypatch.setattr(Names, "answer", answer_slowly)
+    async with answering() as port, asyncio.timeout(PATIENCE_S):
+        with socket.socket(type=socket.SOCK_DGRAM) as client:
+            client.setblocking(False)
+            for _ in range(6):
+                client.sendto(QUERY, (LOCAL, port.server.udp_port))
+            for _ in range(6):
+                await asyncio.get_running_loop().sock_recv(client, 512)
+    assert answered_s[-1] - answered_s[0] >= (5 * 0.02 - BURST_S) / dns_port.SHARE
 
-def test_a_flood_gets_a_fifth_of_the_nodes_time() -> None:
-    names = SlowNames(FakeNode())
-    ration = Ration(names, lambda: names.now_s)
-    answers = 0
-    while names.now_s < 10:
-        wait_s = ration.wait_s()
-        names.now_s += wait_s
-        answers += not wait_s and ration.answer(b"?") is not None
-    assert 1900 < answers < 2100
+
+EDNS_QUERY = dns.message.make_query("payments.coord.internal", "A", use_edns=0).to_wire()
+
+
+@settings(max_examples=300, deadline=None)
+@given(st.integers(0, 20), st.binary(max_size=40), st.booleans())
+def test_no_edns_option_raises(code, value, over_tcp):
+    option = struct.pack("!HH", code, len(value)) + value
+    packet = EDNS_QUERY[:-2] + struct.pack("!H", len(option)) + option
+    node = FakeNode()
+    node.add_group("payments", "a", owner="a")
+    answer = Names(node).answer(packet, over_tcp=over_tcp)
+    assert answer is None or answer[:2] == packet[:2]

@@ -1,8 +1,11 @@
 """What Prometheus reads."""
 
+import asyncio
 from dataclasses import replace
 from typing import Any
 
+import pytest
+from prometheus_client.openmetrics import parser as openmetrics
 from prometheus_client.parser import text_string_to_metric_families
 
 from coord.core.events import Moved, Renewed, TakenOver
@@ -90,8 +93,30 @@ async def test_the_node_tells_about_itself(serving: Any) -> None:
         assert (told["coord_quorum"], told["coord_is_leader"], told["coord_raft_term"]) == (1, 1, 4)
         assert told["coord_heartbeats_committed_total"] == 3
         assert told["coord_heartbeats_refused_total"] == 1
-        assert told["coord_commit_seconds_count"] == 1, "each scrape times one"
+        assert told["coord_commit_seconds_count"] == 1, "a scrape times one"
         assert told["process_open_fds"] > 0
+
+
+async def test_a_burst_of_scrapes_does_not_cause_a_commit_each(serving: Any) -> None:
+    async with serving() as port:
+        scrapes = await asyncio.gather(*(scrape(port) for _ in range(8)))
+        assert max(samples["coord_commit_seconds_count"] for samples in scrapes) < 8
+
+
+@pytest.mark.parametrize(
+    ("accept", "parse"),
+    [
+        ("text/plain", text_string_to_metric_families),
+        ("application/openmetrics-text", openmetrics.text_string_to_metric_families),
+    ],
+)
+async def test_metrics_of_many_groups_are_one_valid_document(serving, accept, parse):
+    async with serving() as port:
+        for number in range(600):
+            port.node.add_group(f"g{number}", "a", owner="a")
+        _, text = await port.get("/metrics", Accept=accept)
+    counts = [len(family.samples) for family in parse(text) if family.name == "coord_sessions"]
+    assert counts == [600]
 
 
 async def test_a_cut_off_node_is_scraped_without_waiting_for_a_majority(serving: Any) -> None:
