@@ -170,6 +170,8 @@ async def _open_ports(
         call=server.calls.ask,
         tls=papers.pages,
         knows=doorkeeper.look if config.security.pages is not Pages.OPEN else None,
+        admit=doorkeeper.admit,
+        connections_max=limits.http,
         signing=Signing(
             doorkeeper, server.calls.ask, clock, chance, host=own.http.rpartition(":")[0]
         ),
@@ -181,7 +183,8 @@ async def _open_ports(
         # Loaded only where it is wanted.
         from coord.web.dns import start_dns
 
-        parts.callback((await start_dns(coordinator, own.dns)).close)
+        dns = await start_dns(coordinator, own.dns, connections_max=limits.dns)
+        parts.callback(dns.close)
     return server, http
 
 

@@ -6,7 +6,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
-from coord.errors import TooMuch
+from aiohttp import web
+
+from coord.errors import TooMuch, Unavailable
 
 QUEUED_MAX: Final = 32
 QUEUED_PER_CLIENT_MAX: Final = 8
@@ -26,8 +28,9 @@ class BuildQueue:
         self._clients: dict[str | None, _Client] = {}
 
     @asynccontextmanager
-    async def turn(self, address: str | None) -> AsyncIterator[None]:
-        """Raises TooMuch if the queue is full."""
+    async def turn(self, request: web.Request) -> AsyncIterator[None]:
+        """Raises TooMuch if the queue is full, Unavailable if the client left while it waited."""
+        address = request.remote
         client = self._clients.get(address) or _Client()
         queued = sum(one.queued for one in self._clients.values())
         if client.queued >= QUEUED_PER_CLIENT_MAX or queued >= QUEUED_MAX:
@@ -38,6 +41,8 @@ class BuildQueue:
         client.queued += 1
         try:
             async with client.lock, self._lock:
+                if request.transport is None:
+                    raise Unavailable("the client closed the connection")
                 yield
         finally:
             client.queued -= 1

@@ -166,7 +166,7 @@ class Metrics:
         except ValueError:
             raise InvalidArgument("the Accept header has an invalid version") from None
         await self._time_a_commit()
-        async with self._builds.turn(request.remote):
+        async with self._builds.turn(request):
             body = await _encode_in_slices(await self._collect(), encode)
         body += encode(self._registry)
         return web.Response(body=body, headers={"Content-Type": content_type})

@@ -92,7 +92,7 @@ class Reads:
     ) -> web.Response:
         raw = await self._call(method, asked.SerializeToString())
         kind: type[Message] = getattr(admin_pb2, f"{method}Response")
-        async with self._builds.turn(request.remote) if len(raw) > LARGE_BYTES else nullcontext():
+        async with self._builds.turn(request) if len(raw) > LARGE_BYTES else nullcontext():
             return await message_response(select(kind.FromString(raw)))
 
 

@@ -33,7 +33,7 @@ async def request_status(port, method, template, **headers):
 
 
 def use_up_rate_limit(port, monkeypatch, name):
-    monkeypatch.setattr(access, "POINTS_PER_S", 0)
+    monkeypatch.setattr(access, "CALLS_PER_S", 0)
     caller = port.doors.look(f"{name}'s token", None)
     with pytest.raises(TooMuch):  # noqa: PT012
         while True:
