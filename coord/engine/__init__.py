@@ -49,7 +49,7 @@ D-numbers in comments and tests refer to this table. tests/engine takes each saf
 that its test then fails.
 
 Read next: `port.py`, then `replicator.py` for the way of a message, `guard.py` for the judgements,
-`electorate.py` for how nodes come and go.
+`electorate.py` for how nodes come and go, `backoff.py` for elections on slow nodes.
 """
 
 import sys

@@ -104,6 +104,8 @@ class EngineStatus:
     peers: tuple[PeerStatus, ...] = ()
     elections: int = 0
     """Elections that this node has started since its start."""
+    election_backoff_ms: int = 0
+    """By how much this node has lengthened its election timeouts, because nodes are slow."""
     journal_bytes: int = 0
     sync_ms: float = 0.0
     """How long the last fdatasync took."""
@@ -143,6 +145,11 @@ class Engine(Protocol):
 
     def due_s(self) -> float:
         """`engine_s` at which the next step is needed even if nothing happens."""
+        ...
+
+    def fit_backoff(self, lease_ms: int | None) -> None:
+        """Limits the election backoff to what the shortest lease in use outlasts. None: there is no
+        lease."""
         ...
 
     def leadership(self) -> Leadership:

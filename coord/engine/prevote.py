@@ -25,6 +25,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from coord.core.ids import NodeName
+from coord.engine.backoff import Backoff
 from coord.engine.electorate import Electorate
 from coord.engine.journal import Journal
 from coord.engine.port import majority
@@ -81,7 +82,8 @@ class Elections:
         settings: EngineSettings,
         clock: Clock,
         send: Callable[..., None],
-        leads_well: Callable[[], bool],
+        leads_well: Callable[[float], bool],
+        backoff: Backoff,
     ) -> None:
         self._name = name
         self._electorate = electorate
@@ -91,6 +93,7 @@ class Elections:
         self._patience_s = settings.election_max_ms / 1000
         self._send = send
         self._leads_well = leads_well
+        self._backoff = backoff
         # Not what this node had before it was started again, either.
         first_round = int(clock.engine_s() * 1000)
         self._rounds = Rounds(name, len(electorate.voters) + 1, first_round)
@@ -112,9 +115,10 @@ class Elections:
 
     # ---- the leader, as others see him ----
 
-    def heard(self) -> None:
+    def heard(self, leader: NodeName) -> None:
         """A leader has spoken."""
         self._heard_s = self._clock.engine_s()
+        self._backoff.expect(leader, self._heard_s)
         self._lost = False
         self._refused.clear()
         self._give_way()
@@ -130,13 +134,15 @@ class Elections:
         self._lost = False
 
     def hears_leader(self) -> bool:
-        return not self._lost and self._clock.engine_s() - self._heard_s < self._patience_s
+        timeout_s = self._patience_s + self._backoff.extra_s
+        return not self._lost and self._clock.engine_s() - self._heard_s < timeout_s
 
     def _is_protected(self) -> bool:
         """There is a leader who works: nobody needs a new one."""
+        timeout_s = self._backoff.timeout_s()
         if self.core.leading():
-            return self._leads_well()
-        return not self._lost and self._clock.engine_s() - self._heard_s < self._protected_s
+            return self._leads_well(timeout_s)
+        return not self._lost and self._clock.engine_s() - self._heard_s < timeout_s
 
     # ---- standing ----
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
 from coord.engine import guard
+from coord.engine.backoff import Backoff
 from coord.engine.electorate import UNKNOWN, Electorate
 from coord.engine.port import EngineStatus, Image, PeerStatus, RaftRole, Ready
 from coord.engine.prevote import Elections
@@ -53,8 +54,9 @@ class Replicator:
         self._clock = clock
         self._protected_s = settings.election_min_ms / 1000
         self.progress: dict[NodeName, Progress] = {}
+        self.backoff = Backoff(settings, clock)
         self.elections = Elections(
-            name, electorate, journal, settings, clock, self._send, self._leads_well
+            name, electorate, journal, settings, clock, self._send, self._leads_well, self.backoff
         )
         self.successor: NodeName | None = None
         self._successor_until_s = 0.0
@@ -68,6 +70,11 @@ class Replicator:
         self._elect(Roster())
 
     # ---- a step ----
+
+    def observe(self) -> None:
+        """Call before handling any input: a stall that has just ended delays the election."""
+        if delay_s := self.backoff.observe():
+            self.core.delay_election(delay_s)
 
     def advance(self, proposals: Sequence[tuple[int, bytes]]) -> None:
         """Places what is proposed, then lets the library act."""
@@ -86,10 +93,19 @@ class Replicator:
                     self._written([self.journal[-1]])
         else:
             self.ready.dropped += [number for number, _ in proposals]
+        self._expect_answers()
         self.elections.before_tick()
         self.core.tick()
         self.elections.after_tick()
         self.ready.committed, self.core.committed = self.core.committed, []
+
+    def _expect_answers(self) -> None:
+        """If a leader's majority is overdue, measure how late the missing answers come."""
+        if self.core.leading() and not self._leads_well(self._protected_s):
+            recent = self._recent(self.electorate.voters, self._protected_s)
+            for peer in self.electorate.voters:
+                if peer not in recent and self.core.is_connected(peer):
+                    self.backoff.expect(peer, self.progress[peer].answered_s)
 
     # ---- who the others are ----
 
@@ -114,7 +130,7 @@ class Replicator:
         """Why this leader may not write down this list of nodes now; None: it may."""
         if not self.core.leading():
             return None  # Then nothing is written at all.
-        answering = self._recent(self.electorate.others)
+        answering = self._recent(self.electorate.others, self._answer_timeout_s())
         return self.electorate.objection(
             roster,
             committed=self.core.commit_index(),
@@ -188,6 +204,7 @@ class Replicator:
     def connected(self, peer: NodeName, connected: bool) -> None:
         """What was on its way is lost."""
         self.core.connect(peer, connected)
+        self.backoff.forget(peer)
         if peer == self.core.leader():
             (self.elections.found if connected else self.elections.lost)()
         if peer not in self.electorate.others:
@@ -201,6 +218,7 @@ class Replicator:
             self.core.rewind(peer, proven + 1 if proven else self.core.next_index(peer))
 
     def receive(self, peer: NodeName, message: peer_pb2.Raft) -> None:
+        self.backoff.received(peer)
         kind = message.WhichOneof("kind")
         if kind in ANSWERS and not self.electorate.counts(peer, message.since):
             return
@@ -257,7 +275,7 @@ class Replicator:
             guard.check_memory(self.journal[-1][1], self._term(), acked_index, raft_term)
 
     def _follow(self, leader: NodeName, raft_term: int, fitting: guard.Fitting | None) -> None:
-        self.elections.heard()
+        self.elections.heard(leader)
         self.core.follow(leader, raft_term, fitting)
 
     def _on_append_reply(self, peer: NodeName, raft_term: int, reply: peer_pb2.AppendReply) -> None:
@@ -300,7 +318,7 @@ class Replicator:
         now_s = self._clock.engine_s()
         able = [
             peer
-            for peer in self._recent(self.electorate.voters)
+            for peer in self._recent(self.electorate.voters, self._answer_timeout_s())
             if to in (None, peer)
             and self.core.is_connected(peer)
             and self.core.match_index(peer) >= self.journal[0][1]
@@ -352,13 +370,17 @@ class Replicator:
 
     # ---- what can be seen ----
 
-    def _leads_well(self) -> bool:
-        """Has recent answers of a majority."""
-        return len(self._recent(self.electorate.voters)) + 1 >= self.electorate.needed
+    def _answer_timeout_s(self) -> float:
+        """Without this node's stalls: what it reports after a long pause must not be stale."""
+        return self._protected_s + self.backoff.extra_s
 
-    def _recent(self, peers: Sequence[NodeName]) -> list[NodeName]:
+    def _leads_well(self, within_s: float) -> bool:
+        """Has recent answers of a majority."""
+        return len(self._recent(self.electorate.voters, within_s)) + 1 >= self.electorate.needed
+
+    def _recent(self, peers: Sequence[NodeName], within_s: float) -> list[NodeName]:
         """Those of them that answer."""
-        since_s = self._clock.engine_s() - self._protected_s
+        since_s = self._clock.engine_s() - within_s
         return [peer for peer in peers if self.progress[peer].answered_s > since_s]
 
     def status(self) -> EngineStatus:
@@ -373,7 +395,7 @@ class Replicator:
             commit_index=LogIndex(self.core.commit_index()),
             first_index=LogIndex(self.journal[0][1]),
             led_index=LogIndex(self.core.led_index()),
-            quorum=self._leads_well() if leads else hears,
+            quorum=self._leads_well(self._answer_timeout_s()) if leads else hears,
             peers=tuple(
                 PeerStatus(
                     peer,
@@ -384,6 +406,7 @@ class Replicator:
                 for peer in self.electorate.others
             ),
             elections=self.core.elections,
+            election_backoff_ms=round(self.backoff.extra_s * 1000),
             journal_bytes=self.journal.size_bytes,
             sync_ms=self.journal.last_sync_ms,
         )

@@ -22,9 +22,11 @@ def hear(
 
     To be called between steps, with nothing noted for the next one and everything on disk.
     """
+    replicator.observe()
+    replicator.backoff.received(peer)
     match message.WhichOneof("kind"):
         case "append" if _is_heartbeat(replicator, peer, message.raft_term, message.append):
-            return True, _answer(replicator, message)
+            return True, _answer(replicator, peer, message)
         case "append_reply" if _is_idle(replicator, peer, message):
             reply, progress = message.append_reply, replicator.progress[peer]
             progress.answered(reply.sequence)
@@ -48,8 +50,8 @@ def _is_heartbeat(
     )
 
 
-def _answer(replicator: "Replicator", message: peer_pb2.Raft) -> peer_pb2.Raft:
-    replicator.elections.heard()
+def _answer(replicator: "Replicator", peer: NodeName, message: peer_pb2.Raft) -> peer_pb2.Raft:
+    replicator.elections.heard(peer)
     replicator.core.postpone_election()
     append = message.append
     reply = peer_pb2.AppendReply(

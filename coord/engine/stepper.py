@@ -176,6 +176,7 @@ class Stepper(ABC):
             if self._must_sync:
                 raise BrokenInvariant("a step was asked for before the last one was made durable")
             replicator = self._replicator
+            replicator.observe()
             noted, self._noted = self._noted, []
             proposals, self._proposals = self._proposals, []
             for peer, note in noted:
@@ -233,7 +234,10 @@ class Stepper(ABC):
         now_s = self._clock.engine_s()
         if self._noted or self._proposals:
             return now_s
-        return max(now_s, self._replicator.core.due_s())
+        return max(now_s, min(self._replicator.core.due_s(), self._replicator.backoff.due_s()))
+
+    def fit_backoff(self, lease_ms: int | None) -> None:
+        self._replicator.backoff.fit_lease(lease_ms)
 
     def leadership(self) -> Leadership:
         return self._leadership

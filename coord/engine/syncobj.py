@@ -252,6 +252,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.__transferInProgress = False
         self.__raftElectionDeadline = _now_s() + self.__generateRaftTimeout()
 
+    def delay_election(self, delay_s: float) -> None:
+        self.__raftElectionDeadline += delay_s
+
     def hasten_election(self) -> None:
         """No patience is left."""
         self.__raftElectionDeadline = min(self.__raftElectionDeadline, _now_s())
@@ -266,6 +269,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         if worked_s > seconds:
             self.__numOneSecondDumps = int(worked_s)  # Seconds that were slept through are over.
         if self.leading():
+            self.conf.leaderFallbackTimeout = self._replicator.backoff.timeout_s()
             if now_s >= self.__newAppendEntriesTime:
                 self.__newAppendEntriesTime = -inf  # The library waits until the moment has PASSED.
         elif (
@@ -280,7 +284,8 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
 
     def __generateRaftTimeout(self) -> float:  # noqa: N802
         shortest, longest = self.conf.raftMinTimeout, self.conf.raftMaxTimeout
-        return float(shortest + (longest - shortest) * self._chance.fraction())
+        drawn_s = float(shortest + (longest - shortest) * self._chance.fraction())
+        return drawn_s + self._replicator.backoff.extra_s
 
     def __setState(self, state: int) -> None:  # noqa: N802
         led = self.leading()

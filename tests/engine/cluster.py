@@ -73,6 +73,7 @@ class Member:
     """It came later, or in place of another one: only the log tells it who votes."""
     doomed: bool = False
     """The power goes between the next step's sync and its messages."""
+    stalled_until_s: float = 0.0
 
 
 class Cluster:
@@ -186,6 +187,10 @@ class Cluster:
             if other != name:
                 self.tell(other, "disconnected", name)
 
+    def stall(self, name: NodeName, seconds: float) -> None:
+        """The node gets no CPU. Afterwards its timer fires before it reads its messages."""
+        self.members[name].stalled_until_s = self.now_s + seconds
+
     def cut(self, *names: str, both: bool = True) -> None:
         """Between these nodes and all others nothing passes any more."""
         for (a, b), link in self.links.items():
@@ -209,7 +214,10 @@ class Cluster:
         assert self.idle_turns < 2000, "a node steps again and again, and no time passes"
         due_s, name = min(
             (
-                (member.engine.due_s() - member.clock.offset_s, member.name)
+                (
+                    max(member.engine.due_s() - member.clock.offset_s, member.stalled_until_s),
+                    member.name,
+                )
                 for member in self.members.values()
                 if member.engine
             ),
@@ -303,7 +311,11 @@ class Cluster:
 
     def deliver(self, name: NodeName, other: NodeName, life: int, data: bytes) -> None:
         member = self.members.get(other)
-        if member and member.engine and member.lives == life and not self.links[name, other].cut:
+        if member and self.now_s < member.stalled_until_s:
+            self.order += 1
+            due = (member.stalled_until_s + 1e-6, self.order)
+            heapq.heappush(self.events, (*due, lambda: self.deliver(name, other, life, data)))
+        elif member and member.engine and member.lives == life and not self.links[name, other].cut:
             answer = member.engine.receive(name, peer_pb2.Raft.FromString(data))
             if answer is not None:
                 self.send(other, name, answer)

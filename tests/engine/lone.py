@@ -75,9 +75,21 @@ class Lone:
         ready = self.hear(leader, raft_term, append=append)
         return ready.outbox[-1][1].append_reply
 
+    def run(self, seconds: float) -> None:
+        """Lets time pass without a stall."""
+        for _ in range(round(seconds / 0.05)):
+            self.step(after_s=0.05)
+
+    def time_out(self) -> Ready:
+        """Steps without a stall until the engine sends something."""
+        for _ in range(100):
+            if (ready := self.step(after_s=0.05)).outbox:
+                return ready
+        raise AssertionError("the election timeout did not expire")
+
     def stand(self) -> int:
         """Lets its patience end and the others agree: it asks for votes in the term returned."""
-        asked = self.step(after_s=1.0).outbox[0][1]
+        asked = self.time_out().outbox[0][1]
         agreed = peer_pb2.VoteReply(pre=True, granted=True, sequence=asked.vote_request.sequence)
         for peer in self.peers:
             self.hear(peer, 0, vote_reply=agreed)

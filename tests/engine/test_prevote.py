@@ -28,9 +28,9 @@ def test_answers_of_an_earlier_round_do_not_count() -> None:
 
 def test_answers_to_a_node_that_was_started_again_do_not_count() -> None:
     lone = Lone()
-    asked = lone.step(after_s=1.0).outbox[0][1].vote_request
+    asked = lone.time_out().outbox[0][1].vote_request
     lone.start()
-    lone.step(after_s=1.0)
+    lone.time_out()
     agreed = VoteReply(pre=True, granted=True, sequence=asked.sequence)
     lone.hear("n2", 0, vote_reply=agreed)
     assert lone.engine.status().raft_term == 0
@@ -109,14 +109,14 @@ def test_a_leader_whose_process_dies_is_replaced_at_once_by_a_single_election() 
 @needs(going_first=[(Elections, "_asks_just_now", lambda _: False)])
 def test_of_two_who_ask_at_once_the_lower_name_goes_first_unless_its_log_is_older() -> None:
     lone = Lone()
-    lone.step(after_s=1.0)
+    lone.time_out()
     assert not asked(lone, pre=True, last_index=1, last_term=0).granted
     assert asked(lone, pre=True).granted
 
 
 def test_a_node_that_nobody_answers_is_not_in_the_way_for_long() -> None:
     lone = Lone()
-    lone.step(after_s=1.0)
+    lone.time_out()
     lone.now_s += 0.1
     assert asked(lone, pre=True, last_index=1, last_term=0).granted
 

@@ -1,10 +1,7 @@
 """Who leads: D2, D9, D12, D17 of the engine's chapter, each with its safeguard and without."""
 
-from typing import Any
-
-from pysyncobj import syncobj as library
-
 from coord.core.ids import NodeName
+from coord.engine.backoff import Backoff
 from coord.engine.journal import Journal
 from coord.engine.port import RaftRole
 from coord.engine.prevote import Elections
@@ -52,14 +49,7 @@ def test_d9_a_link_that_breaks_and_heals_changes_no_leader() -> None:
     assert len(cluster.leaders) == 1
 
 
-def patient(**settings: Any) -> Any:
-    return SETTINGS_OF_THE_LIBRARY(**{**settings, "leaderFallbackTimeout": 30.0})
-
-
-SETTINGS_OF_THE_LIBRARY = library.SyncObjConf
-
-
-@needs(fallback=[(library, "SyncObjConf", patient)])
+@needs(fallback=[(Backoff, "timeout_s", lambda _: 30.0)])
 def test_d9_a_leader_whom_nobody_answers_steps_down_before_anyone_else_can_lead() -> None:
     lone = Lone()
     lone.lead()

@@ -135,7 +135,7 @@ def test_d6_an_answer_from_an_earlier_leadership_commits_nothing() -> None:
     earlier = lone.lead()
     lone.engine.propose(b"a")
     lone.step()
-    lone.step(after_s=1.0)  # Nobody answers: it steps down.
+    lone.run(0.3)  # Nobody answers: it steps down.
     lone.lead()
     late = peer_pb2.AppendReply(success=True, next_index=5, sequence=2)
     lone.hear("n2", earlier, append_reply=late)

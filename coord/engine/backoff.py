@@ -1,0 +1,122 @@
+"""Longer election timeouts while nodes are slow rather than dead.
+
+An election does not help nodes that are starved of CPU: the next leader is as slow as the last.
+
+1. A node's own stall does not count towards its timeouts. It could not have read a heartbeat or an
+   answer meanwhile.
+2. Repeated delays lengthen the timeouts. A delay is a stall of this node, or a silence long enough
+   to cost a leader its term, after which the peer spoke again on the same connection. A peer that
+   crashed never does, so crashes cause no backoff, however many there are.
+
+Only availability depends on this. Leases count from committed entries, on another clock.
+"""
+
+from collections import deque
+from typing import NamedTuple
+
+from coord.core.ids import NodeName
+from coord.engine.settings import EngineSettings
+from coord.ports import Clock
+
+MEMORY_S = 30.0
+"""A delay counts for this long."""
+MAX_EXTRA = 3
+"""The largest backoff, in shortest election timeouts. With the defaults the longest timeout is then
+1 s, after which a silent link is closed anyway."""
+KEPT = 32
+"""Stalls and delays that are remembered."""
+
+
+class _Span(NamedTuple):
+    end_s: float
+    length_s: float
+
+
+class Backoff:
+    """One node's record of stalls and delays, and the timeout extension that follows from it."""
+
+    def __init__(self, settings: EngineSettings, clock: Clock) -> None:
+        self.extra_s = 0.0
+        """Added to the election timeout, to leader stickiness and to the check-quorum timeout."""
+        self._settings = settings
+        self._clock = clock
+        self._timeout_s = settings.election_min_ms / 1000
+        self._tick_s = self._timeout_s / 2
+        self._limit_s = MAX_EXTRA * self._timeout_s
+        self._ran_s: float | None = None
+        self._stalls: deque[_Span] = deque(maxlen=KEPT)
+        self._delays: deque[_Span] = deque(maxlen=KEPT)
+        self._awaited: dict[NodeName, float] = {}
+        """Peers whose silence can cause an election, and since when each is silent."""
+
+    def fit_lease(self, lease_ms: int | None) -> None:
+        """Limit the backoff so that a lease of this length outlasts the failover from a leader that
+        dies silently. A third of the lease may have passed since the last heartbeat, and three
+        append periods are left for the election and the renewal."""
+        self._limit_s = MAX_EXTRA * self._timeout_s
+        if lease_ms is not None:
+            needed_ms = self._settings.election_max_ms + 3 * self._settings.append_period_ms
+            self._limit_s = min(self._limit_s, max(0, lease_ms * 2 // 3 - needed_ms) / 1000)
+
+    def due_s(self) -> float:
+        """When `observe` must be called again, so that a longer gap proves a stall."""
+        return (self._clock.engine_s() if self._ran_s is None else self._ran_s) + self._tick_s
+
+    def observe(self) -> float:
+        """Record that the engine runs. Returns the time to add to a running election timer.
+
+        One tick of every stall counts, so a node that stalls all the time still times out.
+        """
+        now_s, before_s = self._clock.engine_s(), self.extra_s
+        gap_s = 0.0 if self._ran_s is None else now_s - self._ran_s
+        self._ran_s = now_s
+        stalled_s = 0.0
+        if gap_s > 1.5 * self._tick_s:
+            stalled_s = gap_s - self._tick_s
+            self._stalls.append(_Span(now_s, stalled_s))
+            self._add_delay(now_s, gap_s)
+        if self._delays:
+            self._update(now_s)
+        return stalled_s + max(0.0, self.extra_s - before_s)
+
+    def timeout_s(self) -> float:
+        """The shortest election timeout plus the backoff and the stalls that fell into it."""
+        now_s, timeout_s = self._clock.engine_s(), self._timeout_s + self.extra_s
+        for stall in reversed(self._stalls):
+            if stall.end_s <= now_s - timeout_s:
+                break
+            timeout_s += stall.length_s
+        return timeout_s
+
+    def expect(self, peer: NodeName, since_s: float) -> None:
+        """The peer's silence from `since_s` on can cause an election."""
+        self._awaited[peer] = since_s
+
+    def forget(self, peer: NodeName) -> None:
+        """The connection to the peer changed: its silence may have been a crash."""
+        self._awaited.pop(peer, None)
+
+    def received(self, peer: NodeName) -> None:
+        since_s = self._awaited.pop(peer, None)
+        if since_s is None:
+            return
+        now_s = self._clock.engine_s()
+        longest_s = self._settings.election_max_ms / 1000 + MAX_EXTRA * self._timeout_s
+        if self._timeout_s < now_s - since_s <= longest_s:  # No backoff would cover a longer one.
+            self._add_delay(now_s, now_s - since_s)
+
+    def _add_delay(self, now_s: float, length_s: float) -> None:
+        """Delays that overlap are one."""
+        if self._delays and now_s - length_s < self._delays[-1].end_s - self._tick_s:
+            last = self._delays.pop()
+            self._delays.append(_Span(last.end_s, max(last.length_s, length_s)))
+        else:
+            self._delays.append(_Span(now_s, length_s))
+
+    def _update(self, now_s: float) -> None:
+        """The second longest delay counts, so that a single one has no effect. It counts twice,
+        because a heartbeat and its answer can each be delayed."""
+        while self._delays and self._delays[0].end_s < now_s - MEMORY_S:
+            self._delays.popleft()
+        lengths = sorted(delay.length_s for delay in self._delays)
+        self.extra_s = min(self._limit_s, 2 * lengths[-2]) if len(lengths) > 1 else 0.0
