@@ -6,9 +6,8 @@ the caller's next frame seals the link. If two links of a pair come about at onc
 the one that the node with the lower name called for; of two calls by the same node, the later.
 
 A node is who its certificate says (mutual TLS), and belongs here if cluster and configuration
-agree. Whoever does not is told why and gets no further. Strangers can occupy a fixed number of
-places, the oldest of which is taken back for the next caller; members are through within
-milliseconds.
+agree. Whoever does not is told why and gets no further. The number of inbound connections is
+bounded: the oldest one without an accepted hello is closed for the next. Members need milliseconds.
 """
 
 import asyncio
@@ -16,13 +15,14 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from contextlib import suppress
 
 from google.protobuf.message import DecodeError
 
 from coord.core.ids import NodeName
 from coord.engine.link import Link
 from coord.errors import ConfigError
+from coord.limits.listener import Connection, Listener
+from coord.limits.logs import RateLimitedLog
 from coord.ports import Chance
 from coord.store.v1 import peer_pb2
 
@@ -32,9 +32,11 @@ CONNECT_S = 0.5
 """Twice the longest way round the earth. The kernel would ask only once a second, and a healed
 network is to be noticed sooner."""
 GREETING_S = 2.0
-"""For TLS and both hellos. A busy machine takes a tenth of it."""
-GUESTS = 32
-"""Connections that may be in greeting at once; members need one each."""
+"""For TLS and both hellos; inbound, for each of the two. A busy machine takes a tenth of it."""
+INBOUND_MAX = 63
+"""Inbound connections in any state. With the listener's own two descriptors and one outbound
+connection to each of at most 63 other nodes, the peer port needs at most 128."""
+BACKLOG = 128
 RETRY_MIN_S, RETRY_MAX_S = 0.1, 0.5
 """Between calls; up to half of it is left out by chance, so that nodes do not call in step."""
 TICK_S = 0.2
@@ -44,7 +46,7 @@ SILENT_TICKS = 5
 clock: after a stall of this process the frames that wait are read before anyone is judged."""
 COMPLAINTS = 16
 """So many different ones about each peer are logged while there is no link with it, and so many
-about all strangers together."""
+about all strangers together. Further ones are rate-limited."""
 
 _REMOVED = "you were removed from the cluster; to come back, a node begins with an empty directory"
 
@@ -92,9 +94,9 @@ class PeerLinks:
         self._calling: dict[NodeName, asyncio.Task[None]] = {}
         self._removed: frozenset[bytes] = frozenset()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._guests: dict[asyncio.Task[None], None] = {}
         self._complaints: dict[NodeName | None, set[str]] = {}
-        self._listener: socket.socket | None = None
+        self._limited_log = RateLimitedLog(log)
+        self._listener: Listener | None = None
 
     @property
     def connected(self) -> Mapping[NodeName, Link]:
@@ -109,13 +111,15 @@ class PeerLinks:
     def renew(self, tls: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
         """These count from the next connection on. What is linked stays so."""
         self._tls = tls
+        if self._listener is not None:
+            self._listener.tls = tls[0]
 
     async def start(self) -> None:
         """Listens and begins to call. ConfigError if the address cannot be had."""
         host, port = split_address(self.address)
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
-            self._listener = socket.create_server((host, port), family=family, backlog=GUESTS)
+            sock = socket.create_server((host, port), family=family, backlog=BACKLOG)
         except OSError as error:
             unknown = isinstance(error, socket.gaierror)
             remedy = "Is the host's name right?" if unknown else "Is it running already?"
@@ -124,10 +128,15 @@ class PeerLinks:
                 f"{error.strerror}. {remedy} Else give it another `peer` address",
                 address=self.address,
             ) from error
-        self._listener.setblocking(False)
-        bound = self._listener.getsockname()
+        bound = sock.getsockname()
         self.address = f"[{bound[0]}]:{bound[1]}" if ":" in bound[0] else f"{bound[0]}:{bound[1]}"
-        self._begin(self._accept(self._listener))
+        self._listener = Listener(
+            sock,
+            self._accept,
+            limit=INBOUND_MAX,
+            tls=self._tls[0] if self._tls else None,
+            handshake_timeout_s=GREETING_S,
+        )
         self._begin(self._watch())
         self._call_all()
 
@@ -154,7 +163,7 @@ class PeerLinks:
 
     async def close(self) -> None:
         """Ends all links, without telling `on_disconnected`."""
-        tasks = [*self._tasks, *self._guests]
+        tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -163,7 +172,7 @@ class PeerLinks:
         for link in links:
             link.cut()
         if self._listener is not None:
-            self._listener.close()
+            await self._listener.close()
         await asyncio.sleep(0)  # Transports close their sockets in the next iteration.
 
     # ---- calling and being called ----
@@ -195,35 +204,22 @@ class PeerLinks:
             if not link.ready:
                 link.cut()
 
-    async def _accept(self, listener: socket.socket) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            try:
-                caller, _ = await loop.sock_accept(listener)
-            except OSError:  # No file descriptor left, or the caller has gone already.
-                await asyncio.sleep(RETRY_MIN_S)
-                continue
-            if len(self._guests) >= GUESTS:
-                oldest = next(iter(self._guests))
-                del self._guests[oldest]
-                oldest.cancel()
-            guest = loop.create_task(self._welcome(caller))
-            self._guests[guest] = None
-            guest.add_done_callback(lambda task: self._guests.pop(task, None))
-
-    async def _welcome(self, caller: socket.socket) -> None:
+    def _accept(self, connection: Connection) -> Link:
+        """Until its hello is accepted, a connection can be evicted and has a deadline."""
         link = Link(self)
-        with suppress(OSError):
-            try:
-                caller.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                async with asyncio.timeout(GREETING_S):
-                    await asyncio.get_running_loop().connect_accepted_socket(
-                        lambda: link, caller, ssl=self._tls[0] if self._tls else None
-                    )
-                    await link.settled
-            finally:
-                if not link.ready:
-                    link.cut()
+
+        def expire() -> None:
+            if not link.ready:
+                link.settled.cancel()
+                connection.abort()
+
+        def settle(_: object) -> None:
+            deadline.cancel()
+            connection.in_use = link.ready
+
+        deadline = asyncio.get_running_loop().call_later(GREETING_S, expire)
+        link.settled.add_done_callback(settle)
+        return link
 
     async def _watch(self) -> None:
         while True:
@@ -257,7 +253,8 @@ class PeerLinks:
         except DecodeError:
             self.misread(link)
             return
-        if envelope.HasField("refusal"):
+        # Only a node that was dialed or has identified itself may refuse, or remove, this one.
+        if envelope.HasField("refusal") and (link.peer or link.dialed):
             self._complain("refused by node", link.peer or link.dialed, envelope.refusal.reason)
             link.cut()
             if envelope.refusal.removed and self._on_removed is not None:
@@ -345,8 +342,11 @@ class PeerLinks:
 
     def _forget(self, peer: NodeName) -> None:
         del self._links[peer]
-        if peer in self._absent:
+        if peer in self._addresses:
             self._absent[peer].set()
+        else:
+            self._absent.pop(peer, None)
+            self._complaints.pop(peer, None)
         self._on_disconnected(peer)
 
     def _greeting(self, peer: NodeName) -> peer_pb2.Envelope:
@@ -356,9 +356,15 @@ class PeerLinks:
 
     def _complain(self, what: str, peer: NodeName | None, reason: str) -> None:
         told = self._complaints.setdefault(peer if peer in self._absent else None, set())
-        if len(told) < COMPLAINTS and what + reason not in told:
+        reason = reason[:500]
+        if what + reason in told:
+            return
+        extra = {"peer": (peer or "")[:64], "reason": reason}
+        if len(told) < COMPLAINTS:
             told.add(what + reason)
-            log.warning(what, extra={"peer": (peer or "")[:64], "reason": reason[:500]})
+            log.warning(what, extra=extra)
+        else:
+            self._limited_log.warning(what, extra=extra)
 
     def _begin(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work)

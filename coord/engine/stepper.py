@@ -35,6 +35,8 @@ CUT_AT_ONCE = 10_000
 """Entries that a step frees, after a snapshot: more would keep heartbeats waiting."""
 MESSAGES = 50_000
 """Noted for one step. What is above is dropped: Raft lives with lost messages."""
+MESSAGE_BYTES = 64 << 20
+"""The same by size: eight times what a leader sends without an answer."""
 
 
 class _Running(threading.local):
@@ -69,6 +71,7 @@ class Stepper(ABC):
         )
         self._linked: set[NodeName] = set()
         self._noted: list[tuple[NodeName, peer_pb2.Raft | bool]] = []
+        self._noted_bytes = 0
         self._proposals: list[tuple[int, bytes]] = []
         self._proposed = 0
         self._compact_to = 0
@@ -149,7 +152,10 @@ class Stepper(ABC):
                 idle, answer = smalltalk.hear(self._replicator, peer, message)
             if idle:
                 return answer
-        self._noted.append((peer, message))
+        size = message.ByteSize()
+        if self._noted_bytes + size <= MESSAGE_BYTES:
+            self._noted_bytes += size
+            self._noted.append((peer, message))
         return None
 
     @property
@@ -177,7 +183,7 @@ class Stepper(ABC):
                 raise BrokenInvariant("a step was asked for before the last one was made durable")
             replicator = self._replicator
             replicator.observe()
-            noted, self._noted = self._noted, []
+            noted, self._noted, self._noted_bytes = self._noted, [], 0
             proposals, self._proposals = self._proposals, []
             for peer, note in noted:
                 if isinstance(note, bool):

@@ -18,7 +18,7 @@ from coord.config.certs import create_authority, issue
 from coord.core.ids import NodeName
 from coord.engine import peers
 from coord.engine.link import Link
-from coord.engine.peers import GUESTS, split_address
+from coord.engine.peers import INBOUND_MAX, split_address
 from coord.errors import ConfigError
 from coord.store.v1.peer_pb2 import Envelope, Hello
 from tests.engine.linked import (
@@ -214,7 +214,7 @@ async def test_a_member_gets_in_past_any_number_of_silent_strangers(
     monkeypatch.setattr(peers, "GREETING_S", 60.0)
     one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2))
     async with running(one, two):
-        strangers = [await call_in(two) for _ in range(GUESTS + 10)]
+        strangers = [await call_in(two) for _ in range(INBOUND_MAX + 10)]
         one.addresses[N2] = two.links.address
         await until(lambda: one.linked(N2) and two.linked(N1))
         for reader, _ in strangers[:10]:  # The first ones had to make room.

@@ -1,0 +1,107 @@
+"""What connections to the peer port can cost a node."""
+
+import asyncio
+import os
+import socket
+
+import pytest
+import uvloop
+
+from coord.config.certs import create_authority
+from coord.core.ids import NodeName
+from coord.engine import peers
+from coord.engine.peers import split_address
+from coord.store.v1.peer_pb2 import Append, Envelope, Hello, Raft, Refusal
+from tests.engine.linked import N1, N2, Node, book, call_in, framed, hung_up, running, until
+from tests.engine.lone import Lone
+from tests.engine.test_peers import contexts
+
+RESERVED_DESCRIPTORS = 128
+
+
+@pytest.fixture(autouse=True)
+def _no_timeouts(monkeypatch):
+    monkeypatch.setattr(peers, "GREETING_S", 60.0)
+    monkeypatch.setattr(peers, "SILENT_TICKS", 1_000_000)
+
+
+def descriptors():
+    return len(os.listdir("/proc/self/fd"))
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+@pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01", b"\xff" * 64], ids=["idle", "slow", "junk"])
+def test_unfinished_handshakes_cost_no_link_and_few_descriptors(run, sent, tmp_path, caplog):
+    async def scenario():
+        create_authority(tmp_path)
+        one, two = (Node(name, book(N1, N2), tls=contexts(tmp_path, name)) for name in (N1, N2))
+        async with running(one, two):
+            before, clients = descriptors(), []
+            for number in range(400):
+                if number == 200:
+                    one.addresses[N2] = two.links.address
+                    await until(lambda: one.linked(N2) and two.linked(N1))
+                client = socket.socket()
+                clients.append(client)
+                client.setblocking(False)
+                address = split_address(two.links.address)
+                await asyncio.get_running_loop().sock_connect(client, address)
+                client.send(sent)
+                await asyncio.sleep(0.001)
+                assert descriptors() - before - len(clients) <= 70
+            one.say(N2, "still linked")
+            await until(lambda: two.heard)
+            assert two.events == ["+n1"]
+            for client in clients:
+                client.close()
+
+    run(scenario())
+    assert [record.msg for record in caplog.records if record.msg != "cannot reach node"] == []
+
+
+async def test_links_with_nodes_of_a_newer_list_are_bounded():
+    node = Node(N1, book(N1))
+    async with running(node):
+        before, writers = descriptors(), []
+        for number in range(150):
+            reader, writer = await call_in(node)
+            writers.append(writer)
+            hello = Hello(cluster_id="c1", node=f"new{number}", to="n1", epoch=2)
+            writer.write(framed(Envelope(hello=hello)) + bytes(4))
+            await asyncio.gather(reader.read(1), return_exceptions=True)
+        assert descriptors() - before - len(writers) <= RESERVED_DESCRIPTORS // 2
+        for writer in writers:
+            writer.close()
+        await until(lambda: not node.links.connected)
+        assert not node.links._absent
+
+
+async def test_a_refusal_before_the_hello_does_not_remove_the_node():
+    node = Node(N1, book(N1, N2))
+    async with running(node):
+        reader, writer = await call_in(node)
+        writer.write(framed(Envelope(refusal=Refusal(reason="go", removed=True))))
+        assert await hung_up(reader) == b""
+        writer.close()
+    assert node.removed == []
+
+
+async def test_refusals_are_logged_at_a_limited_rate_but_not_silenced_for_good(caplog):
+    node = Node(N1, book(N1))
+    async with running(node):
+        for number in range(100):
+            reader, writer = await call_in(node)
+            writer.write(framed(Envelope(hello=Hello(cluster_id="c1", node=f"x{number}"))))
+            await hung_up(reader)
+            writer.close()
+    assert peers.COMPLAINTS < len(caplog.records) < peers.COMPLAINTS + 10
+
+
+def test_messages_that_wait_for_a_step_are_bounded_by_size():
+    lone = Lone()
+    append = Append(previous_index=9, previous_term=1)
+    append.entries.add(index=10, raft_term=1, command=bytes(1 << 20))
+    for _ in range(2):
+        for _ in range(100):
+            lone.engine.receive(NodeName("n2"), Raft(raft_term=1, append=append))
+        assert 60 <= len(lone.step().outbox) <= 64
