@@ -19,7 +19,7 @@ from google.protobuf.message import Message
 
 from coord.cli.links import Links, Unreachable
 from coord.client.channel import error_of, metadata_for
-from coord.errors import CoordError, OutcomeUnknown, Unavailable, cause, settles_request
+from coord.errors import CoordError, OutcomeUnknown, TooMuch, Unavailable, cause, settles_request
 
 Answer = TypeVar("Answer", bound=Message)
 Result = TypeVar("Result")
@@ -28,6 +28,8 @@ USUAL_MS = 10_000
 """Patience for commands that wait for nothing but a commit."""
 ELECTION_S = 0.3
 """Pause before all nodes are asked again, when none could do it: about one election."""
+OVERLOAD_MAX_S = 2.0
+"""While nodes are overloaded, the pause doubles up to this."""
 SHARE_LEAST_S = 1.0
 """A node gets at least this long to answer before the next one is asked."""
 TICK_S = 0.2
@@ -48,6 +50,7 @@ class Wish:
         """A node may have done it without our hearing of it."""
         self.troubles: dict[str, Exception] = {}
         """Endpoint: why it did not do it, the last time it was asked."""
+        self._backoff_s = ELECTION_S
 
     def failed(self, endpoint: str, error: CoordError) -> None:
         self.under_way = False
@@ -58,13 +61,25 @@ class Wish:
     def anybody_there(self) -> bool:
         return not all(isinstance(error, Unreachable) for error in self.troubles.values())
 
+    @property
+    def overloaded(self) -> bool:
+        return any(isinstance(error, TooMuch) for error in self.troubles.values())
+
+    def next_pause_s(self) -> float:
+        """How long to wait before all nodes are asked again."""
+        if not self.overloaded:
+            return ELECTION_S
+        pause_s, self._backoff_s = self._backoff_s, min(2 * self._backoff_s, OVERLOAD_MAX_S)
+        return pause_s
+
     def given_up(self) -> CoordError:
         """The error for when no node did it."""
         errors = [e for e in self.troubles.values() if not isinstance(e, Unreachable)]
         if self.in_doubt:
             return self.unknown("; ".join(dict.fromkeys(map(cause, errors))) or "the node is gone")
         if errors:
-            return Unavailable("; ".join(dict.fromkeys(map(str, errors))))
+            kind = TooMuch if all(isinstance(e, TooMuch) for e in errors) else Unavailable
+            return kind("; ".join(dict.fromkeys(map(str, errors))))
         told: dict[str, list[str]] = {}
         for endpoint, error in self.troubles.items():
             told.setdefault(str(error), []).append(endpoint)
@@ -90,6 +105,10 @@ class Cluster:
         self._timeout_ms = timeout_ms
         self._runner = asyncio.Runner()
 
+    def timeout_s(self, usual_ms: int = USUAL_MS) -> float:
+        """The operator's timeout, or else `usual_ms`."""
+        return (self._timeout_ms or usual_ms) / 1000
+
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
         return self._runner.run(work)
 
@@ -112,8 +131,7 @@ class Cluster:
         as long as something in the cluster takes; shown on a terminal, with the seconds. Raises the
         CoordError that the cluster answers with; Unavailable or OutcomeUnknown if no node did it.
         """
-        patience_s = (self._timeout_ms or usual_ms) / 1000
-        return self.run(self._ask(Wish(request), answer, patience_s, waiting, enough))
+        return self.run(self._ask(Wish(request), answer, self.timeout_s(usual_ms), waiting, enough))
 
     async def _ask(
         self,
@@ -132,9 +150,10 @@ class Cluster:
                     if found is not None:
                         return found
                     hopeless = not wish.anybody_there and not wish.in_doubt
-                    if hopeless or loop.time() + ELECTION_S >= ends:
+                    pause_s = wish.next_pause_s()
+                    if hopeless or loop.time() + pause_s >= ends:
                         raise wish.given_up()
-                    await asyncio.sleep(ELECTION_S)
+                    await asyncio.sleep(pause_s)
         except asyncio.CancelledError:
             if wish.in_doubt or (wish.under_way and wish.changes):
                 raise wish.unknown("it was interrupted while under way") from None
@@ -171,10 +190,13 @@ class Cluster:
                     except (Unavailable, OutcomeUnknown) as error:
                         wish.failed(endpoint, error)
                     except CoordError as error:
-                        if wish.in_doubt and not settles_request(error):
+                        if isinstance(error, TooMuch) and not settles_request(error):
+                            wish.failed(endpoint, error)
+                        elif wish.in_doubt and not settles_request(error):
                             why = f"one attempt got no answer, and the next failed: {cause(error)}"
                             raise wish.unknown(why) from None
-                        raise
+                        else:
+                            raise
                 left -= 1
         return second_best
 

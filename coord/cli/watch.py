@@ -9,7 +9,7 @@ import click
 import grpc
 
 from coord.api.v1 import discovery_pb2
-from coord.cli.calls import ELECTION_S, Cluster, Wish, meant, method_for
+from coord.cli.calls import Cluster, Wish, meant, method_for
 from coord.cli.completion import GROUP
 from coord.cli.endpoints import connect
 from coord.cli.links import Unreachable
@@ -70,8 +70,10 @@ async def changes(
     """
     index = 0
     lost = ""
+    loop = asyncio.get_running_loop()
+    ends = loop.time() + cluster.timeout_s()
+    wish = Wish(discovery_pb2.WatchRequest())
     while True:
-        wish = Wish(discovery_pb2.WatchRequest())
         async with aclosing(cluster.links.each()) as links:
             async for endpoint, channel in links:
                 if isinstance(channel, Unreachable):
@@ -87,13 +89,16 @@ async def changes(
                         yield change
                 except (Unavailable, TooMuch) as failure:
                     error = failure
+                if node:
+                    wish = Wish(wish.request)  # The backoff starts again.
                 wish.failed(endpoint, error)
                 if node:
                     lost = node
                     on_loss(f"{node} is lost ({error}); asking the others")
-        if not index:
+        pause_s = wish.next_pause_s()
+        if not index and (not wish.overloaded or loop.time() + pause_s >= ends):
             raise wish.given_up()
-        await asyncio.sleep(ELECTION_S)
+        await asyncio.sleep(pause_s)
 
 
 async def _listen(

@@ -33,7 +33,7 @@ class Client:
     ('gateway-1', '10.0.0.1:9001')
 
     Every method raises NotFound for an unknown group, and Unavailable when no node has answered
-    within `timeout_ms`.
+    within `timeout_ms`. An overloaded node counts as one that does not answer.
     """
 
     def __init__(
@@ -130,7 +130,7 @@ class Client:
                     yield told
             except grpc.aio.AioRpcError as failure:
                 error = error_of(failure)
-                # TooMuch: the node gave up on a slow reader, who may go on from where it was.
+                # TooMuch: the node is overloaded, or gave up on a slow reader.
                 if not isinstance(error, Unavailable | TooMuch):
                     raise error from None
             self._nodes.endpoints.failed(endpoint, self._clock.member_ms())
@@ -153,7 +153,7 @@ class Client:
                 )
             except grpc.aio.AioRpcError as failure:
                 troubles[endpoint] = error = error_of(failure)
-                if not isinstance(error, Unavailable):
+                if not isinstance(error, Unavailable | TooMuch):
                     raise error from None
                 self._nodes.endpoints.failed(endpoint, self._clock.member_ms())
             else:

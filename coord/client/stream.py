@@ -320,7 +320,8 @@ class Streams:
         if kind == "redirect":
             self._redirected(stream, response.redirect.endpoints)
             return
-        self._nodes.endpoints.worked(stream.endpoint)
+        if kind != "open_failed":  # A node that keeps refusing is asked less and less often.
+            self._nodes.endpoints.worked(stream.endpoint)
         if kind == "acks":
             if stream is self._spare and (self._hedged or self._homing):
                 # The second node was quicker, or is the right one: it is the first from now on.
