@@ -8,7 +8,7 @@ drill is begun by an entry that only one leader can win; so a change of leader k
 from dataclasses import dataclass
 from enum import IntEnum
 
-from coord.core.hours import Hours, first_moment, hours
+from coord.core.hours import STEPS_MAX, Hours, first_moment, hours
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
 
 APPOINTMENTS_MAX = 2_000
@@ -50,12 +50,13 @@ class Appointment:
     """How it went the last time."""
 
 
-def due_at_ms(appointment: Appointment, now_ms: int) -> WallMs | None:
-    """When it will be kept, seen from `now_ms`; None: never, by its hours."""
+def due_at_ms(appointment: Appointment, now_ms: int, steps: int = STEPS_MAX) -> WallMs | None:
+    """When it will be kept, seen from `now_ms`; None: not within `steps` looks at its hours."""
     return first_moment(
         max(appointment.due_ms, now_ms),
         [hours(text) for text in appointment.within],
         [hours(text) for text in appointment.blocked],
+        steps,
     )
 
 

@@ -9,6 +9,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date
+from functools import lru_cache
 
 from coord.core.ids import WallMs
 
@@ -44,6 +45,7 @@ class Hours:
         return day * DAY_MS + self.from_ms, day * DAY_MS + self.to_ms
 
 
+@lru_cache(maxsize=4096)
 def hours(text: str) -> Hours:
     """Raises ValueError with what can be written."""
     wrong = ValueError(
@@ -88,11 +90,13 @@ def _time(text: str) -> int:
     return (hour * 60 + minute) * MINUTE_MS
 
 
-def first_moment(from_ms: int, within: Sequence[Hours], blocked: Sequence[Hours]) -> WallMs | None:
+def first_moment(
+    from_ms: int, within: Sequence[Hours], blocked: Sequence[Hours], steps: int = STEPS_MAX
+) -> WallMs | None:
     """The first moment from `from_ms` on that lies in one of `within` (none: always) and in none of
     `blocked`."""
     at_ms = from_ms
-    for _ in range(STEPS_MAX):
+    for _ in range(steps):
         if (until_ms := _lasting(blocked, at_ms)) is not None:
             at_ms = until_ms
         elif within and _lasting(within, at_ms) is None:

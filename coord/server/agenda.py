@@ -15,7 +15,12 @@ from coord.server.headers import Headers
 from coord.server.keeper import Keeper
 from coord.server.overview import group_named
 from coord.server.wishes import Wishes
-from coord.wire.appointments import appointment_from, appointment_told, appointments_told
+from coord.wire.appointments import (
+    appointment_from,
+    appointment_told,
+    appointments_told,
+    check_hours,
+)
 
 
 class Agenda:
@@ -42,6 +47,8 @@ class Agenda:
         wanted = replace(appointment_from(request.appointment, now_ms), actor=actor)
         if wanted.kind:
             check_kind(wanted.kind)
+        if stamp["request_id"] not in self._coordinator.state.requests:
+            check_hours(wanted, now_ms)
         command = PutAppointment(appointment=wanted, **stamp)
         state = await self._wishes.do(command, call, dry_run=request.dry_run)
         # Asked again under the same id it is an older one; then the newest like it is told.

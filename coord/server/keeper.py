@@ -80,8 +80,7 @@ class Keeper:
     def _is_due(self, one: Appointment, now_ms: int) -> bool:
         if one.begun_ms:
             return one.act is Act.SWITCHOVER or now_ms > one.begun_ms + INTERRUPTED_MS
-        due_ms = due_at_ms(one, now_ms)
-        return due_ms is not None and due_ms <= now_ms
+        return one.due_ms <= now_ms and due_at_ms(one, now_ms, steps=1) is not None
 
     async def _keep(self, one: Appointment, now_ms: int) -> None:
         try:

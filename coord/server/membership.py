@@ -37,6 +37,7 @@ from coord.server.headers import Headers
 from coord.server.nodes import SILENT_MS
 from coord.server.wishes import Wishes
 from coord.store.v1 import peer_pb2
+from coord.wire.addresses import split_address
 from coord.wire.api import check_name, check_text
 
 log = logging.getLogger(__name__)
@@ -237,9 +238,12 @@ def _described(request: admin_pb2.AddNodeRequest, known: Node) -> Node:
     fields = {field: getattr(request, field) or getattr(known, field) for field in _PLACES}
     for field, address in fields.items():
         check_text(field, address)
-        host, _, port = address.rpartition(":")
-        if not host or not port.isdigit() or not 0 < int(port) < 65536:
-            raise InvalidArgument(f"{field} must be host:port, not '{address[:100]}'", field=field)
+        try:
+            split_address(address)
+        except ValueError:
+            raise InvalidArgument(
+                f"{field} must be host:port, not '{address[:100]}'", field=field
+            ) from None
     check_text("zone", request.zone)
     role = NodeRole.OBSERVER if request.observer else NodeRole.LEARNER
     return Node(

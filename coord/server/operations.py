@@ -16,6 +16,7 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.ids import NOBODY, GroupName, LogIndex, MemberId, NodeName, SlotIndex, WallMs
+from coord.core.operators import SLOTS_MAX
 from coord.core.state import Transition
 from coord.errors import Conflict, InvalidArgument, NotFound
 from coord.node.port import Coordinator
@@ -30,6 +31,10 @@ from coord.wire.api import check_name, check_text, milliseconds, spec_from, tran
 ACKNOWLEDGED_WITHIN_MS: Final = 2_000
 """A hand-over's answer waits so long for the new owner's word, to tell the whole delay."""
 MOVING_TOLD: Final = 200
+CLUSTER_SLOTS_MAX: Final = 200_000
+"""Of all groups together: every node keeps them in memory and writes them to each snapshot."""
+DRAINED_PLACES_MAX: Final = 1_000
+"""Zones and regions. A drain stays after the last member has left its place."""
 
 
 class Operations:
@@ -49,6 +54,8 @@ class Operations:
         self._clock = clock
         self._wishes = wishes
         self._drills = drills
+        self._slots_pending = 0
+        """Slots that this node's requests in progress will add."""
 
     # ---- groups ----
 
@@ -78,8 +85,28 @@ class Operations:
             generation=generation,
             **self._wishes.stamp(what, request, call),
         )
-        state = await self._wishes.do(command, call, dry_run=request.dry_run)
+        added = self._check_growth(command)
+        self._slots_pending += added
+        try:
+            state = await self._wishes.do(command, call, dry_run=request.dry_run)
+        finally:
+            self._slots_pending -= added
         return self._overview.group(group_named(state, request.name))
+
+    def _check_growth(self, command: PutGroup) -> int:
+        """How many slots the command adds. Raises Conflict if the cluster has no room for them."""
+        groups = self._coordinator.state.groups
+        known = groups.get(command.name)
+        added = command.spec.slots - (len(known.slots) if known else 0)
+        if added <= 0 or command.spec.slots > SLOTS_MAX:  # The state machine refuses the latter.
+            return 0
+        total = sum(len(group.slots) for group in groups.values()) + self._slots_pending
+        if total + added > CLUSTER_SLOTS_MAX:
+            raise Conflict(
+                f"the cluster has {total} slots and holds at most {CLUSTER_SLOTS_MAX}; ask for "
+                f"fewer, or shrink or delete another group"
+            )
+        return added
 
     async def DeleteGroup(
         self, request: admin_pb2.DeleteGroupRequest, call: Call
@@ -160,7 +187,14 @@ class Operations:
         if drained and name not in places and not repeated:
             known = ", ".join(sorted(places)[:8]) or "none"
             raise NotFound(f"no live member is in {kind} '{name}' (there are: {known})")
-        return SetDrain(place=f"{kind}:{name}", drained=drained, reason=reason, **stamp)
+        place = f"{kind}:{name}"
+        full = len(state.closed_places) >= DRAINED_PLACES_MAX
+        if drained and full and place not in state.closed_places and not repeated:
+            raise Conflict(
+                f"{DRAINED_PLACES_MAX} zones and regions are drained, the limit; undrain those "
+                f"that are no longer in use"
+            )
+        return SetDrain(place=place, drained=drained, reason=reason, **stamp)
 
     def _leaving(self, request: admin_pb2.DrainRequest) -> list[admin_pb2.Departure]:
         """Which owners have to hand over, and to whom as things are."""

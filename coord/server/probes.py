@@ -1,12 +1,15 @@
 """One look at an address: does a machine answer, a port, a page, a gRPC health service?"""
 
 import asyncio
+import re
 import socket
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
+
+from coord.wire.addresses import split_address
 
 ANSWER_MAX: Final = 4096
 """Bytes read of a page's answer: its first line is all that counts."""
@@ -22,10 +25,10 @@ class _Unwell(Exception):
 async def look_at(address: str, how: str, patience_ms: int) -> tuple[bool, str]:
     """(well, what was seen). `how` as in `GroupSpec.probe`. Never raises."""
     kind, _, path = how.partition(":")
-    host, _, port = address.rpartition(":")
-    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
+    try:
+        host, port = split_address(address)
+    except ValueError:
         return False, f"{kind}: the address '{address[:60]}' is not HOST:PORT"
-    host = host.strip("[]")
     looks: dict[str, Look] = {
         "tcp": _tcp,
         "ping": _ping,
@@ -35,7 +38,7 @@ async def look_at(address: str, how: str, patience_ms: int) -> tuple[bool, str]:
     where = f"{kind} {host if kind == 'ping' else address}{path}"
     try:
         async with asyncio.timeout(patience_ms / 1000):
-            return True, f"{where} {await looks[kind](host, int(port))}"
+            return True, f"{where} {await looks[kind](host, port)}"
     except TimeoutError:
         return False, f"{where} does not answer within {patience_ms} ms"
     except ConnectionRefusedError:
@@ -54,8 +57,6 @@ async def _tcp(host: str, port: int) -> str:
 
 
 async def _ping(host: str, port: int) -> str:
-    if host.startswith("-"):
-        raise _Unwell("no such host")
     try:
         process = await asyncio.create_subprocess_exec(
             *("ping", "-n", "-c", "1", "-W", "1", host),
@@ -85,7 +86,7 @@ async def _http(host: str, port: int, path: str) -> str:
     finally:
         writer.close()
     words = line.split(maxsplit=2)
-    if len(words) < 2 or not words[0].startswith("HTTP/") or not words[1].isdecimal():
+    if len(words) < 2 or not words[0].startswith("HTTP/") or not re.fullmatch("[0-9]{3}", words[1]):
         raise _Unwell("what answers does not speak HTTP")
     if not 200 <= int(words[1]) < 400:
         raise _Unwell(f"status {words[1]}")
@@ -93,7 +94,8 @@ async def _http(host: str, port: int, path: str) -> str:
 
 
 async def _grpc(host: str, port: int) -> str:
-    target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    # With a scheme, so that a host named "unix" is not taken for one.
+    target = f"dns:///[{host}]:{port}" if ":" in host else f"dns:///{host}:{port}"
     async with grpc.aio.insecure_channel(target) as channel:
         try:
             answer = await health_pb2_grpc.HealthStub(channel).Check(
@@ -103,7 +105,8 @@ async def _grpc(host: str, port: int) -> str:
             if error.code() is grpc.StatusCode.UNAVAILABLE:
                 raise ConnectionRefusedError from None
             raise _Unwell(f"health check failed ({error.code().name})") from None
-    status = health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status)
+    names = {number: name for name, number in health_pb2.HealthCheckResponse.ServingStatus.items()}
+    status = names.get(answer.status, answer.status)
     if answer.status != health_pb2.HealthCheckResponse.SERVING:
         raise _Unwell(f"says {status}")
     return f"says {status}"

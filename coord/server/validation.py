@@ -18,8 +18,6 @@ from coord.wire.api import LABELS_MAX, LATEST_MS, NUMBER_MAX, TEXT_MAX
 
 HEIRS_MAX: Final = 100
 LINEAGE_MAX_BYTES: Final = 256 << 10
-OPEN_MAX_BYTES: Final = 64 << 10
-"""The largest valid Open, with four bytes for every character, has 35 KiB."""
 BYTES_MAX: Final = 1024
 DURATION_MAX_S: Final = 1000 * 365 * 24 * 3600
 """Added to the present time, it stays far below the last year that JSON can show."""
@@ -38,10 +36,7 @@ _CHARACTERS_MAX: Final = {
     "ExplainRequest.what_if": TEXT_MAX + len("lose region "),
     "GroupSpec.probe": TEXT_MAX + len("http:"),
 }
-_MESSAGE_BYTES_MAX: Final = {
-    "SessionRequest.open": OPEN_MAX_BYTES,
-    "HeirsRequest.lineage": LINEAGE_MAX_BYTES,
-}
+_MESSAGE_BYTES_MAX: Final = {"HeirsRequest.lineage": LINEAGE_MAX_BYTES}
 _ANY_VALUE: Final = frozenset(
     {
         # An error here would end the stream for all of its members. They get an OpenFailed.
@@ -51,7 +46,7 @@ _ANY_VALUE: Final = frozenset(
         "Beat.health",
         "Beat.detail",
         "Beat.replication",
-        # Checked in `beats`, once the caller is known to own a session of so large a group.
+        # Read only after their number has been compared with the session's group.
         "Beat.taken",
         "Released.slot_terms",
         # Checked by `opening_from`.

@@ -1,13 +1,19 @@
 """Appointments <-> the public contract."""
 
 from collections.abc import Mapping
+from functools import lru_cache
+from typing import Final
 
 from coord.api.v1 import types_pb2
-from coord.core.agenda import Act, Appointment, due_at_ms
+from coord.core.agenda import APPOINTMENTS_MAX, Act, Appointment, due_at_ms
+from coord.core.hours import DAY_MS, STEPS_MAX
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
 from coord.core.state import State
 from coord.errors import InvalidArgument
 from coord.wire.api import LONGEST_MS, check_text, length, milliseconds, moment
+
+LOOKUPS_MAX: Final = 4_000
+"""Calendar steps times entries of `within` and `blocked`, to find a new appointment's time."""
 
 
 def appointment_from(asked: types_pb2.Appointment, now_ms: int) -> Appointment:
@@ -36,11 +42,45 @@ def appointment_from(asked: types_pb2.Appointment, now_ms: int) -> Appointment:
     )
 
 
+def check_hours(appointment: Appointment, now_ms: int) -> None:
+    """Raises InvalidArgument if the search for its time, which every node repeats, is too long."""
+    entries = len(appointment.within) + len(appointment.blocked)
+    steps = min(STEPS_MAX, LOOKUPS_MAX // max(1, entries))
+    try:
+        if due_at_ms(appointment, now_ms, steps) is not None:
+            return
+        why = "its hours are all blocked"
+        if steps < STEPS_MAX:
+            why += f" for {steps} days or periods in a row; name a later time, or fewer hours"
+        else:
+            why += ", so it would never be kept"
+    except ValueError as error:
+        why = str(error)
+    raise InvalidArgument(f"this cannot be scheduled: {why}")
+
+
+@lru_cache(maxsize=2 * APPOINTMENTS_MAX)
+def _searches(appointment: Appointment, day: int) -> dict[int, WallMs | None]:
+    """The day's last search for its time: when it was made, and the result."""
+    return {}
+
+
+def _next_time(appointment: Appointment, now_ms: int) -> WallMs | None:
+    """`due_at_ms`, which is too slow to repeat for every read. Its result holds until it passes."""
+    last = _searches(appointment, now_ms // DAY_MS)
+    for searched_ms, at_ms in last.items():
+        if searched_ms <= now_ms and (at_ms is None or now_ms <= at_ms):
+            return at_ms
+    last.clear()
+    last[now_ms] = due_at_ms(appointment, now_ms)
+    return last[now_ms]
+
+
 def appointment_told(
     appointment: Appointment, now_ms: int, waiting: str = ""
 ) -> types_pb2.Appointment:
     """`waiting`: why it has not begun although it is due."""
-    at_ms = due_at_ms(appointment, now_ms)
+    at_ms = _next_time(appointment, now_ms)
     return types_pb2.Appointment(
         id=appointment.id,
         group=appointment.group,

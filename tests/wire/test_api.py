@@ -26,6 +26,7 @@ from coord.core.state import (
 from coord.errors import InvalidArgument
 from coord.wire.api import (
     LABELS_MAX,
+    LATEST_MS,
     departed_told,
     group_told,
     length,
@@ -128,7 +129,7 @@ def test_an_opening_beyond_a_limit_names_its_field(given: dict[str, object], fie
     assert raised.value.facts == {"field": field}
 
 
-@given(st.integers(0, 10**15))
+@given(st.integers(0, LATEST_MS))
 def test_milliseconds_survive_the_way_out_and_back(ms: int) -> None:
     assert milliseconds(length(ms)) == ms
 
