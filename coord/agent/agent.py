@@ -253,6 +253,8 @@ class Agent:
         session = Inheritance.of(held.bequest["session"]) if held else None
         until_ms = held.until_ms if held else 0
         keeper = LastingKeeper(self._leave, session, until_ms)
+        if self._driver is not None:
+            self._driver.keeper = keeper
         return member_of(self._settings, self._company, keeper, self._promoted, self._demoted)
 
     def _promoted(self, granted: Granted) -> None:

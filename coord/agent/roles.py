@@ -15,6 +15,7 @@ from typing import Protocol
 from coord.agent.actions import Turn
 from coord.agent.processes import Processes
 from coord.agent.settings import Hooks, Program
+from coord.client.session import LeaseKeeper
 from coord.core.replication import Replication
 from coord.errors import Unavailable
 
@@ -101,6 +102,8 @@ class Driver(Role):
 
     on_restart: Callable[[str], None] | None = None
     """Set by the agent."""
+    keeper: LeaseKeeper | None = None
+    """The member's; set by the agent."""
 
     @abstractmethod
     async def check(self) -> str:
@@ -115,6 +118,10 @@ class Driver(Role):
         """Polled until the checks first pass. Whenever the value changes, the start timeout begins
         again. None: unknown."""
         return None
+
+    def session(self) -> bytes | None:
+        """The member's present session id."""
+        return self.keeper.session if self.keeper else None
 
     def request_restart(self, why: str) -> None:
         """Has the server stopped, prepared and started, outside the restart budget."""

@@ -14,9 +14,11 @@ from typing import cast
 from coord.core.commands import Renew, Taken
 from coord.core.ids import Handle, LogIndex, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
+from coord.core.operators import SLOTS_MAX
 from coord.core.succession import UNHEARD, Report
 from coord.errors import InvalidArgument, TooMuch
 from coord.store.v1 import peer_pb2
+from coord.wire.api import NUMBER_MAX
 from coord.wire.replication import decode_replication, encode_replication
 
 WINDOW_SHARE = 40
@@ -24,9 +26,8 @@ WINDOW_SHARE = 40
 WINDOW_MIN_MS, WINDOW_MAX_MS = 5, 100
 AHEAD_SHARE = 8
 """This part of a window before the next entry, heartbeats are on their way to the leader."""
-NUMBER_MAX = (1 << 63) - 1
-"""What the stored formats hold. A larger number from a client must not reach them: whatever fails
-within a step stops the node."""
+TAKEN_MAX = SLOTS_MAX
+"""Slots reported as taken over that may wait for the leader."""
 WAITING_MAX = 200_000
 """Heartbeats that may wait for a leader: one for each session that a cluster can hold."""
 REMINDERS_AT_ONCE = 250
@@ -39,8 +40,8 @@ class Gathering:
 
     def __init__(self) -> None:
         self.pending: dict[Handle, int] = {}
-        self.strange: dict[SessionId, int] = {}
-        """Sessions that this node does not know: the leader may."""
+        self.strange: dict[SessionId, tuple[int, str]] = {}
+        """Sessions that this node does not know: the leader may. Sequence and sender's identity."""
         self.taken: list[tuple[Handle, SlotIndex, Term]] = []
         self.since_ms = 0
         """When the first of them came."""
@@ -83,6 +84,7 @@ class Gathering:
         taken: Sequence[tuple[SlotIndex, Term]],
     ) -> None:
         """Raises InvalidArgument, TooMuch."""
+        # A number that cannot be stored would fail within a step, and that stops the node.
         if report.progress > NUMBER_MAX or (taken and max(t for _, t in taken) > NUMBER_MAX):
             raise _too_large()
         self._check(sequence)
@@ -98,10 +100,10 @@ class Gathering:
         if taken:
             self.taken += [(handle, slot, term) for slot, term in taken]
 
-    def add_strange(self, session: SessionId, sequence: int) -> None:
+    def add_strange(self, session: SessionId, sequence: int, identity: str = "") -> None:
         """Raises as `add`."""
         self._check(sequence)
-        self.strange[session] = sequence
+        self.strange[session] = (sequence, identity)
 
     def _check(self, sequence: int) -> None:
         if sequence > NUMBER_MAX:
@@ -116,8 +118,8 @@ class Gathering:
             sequences=self.pending.values(),
             waited_ms=max(0, now_ms - self.since_ms),
         )
-        for session, sequence in self.strange.items():
-            beats.strange.add(session_id=session, sequence=sequence)
+        for session, (sequence, identity) in self.strange.items():
+            beats.strange.add(session_id=session, sequence=sequence, identity=identity)
         if self._reminders:
             self._news |= dict.fromkeys(self._reminders[-REMINDERS_AT_ONCE:])
             del self._reminders[-REMINDERS_AT_ONCE:]

@@ -31,6 +31,7 @@ from coord.node.replica import CHECKPOINT_TOKEN, Replica
 from coord.node.reports import Reports, described
 from coord.node.state_check import StateCheck
 from coord.node.steering import Steering
+from coord.node.taken import check_taken
 from coord.node.waiters import Waiters
 from coord.ports import Chance
 from coord.store.v1 import peer_pb2
@@ -365,8 +366,8 @@ class Coordinator(Steering):
             self._waiters.barriers.pop(token, None)
             self._replica.abandon(token)
 
-    def attach(self, session: SessionId, stream: MemberStream) -> None:
-        self._waiters.attach(self.state, session, stream)
+    def attach(self, session: SessionId, stream: MemberStream, identity: str = "") -> None:
+        self._waiters.attach(self.state, session, stream, identity)
 
     def detach(self, stream: MemberStream) -> None:
         self._waiters.detach(stream)
@@ -379,7 +380,10 @@ class Coordinator(Steering):
         taken: Sequence[tuple[SlotIndex, Term]] = (),
     ) -> None:
         """Wakes nobody: the first of a window only sets the alarm."""
-        if self._replica.beat(session, sequence, report, taken):
+        if taken:
+            taken = check_taken(self.state, session, taken, self._replica.taken_room)
+        identity = self._waiters.unverified.get(session, "")
+        if self._replica.beat(session, sequence, report, taken, identity):
             self._wake.hasten(self._replica.due_in_ms())
 
     def subscribe(self, listener: Listener) -> Callable[[], None]:

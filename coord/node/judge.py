@@ -200,7 +200,8 @@ class Judge:
         for beat in beats.strange:
             handle = state.handles.get(SessionId(beat.session_id))
             if handle is not None:
-                self._pool.add((handle,), (beat.sequence,), since_ms)
+                if beat.identity in ("", state.sessions[handle].identity):
+                    self._pool.add((handle,), (beat.sequence,), since_ms)
             elif self.phase is Phase.JUDGING:
                 self.strangers.setdefault(origin, []).append(SessionId(beat.session_id))
         for reported in beats.reports:

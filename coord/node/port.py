@@ -152,8 +152,11 @@ class Coordinator(Protocol):
         """Who answers other nodes' `call_leader(method, request, actor)`."""
         ...
 
-    def attach(self, session: SessionId, stream: MemberStream) -> None:
-        """News of this session goes to this stream from now on (the latest wins)."""
+    def attach(self, session: SessionId, stream: MemberStream, identity: str = "") -> None:
+        """News of this session goes to this stream from now on (the latest wins).
+
+        `identity`: for a session that this node does not know yet. Unless that identity opened it,
+        its heartbeats do not count and the stream gets none of its news."""
         ...
 
     def detach(self, stream: MemberStream) -> None:
@@ -168,7 +171,8 @@ class Coordinator(Protocol):
         taken: Sequence[tuple[SlotIndex, Term]] = (),
     ) -> None:
         """A heartbeat. Its ack comes to the session's stream if and when it is committed. Raises
-        TooMuch when too many wait for a leader."""
+        TooMuch when too many wait for a leader; InvalidArgument or Unavailable if `taken` does not
+        fit the session's group."""
         ...
 
     def subscribe(self, listener: Callable[[Sequence[Event]], None]) -> Callable[[], None]:

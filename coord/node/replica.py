@@ -24,7 +24,7 @@ from coord.errors import (
     StorageError,
     named,
 )
-from coord.node.batch import Gathering
+from coord.node.batch import TAKEN_MAX, Gathering
 from coord.node.effects import Capture, Effects
 from coord.node.errands import Errands
 from coord.node.founding import check_agreed, check_level
@@ -135,21 +135,28 @@ class Replica:
         self.judge.peer_levels.pop(peer, None)  # It may come back as another version.
         self._engine.disconnected(peer)
 
+    @property
+    def taken_room(self) -> int:
+        """How many more slots may be reported as taken over before the next batch leaves."""
+        return TAKEN_MAX - len(self._gathering.taken)
+
     def beat(
         self,
         session: SessionId,
         sequence: int,
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]],
+        identity: str = "",
     ) -> bool:
         """A member's heartbeat. Acknowledge it when `Renewed` names its sequence, never before.
-        True: it is the first that waits, and `due_in_ms` may be sooner than it was."""
+        True: it is the first that waits, and `due_in_ms` may be sooner than it was.
+        `identity`: who must have opened the session, where only the leader can check that."""
         first = not (self._gathering.pending or self._gathering.waiting)
         if first:
             self._gathering.since_ms = self._now_ms()
         handle = self.state.handles.get(session)
         if handle is None:
-            self._gathering.add_strange(session, sequence)
+            self._gathering.add_strange(session, sequence, identity)
         else:
             self._gathering.add(handle, sequence, report, taken)
         return first

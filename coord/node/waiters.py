@@ -41,6 +41,8 @@ class Waiters:
     def __init__(self) -> None:
         self._streams: dict[SessionId, MemberStream] = {}
         """Also for sessions that this node does not know yet."""
+        self.unverified: dict[SessionId, str] = {}
+        """For those, the identity that claims to have opened them."""
         self._sessions_of: dict[MemberStream, dict[SessionId, None]] = {}
         self._known: dict[Handle, _Attached] = {}
         self._handles: dict[SessionId, Handle] = {}
@@ -53,8 +55,14 @@ class Waiters:
     def streams(self) -> list[MemberStream]:
         return list(self._sessions_of)
 
-    def attach(self, state: State, session: SessionId, stream: MemberStream) -> None:
+    def attach(
+        self, state: State, session: SessionId, stream: MemberStream, identity: str = ""
+    ) -> None:
         """From now on this session's news go here. The latest stream wins."""
+        if identity:
+            self.unverified[session] = identity
+        else:
+            self.unverified.pop(session, None)
         known = self._streams.get(session)
         if known is stream:
             return
@@ -70,6 +78,7 @@ class Waiters:
     def detach(self, stream: MemberStream) -> None:
         for session in self._sessions_of.pop(stream, {}):
             self._streams.pop(session, None)
+            self.unverified.pop(session, None)
             handle = self._handles.get(session)
             if handle is not None:
                 self._forget(handle)
@@ -83,6 +92,16 @@ class Waiters:
         self._handles[session.id] = session.handle
         self._by_group.setdefault(session.group, {})[session.handle] = None
 
+    def _opened(self, session: Session) -> None:
+        """A stream was attached before this node knew the session."""
+        stream = self._streams[session.id]
+        if self.unverified.pop(session.id, session.identity) == session.identity:
+            self._know(session, stream)
+            stream.opened(session)
+        else:
+            self._drop(session.id)
+            stream.closed(session.id, "unknown", "this session was opened by somebody else")
+
     def _forget(self, handle: Handle) -> None:
         known = self._known.pop(handle, None)
         if known is not None:
@@ -93,6 +112,7 @@ class Waiters:
                 del self._by_group[known.group]
 
     def _drop(self, session: SessionId) -> None:
+        self.unverified.pop(session, None)
         stream = self._streams.pop(session, None)
         if stream is not None:
             self._sessions_of.get(stream, {}).pop(session, None)
@@ -116,11 +136,10 @@ class Waiters:
                 known.stream.roles_changed(state.sessions[handle], state.applied)
             else:
                 self._close(handle, known, "ended", "it ended while this node was behind")
-        for session_id, stream in list(self._streams.items()):
+        for session_id in list(self._streams):
             opened = state.handles.get(session_id)
             if opened is not None and opened not in self._known:
-                self._know(state.sessions[opened], stream)
-                stream.opened(state.sessions[opened])
+                self._opened(state.sessions[opened])
 
     def _close(self, handle: Handle, known: _Attached, cause: str, reason: str) -> None:
         self._forget(handle)
@@ -135,8 +154,7 @@ class Waiters:
                 case SlotsChanged(group, slots):
                     changed |= self._concerned(state, group, slots)
                 case Opened(session) if session.id in self._streams:
-                    self._know(session, self._streams[session.id])
-                    self._streams[session.id].opened(session)
+                    self._opened(session)
                 case _:
                     pass
         for handle in changed:

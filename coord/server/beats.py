@@ -1,12 +1,14 @@
 """What a heartbeat says beside "I live"."""
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
 from coord.api.v1 import member_pb2, types_pb2
 from coord.core.ids import SlotIndex, Term
+from coord.core.operators import SLOTS_MAX
 from coord.core.replication import shorten
 from coord.core.succession import UNHEARD, Report
+from coord.errors import InvalidArgument
 from coord.wire.replication import decode_replication
 
 HEALTH: Final = {types_pb2.HEALTH_DEGRADED: 1, types_pb2.HEALTH_FAILED: 2}
@@ -27,4 +29,31 @@ def report_of(beat: member_pb2.Beat) -> Report:
 
 
 def taken_of(beat: member_pb2.Beat) -> Sequence[tuple[SlotIndex, Term]]:
-    return [(SlotIndex(taken.slot), Term(taken.term)) for taken in beat.taken] if beat.taken else ()
+    """Reads no entry: the node first compares their number with the session's group. Raises
+    InvalidArgument if no group has so many slots."""
+    taken = beat.taken
+    if not taken:
+        return ()
+    if len(taken) > SLOTS_MAX:
+        raise InvalidArgument(
+            f"taken: at most {SLOTS_MAX} entries, not {len(taken)}", field="taken"
+        )
+    return _SlotTerms(taken)
+
+
+class _SlotTerms(Sequence[tuple[SlotIndex, Term]]):
+    """A view of a repeated field as (slot, term) pairs."""
+
+    def __init__(self, entries: Sequence[member_pb2.SlotTerm]) -> None:
+        self._entries = entries
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        if isinstance(index, slice):
+            return _SlotTerms(self._entries[index])
+        return self._entries[index].slot, self._entries[index].term
+
+    def __iter__(self) -> Iterator[tuple[SlotIndex, Term]]:
+        return ((SlotIndex(entry.slot), Term(entry.term)) for entry in self._entries)

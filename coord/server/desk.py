@@ -25,6 +25,7 @@ from coord.server import outbox
 from coord.server.beats import report_of, taken_of
 from coord.server.headers import Headers
 from coord.server.lines import Lines
+from coord.server.ownership import required_identity
 from coord.server.roles import Roles
 from coord.server.sessions import Sessions
 
@@ -69,6 +70,7 @@ class Desk:
         done = ""
         try:
             async with asyncio.timeout(patience_ms / 1000):
+                await self._check_owner(request)
                 if request.HasField("open") and not session:
                     accepted = await self._sessions.open(request.open, patience_ms)
                     done = "the session was accepted"
@@ -98,6 +100,13 @@ class Desk:
         response.header.CopyFrom(self._headers.now())
         return response
 
+    async def _check_owner(self, request: member_pb2.HeartbeatRequest) -> None:
+        """Before the first step, because the parts may name different sessions."""
+        if required_identity():
+            named = {request.beat.session_id, request.released.session_id, request.close.session_id}
+            for session in named - {b""}:
+                await self._sessions.find(SessionId(session))
+
     def _tell_roles(self, session: SessionId, response: member_pb2.HeartbeatResponse) -> None:
         state = self._coordinator.state
         known = state.sessions.get(state.handles.get(session, NOBODY))
@@ -118,8 +127,8 @@ class Desk:
 
     async def _beat(self, session: SessionId, beat: member_pb2.Beat) -> int:
         """The sequence that was committed: this heartbeat's, or a newer one's."""
-        if not self._lines.carries(self, session):
-            self._attach(session)
+        # All callers share this stream: being attached says nothing about the present one.
+        self._attach(session)
         self._coordinator.beat(session, beat.sequence, report_of(beat), taken_of(beat))
         return await self._news(session, beat.sequence)
 

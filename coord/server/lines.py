@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from coord.core.ids import NOBODY, SessionId
+from coord.core.ids import SessionId
 from coord.errors import InvalidArgument, TooMuch
 from coord.node.port import Coordinator, MemberStream
-from coord.server.access import calling
+from coord.server.ownership import owned_session, required_identity
 from coord.wire.api import SESSION_ID_BYTES
 
 SESSIONS_MAX: Final = 5_000
@@ -36,7 +36,8 @@ class Lines:
                 f"a session id has {SESSION_ID_BYTES} bytes, not {len(session)}; send the one that "
                 f"Opened told"
             )
-        self._prove(session)
+        known = owned_session(self._coordinator.state, session)
+        identity = "" if known else required_identity()
         sessions = self._sessions_of.setdefault(line, set())
         if len(sessions) >= most and session not in sessions:
             raise TooMuch(
@@ -48,16 +49,11 @@ class Lines:
             self._sessions_of[before].discard(session)
         sessions.add(session)
         self._line_of[session] = line
-        self._coordinator.attach(session, line)
-
-    def _prove(self, session: SessionId) -> None:
-        state = self._coordinator.state
-        known = state.sessions.get(state.handles.get(session, NOBODY))
-        if known is not None:
-            calling().may_speak_for(known.identity)
-            self._unproven.discard(session)
-        elif calling().identity:
+        if identity:
             self._unproven.add(session)
+        else:
+            self._unproven.discard(session)
+        self._coordinator.attach(session, line, identity)
 
     def live(self, line: MemberStream) -> int:
         """How many sessions it speaks for that have not ended, as far as this node knows."""

@@ -1,6 +1,7 @@
 """What a member asks for, as commands: sessions begun, slots given up, sessions ended."""
 
 import hashlib
+import hmac
 from dataclasses import replace
 from typing import Final
 
@@ -9,7 +10,6 @@ from coord.core.commands import Ending, Open, Release, SetHeirs, Transfer
 from coord.core.ids import (
     NOBODY,
     GroupName,
-    Handle,
     MemberId,
     SessionId,
     SlotIndex,
@@ -17,20 +17,30 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.state import LINEAGE_LEVEL, Cause, Group, Lineage, Opening, Session
-from coord.errors import InvalidArgument, NotFound, SessionLost
+from coord.core.transfers import SESSIONS_MAX
+from coord.errors import (
+    Conflict,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    SessionLost,
+    TooMuch,
+    rejected_at,
+)
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
 from coord.server.access import calling
-from coord.wire.api import SESSION_ID_BYTES, opening_from
+from coord.server.ownership import check_owner, owned_session, required_identity
+from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from
 
 RELEASE_PATIENCE_MS: Final = 30_000
 """A release waits out an election: the slot moves as soon as somebody leads again."""
 
 HEIRS_PATIENCE_MS: Final = 5_000
 """Longer, and the owner's lease is over."""
-HEIRS_MAX: Final = 100
-LINEAGE_MAX_BYTES: Final = 256 << 10
-"""Nobody waits for the disks of a hundred others."""
+RELEASED_STALE_MAX: Final = 1_000
+"""A release may be repeated after its group has shrunk. Up to this length, slots that are gone are
+ignored; a longer list must fit the group."""
 
 
 class Sessions:
@@ -62,6 +72,7 @@ class Sessions:
             opening=opening,
             at_ms=self._now_ms(),
         )
+        await self._check_open(command, timeout_ms)
         outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
         state = self._coordinator.state
         if outcome.handle != NOBODY:
@@ -69,12 +80,13 @@ class Sessions:
         else:
             known = state.members.get(opening.group, {}).get(opening.member)
             if known and known.queued and _same_process(known.queued, opening):
+                check_owner(known.queued)
                 return known.queued.id
             begun = state.session_of(opening.group, opening.member)
             if begun and not _same_process(begun, opening):
                 begun = None
         if begun is not None:
-            calling().may_speak_for(begun.identity)
+            check_owner(begun)
         else:
             raise SessionLost(
                 f"the session that was opened for member '{opening.member}' of group "
@@ -82,18 +94,45 @@ class Sessions:
             )
         return begun
 
+    async def _check_open(self, command: Open, timeout_ms: int) -> None:
+        """Raises PermissionDenied for another identity's resume token; TooMuch."""
+        opening, state = command.opening, self._coordinator.state
+        if len(state.sessions) >= SESSIONS_MAX and command.request_id not in state.requests:
+            # Not through the log, where the refusal would also answer every retry.
+            raise TooMuch(f"the cluster holds {SESSIONS_MAX} sessions, its limit")
+        member = state.members.get(opening.group, {}).get(opening.member)
+        ended = member is not None and member.last_session == opening.resume
+        if opening.resume and not ended and required_identity():
+            await self.find(opening.resume, timeout_ms)
+
     async def release(self, told: member_pb2.Released) -> None:
         """The member has stopped work under these terms. Raises SessionLost, Unavailable, ..."""
-        handle = await self._handle(SessionId(told.session_id))
+        session, given = await self._live(SessionId(told.session_id)), told.slot_terms
+        most = max(self._slot_count(session), RELEASED_STALE_MAX)
+        if len(given) > most or any(one.slot >= self._slot_count(session) for one in given):
+            await self._coordinator.confirm()  # The group may have grown.
+        slots = self._slot_count(session)
+        if len(given) > max(slots, RELEASED_STALE_MAX):
+            raise InvalidArgument(
+                f"slot_terms: {len(given)} entries, but group '{session.group}' has {slots} slots",
+                field="slot_terms",
+            )
+        pairs = dict.fromkeys((one.slot, one.term) for one in given if one.slot < slots)
+        if any(term > NUMBER_MAX for _, term in pairs):
+            raise InvalidArgument(f"slot_terms: a term is at most {NUMBER_MAX}", field="slot_terms")
         releases = [
-            Release(handle=handle, slot=SlotIndex(given.slot), term=Term(given.term))
-            for given in told.slot_terms
+            Release(handle=session.handle, slot=SlotIndex(slot), term=Term(term))
+            for slot, term in pairs
         ]
         await self._submit(Transfer(releases=tuple(releases)))
 
+    def _slot_count(self, session: Session) -> int:
+        group = self._coordinator.state.groups.get(session.group)
+        return len(group.slots) if group else 0
+
     async def close(self, session: SessionId) -> None:
         """The member has stopped work and leaves. Raises as `release`."""
-        handle = await self._handle(session)
+        handle = (await self._live(session)).handle
         await self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
 
     async def witnessed(self, told: member_pb2.WitnessRequest) -> bool:
@@ -125,17 +164,11 @@ class Sessions:
 
     async def heirs(self, told: member_pb2.HeirsRequest) -> Group:
         """Notes who may follow an owner, or (without a term) only looks. Raises NotFound, Conflict,
-        Unavailable, OutcomeUnknown."""
+        PermissionDenied, Unavailable, OutcomeUnknown."""
         calling().may_join(told.group)
         name = GroupName(told.group)
-        if len(told.heirs) > HEIRS_MAX or any(
-            len(word) > 200 for word in (told.data, told.request_id, *told.heirs)
-        ):
-            raise InvalidArgument(f"at most {HEIRS_MAX} heirs, and 200 characters for each name")
-        if told.lineage.ByteSize() > LINEAGE_MAX_BYTES:
-            raise InvalidArgument(f"a lineage record has at most {LINEAGE_MAX_BYTES} bytes")
-        if told.replaces_data and (not told.data or len(told.replaces_data) > 200):
-            raise InvalidArgument("replaces_data needs data, and has at most 200 characters")
+        if told.replaces_data and not told.data:
+            raise InvalidArgument("replaces_data needs data", field="replaces_data")
         if told.slot_term.term:
             if not self.records_lineage and (told.HasField("lineage") or told.replaces_data):
                 await self._coordinator.confirm()  # This node may not have applied the level yet.
@@ -157,7 +190,7 @@ class Sessions:
                 lineage=lineage if self.records_lineage and told.HasField("lineage") else None,
                 replaces_data=told.replaces_data if self.records_lineage else "",
             )
-            await self._coordinator.submit(command, timeout_ms=HEIRS_PATIENCE_MS)
+            await self._set_heirs(command, told.session_id)
         else:
             await self._coordinator.confirm()
         group = self._coordinator.state.groups.get(name)
@@ -165,22 +198,61 @@ class Sessions:
             raise NotFound(f"there is no group '{told.group[:100]}'")
         return group
 
+    async def _set_heirs(self, command: SetHeirs, session: bytes) -> None:
+        """A term has one owner for ever, so this check still holds when the command is applied. A
+        term without an owner is never submitted: it could be granted meanwhile."""
+        if self._owner(command) is None:
+            await self._coordinator.confirm()  # This node may lag.
+        state, owner = self._coordinator.state, self._owner(command)
+        if owner is not None:
+            check_owner(owner)
+            if session and not hmac.compare_digest(session, owner.id):
+                raise PermissionDenied(
+                    f"slot {command.slot} of group '{command.group}' is owned by another session "
+                    f"(member '{owner.member}'); only that one names its heirs"
+                )
+            outcome = await self._coordinator.submit(command, timeout_ms=HEIRS_PATIENCE_MS)
+        elif (earlier := state.requests.get(command.request_id)) and not earlier.error:
+            outcome = earlier
+        else:
+            raise rejected_at(
+                state.applied,
+                "Conflict",
+                f"only the present owner of slot {command.slot} of group '{command.group}' names "
+                f"its heirs, and term {command.term} is over",
+            )
+        if outcome.term != command.term:
+            raise Conflict(
+                f"this request id was used in term {outcome.term}, so the heirs were not "
+                f"recorded; send them with a new one"
+            )
+
+    def _owner(self, command: SetHeirs) -> Session | None:
+        state = self._coordinator.state
+        group = state.groups.get(command.group)
+        if group is None or command.slot >= len(group.slots):
+            return None
+        slot = group.slots[command.slot]
+        return state.sessions.get(slot.owner) if slot.term == command.term else None
+
     async def _submit(self, transfer: Transfer) -> None:
         named = replace(
             transfer, request_id=f"member/{self._chance.token(12).hex()}", at_ms=self._now_ms()
         )
         await self._coordinator.submit(named, timeout_ms=RELEASE_PATIENCE_MS)
 
-    async def _handle(self, session: SessionId) -> Handle:
-        """The session's handle. This node may lag: others are asked before it is called unknown."""
-        coordinator = self._coordinator
-        if session not in coordinator.state.handles:
-            await coordinator.confirm()
-        handle = coordinator.state.handles.get(session)
-        if handle is None:
+    async def find(self, session: SessionId, timeout_ms: int = 5_000) -> Session | None:
+        """The caller's session; None if a majority confirms that there is no such session. Raises
+        PermissionDenied, Unavailable."""
+        if session not in self._coordinator.state.handles:
+            await self._coordinator.confirm(timeout_ms=timeout_ms)
+        return owned_session(self._coordinator.state, session)
+
+    async def _live(self, session: SessionId) -> Session:
+        found = await self.find(session)
+        if found is None:
             raise SessionLost("the session has ended already; nothing is left to give up")
-        calling().may_speak_for(coordinator.state.sessions[handle].identity)
-        return handle
+        return found
 
 
 def _same_process(known: Opening | Session, asking: Opening) -> bool:

@@ -33,7 +33,9 @@ from coord.core.succession import Report as Told
 from coord.core.view import View
 from coord.engine.port import EngineStatus, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, named
+from coord.node.batch import TAKEN_MAX
 from coord.node.port import Explanation, Header, MemberFacts, MemberStream, Report
+from coord.node.taken import check_taken
 from coord.store.v1 import peer_pb2
 
 
@@ -160,7 +162,8 @@ class OneNode:
                 self.leases.renewed(handles, index, self.leases.now_ms)
                 for handle, sequence in zip(handles, sequences, strict=True):
                     session_id = sessions[Handle(handle)].id
-                    self.streams[session_id].acked([(session_id, sequence)])
+                    if stream := self.streams.get(session_id):
+                        stream.acked([(session_id, sequence)])
                 for handle in unheeded:
                     refused = sessions[Handle(handle)]
                     self.streams[refused.id].closed(refused.id, "refused", refused.refused)
@@ -220,6 +223,9 @@ class OneNode:
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         return self.silent
 
+    def compare_state(self) -> None:
+        """There is no other node to compare with."""
+
     def is_unfit(self, session: Handle) -> bool:
         return False
 
@@ -264,7 +270,7 @@ class OneNode:
     def serve_calls(self, handler: Callable[[str, bytes, str], Awaitable[bytes]]) -> None:
         self.handler = handler
 
-    def attach(self, session: SessionId, stream: MemberStream) -> None:
+    def attach(self, session: SessionId, stream: MemberStream, identity: str = "") -> None:
         self.streams[session] = stream
 
     def detach(self, stream: MemberStream) -> None:
@@ -277,6 +283,8 @@ class OneNode:
         if len(self._batch) >= self.beats_max:
             self.beats_refused += 1
             raise TooMuch("too many heartbeats wait for a leader")
+        if taken:
+            taken = check_taken(self.state, session, taken, TAKEN_MAX)
         self.beaten += 1
         handle = self.state.handles.get(session)
         if handle is not None:

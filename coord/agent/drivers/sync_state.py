@@ -5,6 +5,7 @@ said so is gone.
 """
 
 import asyncio
+from collections.abc import Callable
 from typing import NamedTuple
 
 import grpc.aio
@@ -16,7 +17,15 @@ from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import OPTIONS, error_of
 from coord.client.discovery import Client
 from coord.client.stream import Nodes
-from coord.errors import Conflict, CoordError, OutcomeUnknown, Unavailable, cause, settles_request
+from coord.errors import (
+    Conflict,
+    CoordError,
+    OutcomeUnknown,
+    TooMuch,
+    Unavailable,
+    cause,
+    settles_request,
+)
 from coord.ports import Clock
 from coord.system import SystemChance
 
@@ -42,7 +51,11 @@ class Left(NamedTuple):
 class SyncState:
     """Must be made in a running event loop. Methods raise CoordError."""
 
-    def __init__(self, identity: Identity, clock: Clock) -> None:
+    def __init__(
+        self, identity: Identity, clock: Clock, session: Callable[[], bytes | None] = lambda: None
+    ) -> None:
+        """`session`: the member's present session id, as proof that it owns the slot."""
+        self._session = session
         self.has_lineage = False
         """As in the last response."""
         self._sequence = 0
@@ -142,6 +155,8 @@ class SyncState:
     async def _ask(self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False) -> Left:
         """`in_doubt`: an earlier attempt with this request id may be in a log."""
         changing = bool(request.slot_term.term)
+        if changing:
+            request.session_id = self._session() or b""
         nodes, trouble = self._nodes, "none was tried"
         ends_ms = self._clock.member_ms() + PATIENCE_MS
         while (now := self._clock.member_ms()) < ends_ms:
@@ -154,7 +169,7 @@ class SyncState:
                 error = error_of(failure, changing=changing)
                 in_doubt |= changing and isinstance(error, OutcomeUnknown)
                 trouble = f"{endpoint}: {cause(error)}"
-                if not isinstance(error, Unavailable | OutcomeUnknown):
+                if not isinstance(error, Unavailable | OutcomeUnknown | TooMuch):
                     # A Conflict always comes from the log, but older nodes do not mark it.
                     if not in_doubt or settles_request(error) or isinstance(error, Conflict):
                         raise error from None

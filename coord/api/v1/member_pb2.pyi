@@ -280,7 +280,7 @@ class WitnessResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., ended: _Optional[bool] = ...) -> None: ...
 
 class HeirsRequest(_message.Message):
-    __slots__ = ("group", "slot_term", "data", "heirs", "request_id", "lineage", "replaces_data")
+    __slots__ = ("group", "slot_term", "data", "heirs", "request_id", "lineage", "replaces_data", "session_id")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SLOT_TERM_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
@@ -288,6 +288,7 @@ class HeirsRequest(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     LINEAGE_FIELD_NUMBER: _ClassVar[int]
     REPLACES_DATA_FIELD_NUMBER: _ClassVar[int]
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     group: str
     slot_term: SlotTerm
     data: str
@@ -295,7 +296,8 @@ class HeirsRequest(_message.Message):
     request_id: str
     lineage: Lineage
     replaces_data: str
-    def __init__(self, group: _Optional[str] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., request_id: _Optional[str] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., replaces_data: _Optional[str] = ...) -> None: ...
+    session_id: bytes
+    def __init__(self, group: _Optional[str] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., request_id: _Optional[str] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., replaces_data: _Optional[str] = ..., session_id: _Optional[bytes] = ...) -> None: ...
 
 class Lineage(_message.Message):
     __slots__ = ("term", "sequence", "writer", "position", "confirmed", "settled")

@@ -93,8 +93,9 @@ class MemberServiceServicer:
         """For members with data of their own. The owner of a slot says which data its group has, and which
         members have all that it promised to keep: nobody else may follow it, until it says otherwise.
         Without a term: only tells what was said last, confirmed with a majority.
-        Who may call: members of the group.
-        Fails: NOT_FOUND unknown group; ABORTED the term is over, or the group has other data.
+        Who may call: members of the group; with a term, only the identity that owns the slot.
+        Fails: NOT_FOUND unknown group; FAILED_PRECONDITION the term is over, or the group has other
+        data; PERMISSION_DENIED another identity or session owns the slot.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -219,12 +219,14 @@ class Replication(_message.Message):
     def __init__(self, state: _Optional[int] = ..., sync: _Optional[int] = ..., timeline: _Optional[int] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class StrangeBeat(_message.Message):
-    __slots__ = ("session_id", "sequence")
+    __slots__ = ("session_id", "sequence", "identity")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    IDENTITY_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     sequence: int
-    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ...) -> None: ...
+    identity: str
+    def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., identity: _Optional[str] = ...) -> None: ...
 
 class Reported(_message.Message):
     __slots__ = ("handle", "report")

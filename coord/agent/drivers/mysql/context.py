@@ -28,7 +28,12 @@ class Source(NamedTuple):
 
 class Context:
     def __init__(
-        self, identity: Identity, control: Control, clock: Clock, restart: Callable[[str], None]
+        self,
+        identity: Identity,
+        control: Control,
+        clock: Clock,
+        restart: Callable[[str], None],
+        session: Callable[[], bytes | None] = lambda: None,
     ) -> None:
         self.group = identity.group
         self.member = identity.id
@@ -38,7 +43,7 @@ class Context:
         self.settings = control.server.settings
         self.now = clock.member_ms
         self.restart = restart
-        self.sync_state = SyncState(identity, clock)
+        self.sync_state = SyncState(identity, clock, session)
         self.tracker = LineageTracker(
             identity, self.sync_state, clock, self.settings, Acks.ANY, self._read_peer
         )

@@ -46,7 +46,7 @@ class SemisyncRole(Driver):
 
     def __init__(self, identity: Identity, control: Control, hooks: HookRole, clock: Clock) -> None:
         """`hooks` run after the server has taken its role."""
-        self._context = Context(identity, control, clock, self._restart)
+        self._context = Context(identity, control, clock, self._restart, self.session)
         self._control = control
         self._server = control.server
         self._hooks = hooks

@@ -75,7 +75,7 @@ class PostgresRole(Driver):
         self._server = server = Server(settings, identity.id)
         self._cloner = Cloner(server, identity.id, processes)
         self._sole = Sole(settings.data, PID_FILE)
-        self._sync_state = SyncState(identity, clock)
+        self._sync_state = SyncState(identity, clock, self.session)
         self._lineage = LineageTracker(
             identity, self._sync_state, clock, settings, Acks.ALL, self._read_peer
         )

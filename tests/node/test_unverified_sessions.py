@@ -1,0 +1,66 @@
+"""A node that does not know a session yet lets only the identity that opened it speak for it."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from coord.core.commands import Open, PutGroup
+from coord.core.events import Opened
+from coord.core.state import GroupSpec, Opening
+from coord.core.succession import UNHEARD
+from coord.errors import InvalidArgument
+from coord.node.batch import Gathering
+from coord.node.waiters import Waiters
+from tests.node.conftest import PAYMENTS
+from tests.node.loops import running
+
+SESSION = b"s" * 16
+
+
+@pytest.fixture
+def leader(replicas):
+    leader = replicas.settle()
+    opening = Opening(id=SESSION, group=PAYMENTS, member="a", identity="owner")
+    assert not replicas.ask(leader, Open(request_id="open", opening=opening)).error
+    return leader
+
+
+@pytest.mark.parametrize(("identity", "acked"), [("owner", [9]), ("", [9]), ("other", [1])])
+def test_the_leader_checks_the_sender_of_a_forwarded_heartbeat(replicas, leader, identity, acked):
+    lagging, now_ms = Gathering(), replicas.clock.ms
+    lagging.add_strange(SESSION, 9, identity)
+    leader.replica.judge.merge(None, lagging.take(0), leader.replica.state, now_ms)
+    replicas.beat(leader, SESSION, 1, UNHEARD)
+    replicas.until(lambda: leader.replica.state.renewed[1][1] > 0, what="a renewal")
+    assert replicas.acked(leader, SESSION)[:1] == acked
+
+
+@pytest.mark.parametrize("from_snapshot", [False, True])
+@pytest.mark.parametrize(("identity", "news"), [("owner", "opened"), ("other", "closed")])
+def test_a_stream_gets_news_only_of_its_own_session(leader, identity, news, from_snapshot):
+    state, waiters, stream = leader.replica.state, Waiters(), Mock()
+    waiters.attach(type(state)(), SESSION, stream, identity)
+    if from_snapshot:
+        waiters.replaced(state)
+    else:
+        waiters.tell(state, [Opened(state.sessions[1])])
+    assert [call[0] for call in stream.method_calls] == [news]
+    assert not waiters.unverified
+
+
+def test_a_running_node_passes_on_the_identity_and_checks_taken():
+    async def run():
+        async with running() as cluster:
+            node = cluster.leader.coordinator
+            node.attach(SESSION, Mock(), "other")
+            node.beat(SESSION, 1, UNHEARD)
+            assert node._replica._gathering.take(0).strange[0].identity == "other"
+
+            await node.submit(PutGroup(request_id="group", name="small", spec=GroupSpec()))
+            opening = Opening(id=SESSION, group="small", member="a", identity="owner")
+            await node.submit(Open(request_id="open", opening=opening))
+            with pytest.raises(InvalidArgument, match="got 2 entries"):
+                node.beat(SESSION, 2, UNHEARD, [(0, 0), (0, 0)])
+
+    asyncio.run(run())

@@ -1,0 +1,91 @@
+"""The SDK and the agent retry when a node answers RESOURCE_EXHAUSTED."""
+
+from contextlib import aclosing, asynccontextmanager
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+
+import coord
+from coord.agent.drivers.sync_state import SyncState
+from coord.agent.reports import Reporter
+from coord.agent.wards import Ward
+from coord.errors import PermissionDenied, TooMuch, Unavailable
+from coord.server.access import Doorkeeper
+from coord.server.sessions import Sessions
+from coord.system import SystemClock
+from tests.server.requests import PRIMARY, SECRET, STANDBY, populated
+
+REFUSALS = 3
+
+
+def refusing(monkeypatch, owner, name, refusals):
+    """The method raises TooMuch for its first calls."""
+    original, calls = getattr(owner, name), count(1)
+
+    def refuse_first(*arguments, **options):
+        if next(calls) <= refusals:
+            raise TooMuch("this node is overloaded")
+        return original(*arguments, **options)
+
+    monkeypatch.setattr(owner, name, refuse_first)
+
+
+@pytest.fixture
+def overloaded(serving, monkeypatch):
+    @asynccontextmanager
+    async def start(owner=Doorkeeper, name="know", refusals=REFUSALS):
+        refusing(monkeypatch, owner, name, refusals)
+        async with serving(populated()) as world:
+            yield world.node, [f"127.0.0.1:{world.server.port}"]
+
+    return start
+
+
+@pytest.mark.parametrize("refused_by", [(Doorkeeper, "know"), (Sessions, "open")])
+async def test_a_member_joins(overloaded, refused_by):
+    async with (
+        overloaded(*refused_by) as (node, endpoints),
+        coord.Member("other", "m", endpoints=endpoints),
+    ):
+        assert node.state.owner_of("other").member == "m"
+
+
+async def test_a_client_reads(overloaded):
+    async with overloaded() as (_, endpoints), coord.Client(endpoints) as client:
+        assert (await client.primary("g")).member == "a"
+
+
+async def test_a_client_gives_up_at_its_deadline(overloaded):
+    async with (
+        overloaded(refusals=1_000) as (_, endpoints),
+        coord.Client(endpoints, timeout_ms=300) as client,
+    ):
+        with pytest.raises(Unavailable, match="no answer within 300 ms"):
+            await client.primary("g")
+
+
+async def test_a_client_watches(overloaded):
+    async with (
+        overloaded() as (_, endpoints),
+        coord.Client(endpoints) as client,
+        aclosing(client.watch("g")) as changes,
+    ):
+        assert (await anext(changes)).group == "g"
+
+
+async def test_the_agent_records_heirs_with_its_session_id(overloaded):
+    async with overloaded() as (node, endpoints):
+        identity = SimpleNamespace(group="g", endpoints=endpoints, tls=None, token="")
+        await SyncState(identity, SystemClock(), lambda: PRIMARY).name(0, 1, "d", ("a",))
+        with pytest.raises(PermissionDenied):
+            await SyncState(identity, SystemClock(), lambda: STANDBY).name(0, 1, "d", ("b",))
+        assert node.state.groups["g"].heirs == ("a",)
+
+
+async def test_a_witness_reports(overloaded, eventually):
+    async with overloaded() as (node, endpoints):
+        reporter = Reporter(endpoints, tls=None, token="")
+        reporter.tell(Ward(group="g", member="a", secret=SECRET.hex()))
+        await eventually(lambda: PRIMARY not in node.state.handles)
+        await reporter.close()
