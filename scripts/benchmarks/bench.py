@@ -60,10 +60,14 @@ def main() -> None:
         help="for failovers: lease, heartbeat, and elections from and to, such as 300,75,100,130",
     )
     options.add_argument("--minutes", type=float, help="for `soak`: so long")
-    options.add_argument("--members", type=int, help="for `soak` and `members`: so many")
+    options.add_argument(
+        "--members", type=int, help="for `soak`, `members` and `overload`: so many"
+    )
     options.add_argument("--streams", type=int, help="for `members`: connections they share")
-    options.add_argument("--seconds", type=float, help="for `members`: so long")
-    options.add_argument("--lease", type=int, dest="lease_ms", help="for `members`: in ms")
+    options.add_argument("--seconds", type=float, help="for `members` and `overload`: so long")
+    options.add_argument(
+        "--lease", type=int, dest="lease_ms", help="for `members` and `overload`: in ms"
+    )
     chosen = options.parse_args()
     if not chosen.name:
         if not chosen.peers:

@@ -7,10 +7,15 @@ from functools import partial
 
 import pytest
 
+import measure_overload
 from blows import fault_of, smallest
 from comparison import Samples, scale_table
+from coord.api.v1 import admin_pb2
+from coord.api.v1.admin_pb2_grpc import AdminServiceStub
+from coord.client.channel import Tls, metadata_for
 from coord.daemon.local import LocalCluster
 from coord.errors import Unavailable
+from grpc_client import open_channel
 from measure_members import Plan, start_crowd
 from systems import System, ours
 from times import LADDER, USUAL
@@ -48,6 +53,38 @@ async def test_members_are_lost_when_their_lease_ends_though_no_node_says_so() -
         for node in cluster.running:
             node.process.send_signal(signal.SIGSTOP)
         await until(held=0, lost=6)
+
+
+async def test_overload_reconnects_every_member_beside_reads() -> None:
+    figures = await measure_overload.measure(quick=True, members=8, seconds=4, lease_ms=6000)
+    assert (figures["roles_lost"], figures["primaries"], figures["reconnected"]) == (0, 2, 8)
+    assert figures["connections"] >= 16
+    assert 0 < figures["reads_answered_per_s"] <= figures["reads_offered_per_s"] <= 2000
+    assert figures["reads_answered"]["GetStatus"] > 0
+    assert 0 <= figures["rss_growth_mb"] <= figures["rss_growth_from_idle_mb"]
+
+
+async def test_overload_counts_closed_sessions_and_expired_leases() -> None:
+    async with measure_overload.start_nodes(members=8, lease_ms=3000) as run:
+
+        async def until_lost(count: int) -> dict[str, int]:
+            async with asyncio.timeout(30):
+                while sum(run.counts["lost_by"].values()) < count:  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
+            return run.counts["lost_by"]
+
+        await run.join()
+        cluster = run.cluster
+        tls, token = Tls(ca=cluster.ca), cluster.tokens["admin"]
+        async with open_channel(cluster.endpoints[0], tls.credentials()) as channel:
+            request = admin_pb2.RemoveMemberRequest(group="group-0", member="member-3")
+            await AdminServiceStub(channel).RemoveMember(request, metadata=metadata_for(token))
+        assert await until_lost(1) == {"session closed": 1}
+        for node in cluster.running:
+            node.process.send_signal(signal.SIGSTOP)
+        assert await until_lost(8) == {"session closed": 1, "no ack within the lease": 7}
+        figures = measure_overload.summarize_members(run.counts)
+        assert (figures["roles_lost"], figures["primaries_lost"]) == (8, 2)
 
 
 def test_the_best_is_bold_whoever_it_is() -> None:
