@@ -42,12 +42,17 @@ class Member {
    * @param {(term: bigint, why: string) => Promise<void>} [options.onDemote] end the work; nobody
    *   else begins before it has resolved, as long as the lease runs
    * @param {string} [options.address] where clients reach the service
-   * @param {grpc.ChannelCredentials} [options.credentials]
+   * @param {grpc.ChannelCredentials} [options.credentials] for TLS
+   * @param {string} [options.token] from `coordctl token`
+   * @param {(error: grpc.ServiceError) => void} [options.onError] a stream failed; it is retried
    */
   constructor (group, name, options) {
     this.wish = { group, member: name, address: options.address || '' }
     this.endpoints = options.endpoints
     this.credentials = options.credentials || grpc.credentials.createInsecure()
+    this.metadata = new grpc.Metadata()
+    if (options.token) this.metadata.set('authorization', `Bearer ${options.token}`)
+    this.onError = options.onError || (() => {})
     this.onPromote = options.onPromote || (() => {})
     this.onDemote = options.onDemote || (async () => {})
     this.session = null
@@ -83,9 +88,9 @@ class Member {
   _connect () {
     const endpoint = this.endpoints[this.turn++ % this.endpoints.length]
     const client = new api.MemberService(endpoint, this.credentials)
-    const stream = this.stream = client.Session()
+    const stream = this.stream = client.Session(this.metadata)
     stream.on('data', (message) => { if (stream === this.stream) this._hear(message) })
-    stream.on('error', () => {}) // Its status comes as well, whatever ended the stream.
+    stream.on('error', (error) => this.onError(error)) // Its status comes as well, whatever ended the stream.
     stream.on('status', () => {
       client.close()
       this.stream = null

@@ -2,13 +2,20 @@
 
 'use strict'
 
+const { endpoints, credentials, token } = require('./environment')
 const { Member } = require('./member')
 
 const name = process.argv[2]
-const endpoints = (process.env.COORD_ENDPOINTS || '127.0.0.1:7101').split(',')
+let lastError
 
 const member = new Member('payments', name, {
   endpoints,
+  credentials,
+  token,
+  onError: (error) => {
+    if (error.code !== lastError) console.error(`${name} retries after: ${error.message}`)
+    lastError = error.code
+  },
   onPromote: (term) => console.log(`${name} is primary, term ${term}`),
   onDemote: async (term, why) => console.log(`${name} is primary no more: ${why}`)
 })

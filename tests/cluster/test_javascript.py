@@ -4,10 +4,15 @@ import asyncio
 import re
 import shutil
 import subprocess
+from contextlib import AsyncExitStack
 from pathlib import Path
 
-from coord.daemon.local import LocalCluster, spawn
+import pytest
 
+from coord.daemon.local import LocalCluster, spawn
+from tests.cluster.routes import ROUTES, open_route
+
+NODE = shutil.which("node")
 HOUSE = Path(__file__).parents[2]
 PATIENCE_S = 60
 
@@ -22,20 +27,29 @@ async def until_said(service: asyncio.subprocess.Process, what: str) -> int:
     raise AssertionError("it ended")
 
 
-async def test_a_member_in_javascript_keeps_its_role_as_long_as_it_may(tmp_path: Path) -> None:
-    node = shutil.which("node")
-    assert node, "the example needs Node.js; scripts/setup installs it"
-    example = tmp_path / "examples" / "javascript"
+@pytest.fixture(scope="module")
+def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of the example, with its packages installed."""
+    if not (NODE and shutil.which("npm")):
+        pytest.skip("no Node.js or npm: scripts/setup installs them")
+    root = tmp_path_factory.mktemp("javascript")
+    example = root / "examples" / "javascript"
     shutil.copytree(HOUSE / "examples" / "javascript", example)
-    (tmp_path / "proto").symlink_to(HOUSE / "proto")
+    (root / "proto").symlink_to(HOUSE / "proto")
     install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--ignore-scripts"]
-    await asyncio.to_thread(subprocess.run, install, cwd=example, check=True)
+    subprocess.run(install, cwd=example, check=True)
+    return example
+
+
+async def test_a_member_in_javascript_keeps_its_role_as_long_as_it_may(
+    tmp_path: Path, example: Path
+) -> None:
     async with LocalCluster(tmp_path / "nodes") as cluster:
 
         async def start(name: str) -> asyncio.subprocess.Process:
             log = tmp_path / f"{name}.log"
             program = str(example / "service.js")
-            return await spawn(node, program, name, log=log, pipe=True, endpoints=cluster.endpoints)
+            return await spawn(NODE, program, name, log=log, pipe=True, endpoints=cluster.endpoints)
 
         first = await start("gateway-1")
         term = await until_said(first, "gateway-1 is primary, term")
@@ -47,3 +61,40 @@ async def test_a_member_in_javascript_keeps_its_role_as_long_as_it_may(tmp_path:
         assert await until_said(second, "gateway-2 is primary, term") > term
         second.kill()
         await asyncio.gather(first.wait(), second.wait())
+
+
+@pytest.mark.parametrize("kind", ROUTES)
+async def test_grpc_js_works_with_tls(tmp_path: Path, example: Path, kind: str) -> None:
+    async with open_route(tmp_path, kind) as route, AsyncExitStack() as stack:
+
+        async def start(program: str, argument: str) -> asyncio.subprocess.Process:
+            process = await spawn(
+                *(NODE, str(example / program), argument),
+                log=tmp_path / f"{argument}.log",
+                pipe=True,
+                endpoints=route.endpoints,
+                variables=route.variables,
+            )
+            stack.push_async_callback(process.wait)
+            stack.callback(lambda: process.returncode is None and process.kill())
+            return process
+
+        unknown = await start("watch.js", "ledger")
+        assert await asyncio.wait_for(unknown.wait(), PATIENCE_S) == 1
+        assert re.search("NOT_FOUND: .*ledger", (tmp_path / "ledger.log").read_text())
+
+        watch = await start("watch.js", "payments")
+        await until_said(watch, "no primary")
+        member = await start("service.js", "gateway-1")
+        term = await until_said(member, "gateway-1 is primary, term")
+        assert await until_said(watch, "primary gateway-1") == term
+
+        # For two leases it reports no demotion and no failed stream.
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(member.stdout.readline(), 6)
+        assert "retries" not in (tmp_path / "gateway-1.log").read_text()
+        async with route.admin() as client:
+            assert (await client.primary("payments")).term == term
+        member.terminate()
+        await until_said(member, "primary no more: leaving")
+        await until_said(watch, "no primary")

@@ -1,0 +1,35 @@
+// node watch.js GROUP: prints the group's primary, and then every change.
+
+'use strict'
+
+const { join } = require('node:path')
+const grpc = require('@grpc/grpc-js')
+const loader = require('@grpc/proto-loader')
+const { endpoints, credentials, token } = require('./environment')
+
+const { DiscoveryService } = grpc.loadPackageDefinition(
+  loader.loadSync('coord/api/v1/discovery.proto', {
+    includeDirs: [join(__dirname, '..', '..', 'proto')],
+    longs: String
+  })
+).coord.api.v1
+
+const group = process.argv[2]
+const client = new DiscoveryService(endpoints[0], credentials)
+const metadata = new grpc.Metadata()
+if (token) metadata.set('authorization', `Bearer ${token}`)
+
+const print = (slot) => console.log(slot.owner ? `primary ${slot.owner}, term ${slot.term}` : 'no primary')
+
+function fail (error) {
+  console.error(error.message)
+  process.exit(1)
+}
+
+client.GetPrimary({ group }, metadata, (error, reply) => {
+  if (error) fail(error)
+  print(reply.slot)
+  client.Watch({ group, afterIndex: reply.header.appliedIndex }, metadata)
+    .on('data', ({ groups = [] }) => groups.forEach(({ slots }) => print(slots[0])))
+    .on('error', fail)
+})

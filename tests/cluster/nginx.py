@@ -1,0 +1,91 @@
+"""Runs a real nginx with deploy/nginx/coord.conf, unprivileged and on loopback."""
+
+import asyncio
+import os
+import pwd
+import shutil
+import subprocess
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from coord.config.certs import issue
+from secure_cluster import SecureCluster
+
+ROOT = Path(__file__).parents[2]
+NODES_NAME = "nodes.coord.internal"
+MAIN = """
+daemon off;
+master_process off;
+pid nginx.pid;
+error_log stderr info;
+events {}
+http {
+    access_log off;
+    client_body_temp_path temp;
+    proxy_temp_path temp;
+    fastcgi_temp_path temp;
+    uwsgi_temp_path temp;
+    scgi_temp_path temp;
+    include coord.conf;
+}
+"""
+
+
+def find_nginx() -> str:
+    path = os.pathsep.join((str(ROOT / ".venv/nginx/usr/sbin"), os.environ["PATH"], "/usr/sbin"))
+    return shutil.which("nginx", path=path) or pytest.skip("no nginx: scripts/setup unpacks it")
+
+
+def write_prefix(prefix: Path, cluster: SecureCluster, address: str) -> None:
+    """Changes only the addresses and the directory in the shipped file."""
+    config = (ROOT / "deploy/nginx/coord.conf").read_text()
+    changes = {f"10.0.0.{n}:7101": api for n, api in enumerate(cluster.endpoints, 1)}
+    changes |= {"    listen 7443": f"    listen {address}", "/etc/coord/certs": str(prefix)}
+    for old, new in changes.items():
+        assert old in config
+        config = config.replace(old, new)
+    (prefix / "coord.conf").write_text(config)
+    (prefix / "nginx.conf").write_text(MAIN)
+    proxy = issue(cluster.certs, "proxy", hosts=["127.0.0.1"])
+    client = issue(cluster.certs, "nginx", kind="client")
+    # The program too, since another user may be unable to enter this checkout.
+    for file in (cluster.ca, *proxy, *client, find_nginx()):
+        shutil.copy(file, prefix)
+
+
+def start(prefix: Path, log: Path) -> subprocess.Popen[bytes]:
+    user = {}
+    if os.geteuid() == 0:
+        nobody = pwd.getpwnam("nobody")
+        user = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+        for path in (prefix, *prefix.iterdir()):
+            os.chown(path, nobody.pw_uid, nobody.pw_gid)
+    with log.open("wb") as errors:
+        command = (prefix / "nginx", "-p", prefix, "-c", "nginx.conf", "-e", "stderr")
+        return subprocess.Popen(command, stderr=errors, **user)
+
+
+@asynccontextmanager
+async def nginx(cluster: SecureCluster) -> AsyncIterator[str]:
+    """Yields its address."""
+    port, log = cluster.spare_ports[0], cluster.folder / "nginx.log"
+    with TemporaryDirectory(prefix="coord-nginx-") as folder:
+        write_prefix(Path(folder), cluster, f"127.0.0.1:{port}")
+        process = start(Path(folder), log)
+        try:
+            async with asyncio.timeout(30):
+                while True:
+                    assert process.poll() is None, log.read_text()
+                    with suppress(ConnectionRefusedError):
+                        _, writer = await asyncio.open_connection("127.0.0.1", port)
+                        writer.close()
+                        break
+                    await asyncio.sleep(0.02)
+            yield f"127.0.0.1:{port}"
+        finally:
+            process.kill()
+            process.wait()
