@@ -16,10 +16,10 @@ BACKLOG: Final = 256
 KERNEL_BUFFER_BYTES: Final = 64 * 1024
 """Per connection and direction; Linux doubles it. By default a buffer grows to megabytes."""
 ACCEPT_SHARE: Final = 0.15
-CONNECTION_COST_S: Final = 0.0002
+CONNECTION_COST_S: Final = 0.0003
 TLS_CONNECTION_COST_S: Final = 0.001
 """Estimates, because the event loop sets up and closes a connection where it cannot be measured.
-They allow about 700 new connections per second, or 150 with TLS."""
+They allow about 500 new connections per second, or 150 with TLS."""
 
 
 class BoundedPort:
