@@ -10,15 +10,16 @@ from coord.system import return_memory
 def spare_pauses() -> None:
     """Lets the collector look at new objects only, and at all of them very seldom.
 
-    The state is made of records without cycles, which counting references frees at once, and so do
-    streams and calls when they end. Looking through the state of a thousand groups takes 20 ms, in
+    The state is made of records without cycles, which counting references frees at once. grpcio
+    leaves a short-lived cycle behind for each call, with its headers of up to 16 KiB, so the youngest
+    generation is collected every 2,000 objects (400 calls). Looking through the state of a thousand groups takes 20 ms, in
     which no heartbeat is read. So the second look, at what was new lately, comes after 100,000 new
     objects (30 ms); and the third, for whatever was overlooked, after two million, and only if a
     quarter of all is new.
     """
     gc.collect()
     gc.freeze()
-    gc.set_threshold(10_000, 10, 20)
+    gc.set_threshold(2_000, 50, 20)
 
 
 @contextmanager

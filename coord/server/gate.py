@@ -14,7 +14,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias, TypeVar
+from functools import partial
+from typing import Any, Final, NoReturn, TypeAlias, TypeVar
 from urllib.parse import unquote
 
 import grpc
@@ -99,9 +100,7 @@ class Gate:
         async def handle(_requests: object, context: Context) -> bytes | None:
             result = await self._serve(method, context)
             if isinstance(result, _Status):
-                # gRPC keeps the exception and its traceback with the call, in a reference cycle. So
-                # it is raised here, where no frame refers to the request.
-                await context.abort(result.code, result.message, result.trailers)
+                await _abort(context, result)
             return result
 
         wrapped = handle if method.public or not self._around else self._around(method.path, handle)
@@ -147,7 +146,7 @@ class Gate:
         try:
             client = self._authorize(method, context)
             method.quota.take(client)
-            _on_done(context, method.quota, client, 1)
+            _release_when_done(method.quota, client, 1)
             if not method.streams_responses:
                 return await self._unary(method, client, context)
             if method.streams_requests and not method.public:
@@ -200,13 +199,12 @@ class Gate:
             buffers = self._admission.buffers
             # RESOURCE_EXHAUSTED would tell the caller of a change that it did not happen.
             (buffers.force if changing else buffers.take)(client, len(reply))
-            _on_done(context, buffers, client, len(reply))
+            _release_when_done(buffers, client, len(reply))
             self._admission.charge_reply((client, method.path), reply)
         return reply
 
     async def _change(self, method: _Method, request: Message, context: Context) -> Any:
-        task = asyncio.current_task()
-        assert task is not None
+        task = _current_task()
         self._changes.add(task)
         task.add_done_callback(self._changes.discard)
         try:
@@ -273,7 +271,7 @@ class Gate:
             raise InvalidArgument("the call ended without a request message")
         if len(raw) > LARGE_BYTES:
             self._admission.buffers.take(client, len(raw))
-            _on_done(context, self._admission.buffers, client, len(raw))
+            _release_when_done(self._admission.buffers, client, len(raw))
         ARRIVED_S.set(self._admission.clock.engine_s())
         return raw
 
@@ -328,9 +326,29 @@ class _Status:
         return cls(code, message, (("grpc-status-details-bin", details.SerializeToString()),))
 
 
-def _on_done(context: Context, quota: Quota, client: Hashable, units: int) -> None:
-    """Releases the units when gRPC has sent the status, which is after the handler has returned."""
-    context.add_done_callback(lambda _: quota.release(client, units))  # type: ignore[arg-type]
+async def _abort(context: Context, status: _Status) -> NoReturn:
+    try:
+        await context.abort(status.code, status.message, status.trailers)
+    except grpc.aio.AbortError as error:
+        # gRPC keeps the exception with the call, to which its traceback refers. Nodes rarely
+        # collect old reference cycles, so this one is broken when the call is over.
+        _current_task().add_done_callback(partial(_drop_traceback, error))
+        raise
+
+
+def _drop_traceback(error: BaseException, _task: object) -> None:
+    error.__traceback__ = None
+
+
+def _release_when_done(quota: Quota, client: Hashable, units: int) -> None:
+    """The task of a call ends when gRPC has sent the status, after the handler has returned."""
+    _current_task().add_done_callback(lambda _: quota.release(client, units))
+
+
+def _current_task() -> asyncio.Task[Any]:
+    task = asyncio.current_task()
+    assert task is not None
+    return task
 
 
 async def _next(responses: AsyncIterator[bytes]) -> bytes | None:

@@ -10,12 +10,12 @@ import grpc.aio
 from coord.config.tls import Identity
 from coord.errors import ConfigError
 from coord.server.access import BEATS_BYTES_MAX
-from coord.server.admission import CALLS_PER_CLIENT, STREAMS_PER_CLIENT
 
 # In quotes: this class takes parameters in its type stubs only.
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 
-MEMBER_SERVICE: Final = "coord.api.v1.MemberService"
+CALLS_PER_CONNECTION: Final = 2_500
+HEADERS_MAX: Final = 4 << 10
 
 OPTIONS: Final = {
     # Otherwise two nodes can bind the same port without an error.
@@ -34,20 +34,21 @@ OPTIONS: Final = {
     # Clients ping every second to notice a dead node, and must not be disconnected for it.
     "grpc.http2.min_ping_interval_without_data_ms": 100,
     "grpc.http2.max_ping_strikes": 0,
-    # Clients queue calls beyond this silently, so it is above the limits that return an error.
-    "grpc.max_concurrent_streams": STREAMS_PER_CLIENT + CALLS_PER_CLIENT,
-    # Calls that the event loop has not accepted yet. The default of 1,000 cancels most streams of
+    # gRPC allocates about 17 KiB, plus six times its headers, for each call before any check of
+    # ours can run. These limits bound that memory. Clients queue further calls without an error.
+    "grpc.max_concurrent_streams": CALLS_PER_CONNECTION,
+    "grpc.max_metadata_size": HEADERS_MAX,
+    "grpc.absolute_max_metadata_size": HEADERS_MAX,
+    # Calls of one method that the event loop has not accepted yet. The default of 1,000 cancels
     # members that reconnect together. Between the two limits, calls are cancelled at random.
-    "grpc.server.max_pending_requests": 5_000,
-    "grpc.server.max_pending_requests_hard_limit": 6_000,
-    "grpc.server_max_unrequested_time_in_server": 10,
+    "grpc.server.max_pending_requests": CALLS_PER_CONNECTION,
+    "grpc.server.max_pending_requests_hard_limit": CALLS_PER_CONNECTION + 500,
+    "grpc.server_max_unrequested_time_in_server": 5,
     # A fixed window bounds the unread bytes of each stream. Probing for a larger one would also
     # follow each heartbeat with a ping.
     "grpc.http2.bdp_probe": 0,
     "grpc.http2.lookahead_bytes": 16 << 10,
     "grpc.max_receive_message_length": BEATS_BYTES_MAX,
-    "grpc.max_metadata_size": 8 << 10,
-    "grpc.absolute_max_metadata_size": 16 << 10,
     "grpc.enable_channelz": 0,
 }
 
@@ -63,12 +64,9 @@ def create_server(
     options = {**OPTIONS, "grpc.max_allowed_incoming_connections": connections_max}
     server = grpc.aio.server(options=list(options.items()))
     for name, methods in services.items():
-        if name == MEMBER_SERVICE:
-            # gRPC keeps a queue of new calls for each registered method and one for all others, so
-            # members never wait behind reads. Each queue makes accepting any call a little slower.
-            server.add_registered_method_handlers(name, methods)
-        else:
-            server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, methods)])
+        # gRPC keeps a separate queue of new calls for each registered method, so a flood of one
+        # method does not delay the others. Generic handlers would share one queue.
+        server.add_registered_method_handlers(name, methods)
     try:
         if credentials is None:
             return server, server.add_insecure_port(address)
