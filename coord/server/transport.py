@@ -17,6 +17,13 @@ Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 CALLS_PER_CONNECTION: Final = 2_500
 HEADERS_MAX: Final = 4 << 10
 
+OWN_QUEUE: Final = frozenset(
+    {"Session", "Heartbeat", "Witness", "Heirs", "Check", "CheckTerm", "Switchover", "Failover"}
+)
+"""gRPC keeps a queue of new calls for each registered method and one for all other methods, and
+accepts from them in turn. So these methods never wait behind a flood of reads, and such a flood
+gets one turn however many methods it uses."""
+
 OPTIONS: Final = {
     # Otherwise two nodes can bind the same port without an error.
     "grpc.so_reuseport": 0,
@@ -39,7 +46,7 @@ OPTIONS: Final = {
     "grpc.max_concurrent_streams": CALLS_PER_CONNECTION,
     "grpc.max_metadata_size": HEADERS_MAX,
     "grpc.absolute_max_metadata_size": HEADERS_MAX,
-    # Calls of one method that the event loop has not accepted yet. The default of 1,000 cancels
+    # Calls in one queue that the event loop has not accepted yet. The default of 1,000 cancels
     # members that reconnect together. Between the two limits, calls are cancelled at random.
     "grpc.server.max_pending_requests": CALLS_PER_CONNECTION,
     "grpc.server.max_pending_requests_hard_limit": CALLS_PER_CONNECTION + 500,
@@ -64,9 +71,9 @@ def create_server(
     options = {**OPTIONS, "grpc.max_allowed_incoming_connections": connections_max}
     server = grpc.aio.server(options=list(options.items()))
     for name, methods in services.items():
-        # gRPC keeps a separate queue of new calls for each registered method, so a flood of one
-        # method does not delay the others. Generic handlers would share one queue.
-        server.add_registered_method_handlers(name, methods)
+        urgent = {method: methods[method] for method in methods.keys() & OWN_QUEUE}
+        server.add_registered_method_handlers(name, urgent)
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, methods)])
     try:
         if credentials is None:
             return server, server.add_insecure_port(address)

@@ -19,7 +19,7 @@ from times import Times
 PREFIX = "measure_"
 
 
-OPTIONS = ("peers", "times", "minutes", "members", "streams", "seconds", "lease_ms")
+OPTIONS = ("peers", "times", "minutes", "members", "streams", "seconds", "lease_ms", "tls")
 """Some measurements take these."""
 
 
@@ -63,7 +63,16 @@ def main() -> None:
     options.add_argument(
         "--members", type=int, help="for `soak`, `members` and `overload`: so many"
     )
-    options.add_argument("--streams", type=int, help="for `members`: connections they share")
+    options.add_argument(
+        "--streams", type=int, help="for `members` and `overload`: connections they share"
+    )
+    options.add_argument(
+        "--no-tls",
+        dest="tls",
+        action="store_false",
+        default=None,
+        help="for `overload`: without TLS and tokens",
+    )
     options.add_argument("--seconds", type=float, help="for `members` and `overload`: so long")
     options.add_argument(
         "--lease", type=int, dest="lease_ms", help="for `members` and `overload`: in ms"

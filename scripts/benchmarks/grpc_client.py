@@ -1,12 +1,15 @@
 """The gRPC client of the members in the benchmarks, the same for coord and etcd."""
 
 import asyncio
+import os
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 
 import grpc
 import grpc.aio
 
+from coord.client.channel import metadata_for
 from crowd_connections import Connection, Crowd
 
 OPTIONS = (
@@ -19,6 +22,15 @@ OPTIONS = (
     ("grpc.enable_retries", 0),
     ("grpc.enable_channelz", 0),
 )
+
+
+def credentials_from_environment() -> tuple[
+    grpc.ChannelCredentials | None, tuple[tuple[str, str], ...]
+]:
+    """TLS credentials from COORD_CA and call metadata from COORD_TOKEN, where they are set."""
+    ca = os.environ.get("COORD_CA")
+    credentials = grpc.ssl_channel_credentials(Path(ca).read_bytes()) if ca else None
+    return credentials, metadata_for(os.environ.get("COORD_TOKEN"))
 
 
 def open_channel(

@@ -15,13 +15,14 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from consumption import cpu_ms, rss_mb
-from coord.daemon.local import spawn
+from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 from overload_members import GROUP_SIZE, JOINING_PER_S
 from secure_cluster import SecureCluster
 
 READS_PER_S = 2000
 """Limits apply to each node by itself, so all of them go to the same node."""
+CONNECTIONS = 100
 JOIN_TIMEOUT_S = 30.0
 SAMPLE_S = 0.05
 
@@ -29,8 +30,10 @@ SAMPLE_S = 0.05
 class Overload:
     """The nodes, and the processes that load them."""
 
-    def __init__(self, cluster: SecureCluster, members: int, stack: AsyncExitStack) -> None:
-        self.cluster, self.members = cluster, members
+    def __init__(
+        self, cluster: LocalCluster, members: int, connections: int, stack: AsyncExitStack
+    ) -> None:
+        self.cluster, self.members, self.connections = cluster, members, connections
         self.groups = ceil(members / GROUP_SIZE)
         self.counts: dict[str, Any] = {}
         """The members' latest report."""
@@ -40,7 +43,9 @@ class Overload:
 
     async def join(self) -> None:
         """Returns when every member has a lease and every group a primary."""
-        process = await self._spawn("members", "member", self.cluster.endpoints, self.members)
+        process = await self._spawn(
+            "members", "member", self.cluster.endpoints, self.members, self.connections
+        )
         self.processes["members"] = process
         self._stack.callback(asyncio.create_task(self._read_reports(process)).cancel)
         try:
@@ -106,7 +111,9 @@ class Overload:
             log=self.cluster.folder / f"{name}.log",
             pipe=True,
             endpoints=endpoints,
-            variables=self.cluster.variables(role),
+            variables=self.cluster.variables(role)
+            if isinstance(self.cluster, SecureCluster)
+            else {},
         )
 
         async def stop() -> None:
@@ -133,22 +140,30 @@ class Overload:
 
 
 @asynccontextmanager
-async def start_nodes(members: int, lease_ms: int) -> AsyncIterator[Overload]:
+async def start_nodes(
+    members: int, lease_ms: int, connections: int = 1, tls: bool = True
+) -> AsyncIterator[Overload]:
     groups = "".join(
         f'[[group]]\nname = "group-{number}"\nlease = "{lease_ms}ms"\n'
         for number in range(ceil(members / GROUP_SIZE))
     )
     # Unlike /tmp, /var/tmp is on a disk everywhere.
     with TemporaryDirectory(prefix="coord-bench-", dir="/var/tmp") as folder:
-        async with SecureCluster(Path(folder), groups) as cluster, AsyncExitStack() as stack:
-            yield Overload(cluster, members, stack)
+        cluster = (SecureCluster if tls else LocalCluster)(Path(folder), settings=groups)
+        async with cluster, AsyncExitStack() as stack:
+            yield Overload(cluster, members, connections, stack)
 
 
 async def measure(
-    quick: bool, members: int = 1000, seconds: float = 0, lease_ms: int = 3000
+    quick: bool,
+    members: int = 1000,
+    seconds: float = 0,
+    lease_ms: int = 3000,
+    streams: int = CONNECTIONS,
+    tls: bool = True,
 ) -> dict[str, object]:
     seconds, lease_s = seconds or (20 if quick else 60), lease_ms / 1000
-    async with start_nodes(members, lease_ms) as run:
+    async with start_nodes(members, lease_ms, streams, tls) as run:
         idle_mb = run.sample_rss_mb()
         await run.join()
         await asyncio.sleep(lease_s)
@@ -166,6 +181,8 @@ async def measure(
         used_ms["reader"] = reads["cpu_ms"]
         return {
             "members": members,
+            "streams": min(streams, members),
+            "tls": tls,
             "seconds": seconds,
             "lease_ms": lease_ms,
             **summarize_members(run.counts),

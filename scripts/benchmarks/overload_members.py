@@ -1,7 +1,8 @@
-"""Members with a TLS connection each, which retry and change nodes as the SDK does, for less CPU.
+"""Members with a stream each, which retry and change nodes as the SDK does, for less CPU.
 
-python overload_members.py MEMBERS, with COORD_ENDPOINTS, COORD_CA and COORD_TOKEN. On SIGUSR1 all
-members close their connections and open new ones. Prints its counts ten times a second.
+python overload_members.py MEMBERS CONNECTIONS, with COORD_ENDPOINTS, and for TLS COORD_CA and
+COORD_TOKEN. On SIGUSR1 all members close their connections and open new ones.
+Prints its counts ten times a second.
 """
 
 import asyncio
@@ -13,18 +14,18 @@ import signal
 import sys
 import time
 from collections import Counter
+from collections.abc import Coroutine
 from contextlib import suppress
-from pathlib import Path
+from typing import Any
 
 import grpc
 import grpc.aio
 import uvloop
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.client.channel import metadata_for
 from coord.client.endpoints import BACKOFF_MS
 from coord.client.stream import READ_S, SPARE_KEPT_MS, UNSENT_MAX
-from grpc_client import open_channel, write_all
+from grpc_client import credentials_from_environment, open_channel, write_all
 
 GROUP_SIZE = 4
 """So a quarter of the members are primaries."""
@@ -36,15 +37,34 @@ SESSION = "/coord.api.v1.MemberService/Session"
 class Shared:
     """What all members of this process have in common."""
 
-    def __init__(self) -> None:
+    def __init__(self, connections: int) -> None:
+        self.connections = connections
         self.endpoints = os.environ["COORD_ENDPOINTS"].split(",")
-        self.credentials = grpc.ssl_channel_credentials(Path(os.environ["COORD_CA"]).read_bytes())
-        self.metadata = metadata_for(os.environ["COORD_TOKEN"])
+        self._credentials, self.metadata = credentials_from_environment()
+        self._channels: dict[tuple[int, int], grpc.aio.Channel] = {}
         self.counts: Counter[str] = Counter()
         self.lost_by: Counter[str] = Counter()
         self.stream_errors: Counter[str] = Counter()
         self.peaks: dict[str, float] = {}
         self.tasks: set[asyncio.Task[None]] = set()
+
+    def channel(self, member: int, node: int) -> grpc.aio.Channel:
+        key = member % self.connections, node
+        if key not in self._channels:
+            self.counts["connections"] += 1
+            self._channels[key] = open_channel(self.endpoints[node], self._credentials)
+        return self._channels[key]
+
+    def disconnect(self) -> None:
+        channels, self._channels = self._channels, {}
+        for channel in channels.values():
+            self.spawn(channel.close())
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+        return task
 
     def record_peak(self, name: str, seconds: float) -> None:
         self.peaks[name] = max(self.peaks.get(name, 0), round(1000 * seconds))
@@ -59,16 +79,14 @@ class Shared:
 
 
 class Stream:
-    """A Session call on a new connection."""
+    """One Session call."""
 
     def __init__(self, member: "Member", node: int) -> None:
         self.node = node % len(member.shared.endpoints)
         self.used_s = time.monotonic()
         self._member = member
         self._unsent: asyncio.Queue[bytes] = asyncio.Queue(UNSENT_MAX)
-        self._task = asyncio.create_task(self._run(member.shared))
-        member.shared.tasks.add(self._task)
-        self._task.add_done_callback(member.shared.tasks.discard)
+        self._task = member.shared.spawn(self._run(member.shared))
 
     def send(self, request: member_pb2.SessionRequest) -> None:
         self.used_s = time.monotonic()
@@ -79,19 +97,19 @@ class Stream:
         self._task.cancel()
 
     async def _run(self, shared: Shared) -> None:
-        shared.counts["connections"] += 1
-        async with open_channel(shared.endpoints[self.node], shared.credentials) as channel:
-            message: bytes
-            call: grpc.aio.StreamStreamCall[bytes, bytes]
-            call = channel.stream_stream(SESSION)(metadata=shared.metadata)
-            writing = asyncio.create_task(write_all(call, self._unsent))
-            try:
-                async for message in call:
-                    self._member.handle(self, member_pb2.SessionResponse.FromString(message))
-            except grpc.aio.AioRpcError as error:
-                shared.stream_errors[error.code().name] += 1
-            finally:
-                writing.cancel()
+        message: bytes
+        call: grpc.aio.StreamStreamCall[bytes, bytes]
+        channel = shared.channel(self._member.number, self.node)
+        call = channel.stream_stream(SESSION)(metadata=shared.metadata)
+        writing = asyncio.create_task(write_all(call, self._unsent))
+        try:
+            async for message in call:
+                self._member.handle(self, member_pb2.SessionResponse.FromString(message))
+        except grpc.aio.AioRpcError as error:
+            shared.stream_errors[error.code().name] += 1
+        finally:
+            writing.cancel()
+            call.cancel()
         self._member.replace(self)
 
 
@@ -100,7 +118,7 @@ class Member:
     term that it holds changes. It goes on sending heartbeats for as long as it has a session."""
 
     def __init__(self, shared: Shared, number: int) -> None:
-        self.shared, self._number = shared, number
+        self.shared, self.number = shared, number
         self._loop = asyncio.get_running_loop()
         self._session = b""
         self._lease_s = self._heartbeat_s = self._deadline_s = 0.0
@@ -114,7 +132,7 @@ class Member:
         self._hedge: asyncio.TimerHandle | None = None
         self._main: Stream | None = None
         self._spare: Stream | None = None
-        self._connect(number)
+        self._connect(number % shared.connections)
 
     def reconnect(self) -> None:
         self._reconnect_s = time.monotonic()
@@ -123,7 +141,7 @@ class Member:
                 stream.close()
         self._main = self._spare = None
         self._cancel_hedge()
-        self._connect(self._number + 1)
+        self._connect(self.number % self.shared.connections + 1)
 
     def replace(self, ended: Stream) -> None:
         if ended is self._spare:
@@ -171,7 +189,7 @@ class Member:
         if self._session:
             self._beat(self._main)
         elif self._main and not self._lost:
-            group, name = f"group-{self._number // GROUP_SIZE}", f"member-{self._number}"
+            group, name = f"group-{self.number // GROUP_SIZE}", f"member-{self.number}"
             request = member_pb2.Open(group=group, member=name, request_id=name)
             self._main.send(member_pb2.SessionRequest(open=request))
 
@@ -268,13 +286,14 @@ class Member:
             self.shared.counts["primaries_lost"] += bool(self._term)
 
 
-async def main(count: int) -> None:
-    shared, loop = Shared(), asyncio.get_running_loop()
+async def main(count: int, connections: int) -> None:
+    shared, loop = Shared(connections), asyncio.get_running_loop()
     members: list[Member] = []
 
     def reconnect_all() -> None:
         for member in members:
             member.reconnect()
+        shared.disconnect()  # Before the new streams start, in the next iteration of the loop.
 
     loop.add_signal_handler(signal.SIGUSR1, reconnect_all)
     reporting = asyncio.create_task(shared.report())
@@ -288,4 +307,4 @@ async def main(count: int) -> None:
 
 
 if __name__ == "__main__":
-    uvloop.run(main(int(sys.argv[1])))
+    uvloop.run(main(*map(int, sys.argv[1:])))

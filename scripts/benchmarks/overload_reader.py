@@ -1,7 +1,8 @@
 """A viewer that reads from one node at a fixed rate, whatever the node answers.
 
-python overload_reader.py CALLS_PER_S SECONDS GROUPS, with COORD_ENDPOINTS (one node), COORD_CA and
-COORD_TOKEN. Prints a line when it starts, and its counts when it ends. Replies are not parsed.
+python overload_reader.py CALLS_PER_S SECONDS GROUPS, with COORD_ENDPOINTS (one node), and for TLS
+COORD_CA and COORD_TOKEN. Prints a line when it starts, and its counts when it ends. Replies are not
+parsed.
 """
 
 import asyncio
@@ -11,16 +12,12 @@ import random
 import sys
 import time
 from collections import Counter, defaultdict
-from pathlib import Path
 from typing import Any
 
-import grpc
-import grpc.aio
 import uvloop
 
 from coord.api.v1 import admin_pb2, discovery_pb2
-from coord.client.channel import metadata_for
-from grpc_client import open_channel
+from grpc_client import credentials_from_environment, open_channel
 
 TIMEOUT_S = 2.0
 OUTSTANDING_MAX = 5000
@@ -41,8 +38,7 @@ def build_requests(group: str) -> dict[str, Any]:
 
 
 async def main(per_s: float, seconds: float, groups: int) -> None:
-    credentials = grpc.ssl_channel_credentials(Path(os.environ["COORD_CA"]).read_bytes())  # noqa: ASYNC240
-    metadata = metadata_for(os.environ["COORD_TOKEN"])
+    credentials, metadata = credentials_from_environment()
     loop = asyncio.get_running_loop()
     codes: defaultdict[str, Counter[str]] = defaultdict(Counter)
     outstanding: set[asyncio.Task[None]] = set()
