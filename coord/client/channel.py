@@ -1,6 +1,7 @@
 """Connections to nodes: how to dial, and what a node's refusal means."""
 
 import asyncio
+import itertools
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -55,6 +56,9 @@ MEMBER_OPTIONS = tuple(
     ).items()
 )
 """For connections that carry heartbeats."""
+CHANNELS_PER_CONNECTION = 1_000
+"""A node allows 2,500 calls on a connection, and gRPC queues further ones without an error."""
+_channels_opened = itertools.count()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,9 +98,18 @@ def dial(
     endpoint: str, tls: Tls | None = None, options: Sequence[tuple[str, int]] = OPTIONS
 ) -> grpc.aio.Channel:
     """Connects lazily, with the first call. Must be called in a running event loop."""
-    if tls is None:
+    return open_channel(endpoint, None if tls is None else tls.credentials(), options)
+
+
+def open_channel(
+    endpoint: str, credentials: grpc.ChannelCredentials | None, options: Sequence[tuple[str, int]]
+) -> grpc.aio.Channel:
+    """As `dial`, with credentials that are already loaded."""
+    # gRPC shares one connection between channels with equal options.
+    options = (*options, ("coord.connection", next(_channels_opened) // CHANNELS_PER_CONNECTION))
+    if credentials is None:
         return grpc.aio.insecure_channel(endpoint, options=options)
-    return grpc.aio.secure_channel(endpoint, tls.credentials(), options=options)
+    return grpc.aio.secure_channel(endpoint, credentials, options=options)
 
 
 def metadata_for(token: str | None) -> tuple[tuple[str, str], ...]:

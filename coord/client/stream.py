@@ -13,7 +13,7 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import MEMBER_OPTIONS, Tls, dial, error_of, metadata_for
+from coord.client.channel import MEMBER_OPTIONS, Tls, dial, error_of, metadata_for, open_channel
 from coord.client.endpoints import Endpoints
 from coord.errors import CoordError
 from coord.logqueue import sdk_logger
@@ -72,7 +72,7 @@ class Nodes:
         if self._credentials is None:
             self._credentials = self._tls.credentials()
             self._reloading = asyncio.create_task(self._reload(self._tls))
-        return grpc.aio.secure_channel(endpoint, self._credentials, options=self._options)
+        return open_channel(endpoint, self._credentials, self._options)
 
     async def _reload(self, tls: Tls) -> None:
         while True:

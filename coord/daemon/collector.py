@@ -10,12 +10,11 @@ from coord.system import return_memory
 def spare_pauses() -> None:
     """Lets the collector look at new objects only, and at all of them very seldom.
 
-    The state is made of records without cycles, which counting references frees at once. grpcio
-    leaves a short-lived cycle behind for each call, with its headers of up to 16 KiB, so the youngest
-    generation is collected every 2,000 objects (400 calls). Looking through the state of a thousand groups takes 20 ms, in
-    which no heartbeat is read. So the second look, at what was new lately, comes after 100,000 new
-    objects (30 ms); and the third, for whatever was overlooked, after two million, and only if a
-    quarter of all is new.
+    The state consists of records without cycles, which reference counting frees at once. grpcio
+    leaves a short-lived cycle behind for each call, with its headers, so the youngest generation is
+    collected every 2,000 objects (400 calls). Traversing the state of a thousand groups takes
+    20 ms, in which no heartbeat is read. So the second generation is collected after 100,000 new
+    objects (30 ms), and the third after two million, and only if a quarter of all objects is new.
     """
     gc.collect()
     gc.freeze()

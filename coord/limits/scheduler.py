@@ -117,6 +117,10 @@ class LoopShare:
         self._balance_s = max(self._refill() - seconds, -PAUSE_MAX_S * self._share)
         self._client(client).used_s += min(seconds, PAUSE_MAX_S * self._share)
 
+    def pause(self, seconds: float) -> None:
+        """Starts no step for at least this long, to leave the loop to more urgent work."""
+        self._balance_s = min(self._refill(), -seconds * self._share)
+
     def queued(self, client: Hashable) -> int:
         """The number of the client's steps that wait for their turn."""
         known = self._clients.get(client)

@@ -44,6 +44,8 @@ CHECKPOINT_MAX_AGE = 200
 """In entries. A node that replays its log skips older checkpoints."""
 AGAIN_MS = 10
 """Until a request that could not be sent is looked at again."""
+INBOX_MAX = 50_000
+"""Peer messages that wait while the disk blocks a step. More are dropped, as a link may."""
 
 
 class Replica:
@@ -120,7 +122,8 @@ class Replica:
         talk = envelope.talk
         if talk.HasField("node_report"):
             self.judge.peer_levels[peer] = talk.node_report.feature_level
-        if not (talk.HasField("beats") and self.judge.gather(talk.beats, self._now_ms())):
+        gathered = talk.HasField("beats") and self.judge.gather(talk.beats, self._now_ms())
+        if not gathered and len(self._inbox) < INBOX_MAX:
             self._inbox.append((peer, talk))
         return None
 
@@ -197,6 +200,7 @@ class Replica:
         if self._gathering.waiting or self._errands:
             self._forward(now_ms)
         self.judge.act(self.state, now_ms)
+        self._engine.fit_backoff(self.leases.shortest_wait_ms())
         ready = self._engine.step()
         # Read anew: an entry's time must not lie before the moment at which it was here.
         if ready.held or ready.committed:

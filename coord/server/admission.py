@@ -22,6 +22,12 @@ REPLY_COST_S_PER_BYTE: Final = 10e-9
 """Copying, encrypting and sending a reply. It also keeps replies that are forwarded between nodes
 below 25 MB/s, because they use the same connection as Raft."""
 
+RECONNECT_GAP_S: Final = 0.05
+"""Session streams that open less than this apart are members that reconnect together."""
+RECONNECT_PRIORITY_S: Final = 3.0
+"""Reads wait at most so long for them, and at most `RECONNECT_SHARE` of the time."""
+RECONNECT_SHARE: Final = 0.25
+
 STREAMS_PER_CLIENT: Final = 5_000
 CALLS_PER_CLIENT: Final = 1_000
 LARGE_BYTES: Final = 8 << 10
@@ -37,6 +43,9 @@ class Admission:
         self.excess = LoopShare(clock, EXCESS_SHARE, overhead_s=CALL_OVERHEAD_S)
         """Heartbeats that no lease needs, and the parsing of members' large messages."""
 
+        self._stream_opened_s = self._paused_until_s = float("-inf")
+        self._priority_s = RECONNECT_PRIORITY_S
+
         self.sessions = Quota("Session streams", per_client=STREAMS_PER_CLIENT, total=30_000)
         self.member_calls = Quota("open member calls", per_client=STREAMS_PER_CLIENT, total=20_000)
         self.member_commands = Quota("pending member requests", per_client=5_000, total=20_000)
@@ -50,6 +59,16 @@ class Admission:
         self.buffers = Quota(
             "bytes of queued requests and unsent replies", per_client=16 << 20, total=64 << 20
         )
+
+    def session_stream_opened(self) -> None:
+        """Pauses reads while many members reconnect, because their leases are running out."""
+        now_s = self.clock.engine_s()
+        gap_s, self._stream_opened_s = now_s - self._stream_opened_s, now_s
+        self._priority_s = min(RECONNECT_PRIORITY_S, self._priority_s + gap_s * RECONNECT_SHARE)
+        if gap_s < RECONNECT_GAP_S <= self._priority_s:
+            self._priority_s -= min(RECONNECT_GAP_S, now_s + RECONNECT_GAP_S - self._paused_until_s)
+            self._paused_until_s = now_s + RECONNECT_GAP_S
+            self.reads.pause(RECONNECT_GAP_S)
 
     def charge_reply(self, client: Hashable, reply: bytes) -> None:
         self.reads.charge(client, len(reply) * REPLY_COST_S_PER_BYTE)

@@ -141,6 +141,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             turns=self._turns,
         )
         under_way = self._streams[outbox] = set()
+        self._admission.session_stream_opened()
         writer = asyncio.create_task(_write(outbox, context))
         try:
             while await self._receive(client, context, outbox):
@@ -167,26 +168,44 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         raw = await context.read()
         if not isinstance(raw, bytes):
             return False
-        excess = self._admission.excess
         if len(raw) <= LARGE_BYTES:
             request = parse(member_pb2.SessionRequest, raw)
+            beats = self._beats_of(request)
+            if request.HasField("beats") and not self._renewals.admit(beats):
+                # Charged to the stream, so that it delays no other stream of the same identity.
+                work = self._beat(beats, outbox)
+                await self._admission.excess.run(id(outbox), work, wait_s=None)
+                return True
         else:
-            request = await excess.run(client, _parse_request(raw), wait_s=None)
-        if not request.HasField("beats"):
-            await self._start_command(client, request, 1 + len(raw) // COMMAND_BYTES, outbox)
-            return True
-        if len(request.beats.beats) > SESSIONS_MAX:
-            raise TooMuch(
-                f"{len(request.beats.beats)} heartbeats in one message; at most {SESSIONS_MAX}",
-                limit=SESSIONS_MAX,
-            )
-        beats = request.beats.beats[:]  # A list is faster to iterate.
-        if self._renewals.admit(beats):
+            work_on_large = self._parse_large(raw, outbox)
+            request, beats = await self._admission.excess.run(client, work_on_large, wait_s=None)
+        if request.HasField("beats"):
             await self._beat(beats, outbox)
         else:
-            # Charged to the stream, so that it delays no other stream of the same identity.
-            await excess.run(id(outbox), self._beat(beats, outbox), wait_s=None)
+            await self._start_command(client, request, 1 + len(raw) // COMMAND_BYTES, outbox)
         return True
+
+    async def _parse_large(
+        self, raw: bytes, outbox: Outbox
+    ) -> tuple[member_pb2.SessionRequest, Sequence[member_pb2.Beat]]:
+        """Returns the request and its renewals. Excess heartbeats are handled here and not queued
+        again, because a parsed message can take twenty times its size."""
+        request = parse(member_pb2.SessionRequest, raw)
+        beats = self._beats_of(request)
+        if self._renewals.admit(beats):
+            return request, beats
+        await self._beat(beats, outbox)
+        return request, ()
+
+    @staticmethod
+    def _beats_of(request: member_pb2.SessionRequest) -> Sequence[member_pb2.Beat]:
+        beats = request.beats.beats
+        if len(beats) > SESSIONS_MAX:
+            raise TooMuch(
+                f"{len(beats)} heartbeats in one message; at most {SESSIONS_MAX}",
+                limit=SESSIONS_MAX,
+            )
+        return beats[:]  # A list is faster to iterate.
 
     async def _start_command(
         self, client: Hashable, request: member_pb2.SessionRequest, units: int, outbox: Outbox
@@ -282,10 +301,6 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
                 "a member gave something up, but it could not be committed; its lease will end it",
                 extra={"reason": error.reason, "message_told": error.message},
             )
-
-
-async def _parse_request(raw: bytes) -> member_pb2.SessionRequest:
-    return parse(member_pb2.SessionRequest, raw)
 
 
 async def _write(outbox: Outbox, context: Context) -> None:

@@ -1,6 +1,6 @@
-"""A thousand members (or --members), with a TLS connection each, heartbeat while a viewer reads
-from the leader 2,000 times a second. Halfway through, all members reconnect at once. Does
-any member lose its role, and how much does a node's memory grow?"""
+"""A thousand members (--members), with a stream each on 100 TLS connections (--streams), heartbeat
+while a viewer reads from the leader 2,000 times a second. Halfway through, all members reconnect at
+once. Does any member lose its role, and how much does a node's memory grow?"""
 
 import asyncio
 import json

@@ -45,6 +45,8 @@ class Shared:
         self.counts: Counter[str] = Counter()
         self.lost_by: Counter[str] = Counter()
         self.stream_errors: Counter[str] = Counter()
+        self.answered_s = [0.0] * len(self.endpoints)
+        """When each node last sent a message to any member."""
         self.peaks: dict[str, float] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -159,6 +161,7 @@ class Member:
 
     def handle(self, stream: Stream, response: member_pb2.SessionResponse) -> None:
         self._check_lease()
+        self.shared.answered_s[stream.node] = time.monotonic()
         match response.WhichOneof("kind"):
             case "acks":
                 for ack in response.acks.acks:
@@ -222,10 +225,13 @@ class Member:
         self._hedge = self._loop.call_later(wait_s, self._send_hedge, time.monotonic() + wait_s)
 
     def _send_hedge(self, due_s: float) -> None:
-        """Asks a second node, unless this process is late and may have an unread ack."""
-        late_s = time.monotonic() - due_s
-        if late_s > READ_S:
-            self._hedge_in(late_s)
+        """Asks a second node. Like the SDK on a shared connection, it waits while this process is
+        late or the node answers other members, but only until the lease is nearly over."""
+        now_s, half_s = time.monotonic(), self._heartbeat_s / 2
+        late = now_s - due_s > READ_S
+        answering = self._main and now_s - self.shared.answered_s[self._main.node] < half_s
+        if late or (answering and self._deadline_s - now_s > half_s):
+            self._hedge_in(half_s / 2)
         elif self._main and self._session:
             self._hedge_in(self._heartbeat_s)
             self._spare = self._spare or Stream(self, self._main.node + 1)
@@ -289,6 +295,7 @@ class Member:
 async def main(count: int, connections: int) -> None:
     shared, loop = Shared(connections), asyncio.get_running_loop()
     members: list[Member] = []
+    gc.disable()  # A collection would delay all members at once.
 
     def reconnect_all() -> None:
         for member in members:
@@ -302,7 +309,6 @@ async def main(count: int, connections: int) -> None:
     for number in range(count):
         await asyncio.sleep(began_s + number / per_s - loop.time())
         members.append(Member(shared, number))
-    gc.freeze()  # A full collection would delay all members at once.
     await reporting
 
 

@@ -6,6 +6,7 @@ parsed.
 """
 
 import asyncio
+import gc
 import json
 import os
 import random
@@ -39,6 +40,8 @@ def build_requests(group: str) -> dict[str, Any]:
 
 async def main(per_s: float, seconds: float, groups: int) -> None:
     credentials, metadata = credentials_from_environment()
+    gc.freeze()
+    gc.set_threshold(100_000)
     loop = asyncio.get_running_loop()
     codes: defaultdict[str, Counter[str]] = defaultdict(Counter)
     outstanding: set[asyncio.Task[None]] = set()

@@ -56,7 +56,9 @@ async def test_members_are_lost_when_their_lease_ends_though_no_node_says_so() -
 
 
 async def test_overload_reconnects_every_member_beside_reads() -> None:
-    figures = await measure_overload.measure(quick=True, members=8, seconds=4, lease_ms=6000)
+    figures = await measure_overload.measure(
+        quick=True, members=8, seconds=4, lease_ms=6000, streams=8
+    )
     assert (figures["roles_lost"], figures["primaries"], figures["reconnected"]) == (0, 2, 8)
     assert figures["connections"] >= 16
     assert 0 < figures["reads_answered_per_s"] <= figures["reads_offered_per_s"] <= 2000

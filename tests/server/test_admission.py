@@ -1,0 +1,157 @@
+"""Renewals go first on the gRPC port, and everything else is bounded."""
+
+import asyncio
+import logging
+
+import grpc
+import pytest
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+from grpc_reflection.v1alpha import reflection_pb2_grpc
+
+from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
+from coord.limits import scheduler
+from coord.limits.quota import Quota
+from coord.server import admission as budgets
+from coord.server import gate, serve
+from coord.server.admission import Admission
+from tests.server.one_node import Clock
+from tests.server.test_access import code
+
+EXHAUSTED = grpc.StatusCode.RESOURCE_EXHAUSTED
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The shares' clock. It stands still, so an exhausted share stays exhausted."""
+    clock = Clock()
+    monkeypatch.setattr(budgets, "SystemClock", lambda: clock)
+    return clock
+
+
+@pytest.fixture
+def admission(monkeypatch):
+    """The budgets of the next server, for a test to change before it starts."""
+    admission = Admission()
+    monkeypatch.setattr(serve, "Admission", lambda: admission)
+    return admission
+
+
+async def test_renewals_are_served_while_every_share_is_exhausted(
+    clock, admission, serving, monkeypatch
+):
+    monkeypatch.setattr(gate, "WAIT_MAX_S", 0.05)
+    async with serving() as world:
+        world.node.create("payments")
+        service = world.connect()
+        session = (await service.join("payments", "streaming")).session_id
+        other = (await service.join("payments", "unary")).session_id
+        for share in (admission.reads, admission.commands, admission.excess):
+            share.charge("somebody", 10)
+
+        sequence = await service.beat(session)
+        assert (await service.read("acks")).acks[0].sequence == sequence
+        renewal = member_pb2.HeartbeatRequest(beat=member_pb2.Beat(session_id=other, sequence=1))
+        assert (await world.members.Heartbeat(renewal)).ack.sequence == 1
+
+        assert await code(world.members.Heartbeat(renewal)) is EXHAUSTED, "too soon after the first"
+        assert await code(world.admin.GetStatus(admin_pb2.GetStatusRequest())) is EXHAUSTED
+        assert await code(world.admin.Pause(admin_pb2.PauseRequest(group="payments"))) is EXHAUSTED
+        assert world.node.state.groups["payments"].pause is None
+        clock.ms += 1000 * (1 + int(scheduler.PAUSE_MAX_S))
+        await world.admin.Pause(admin_pb2.PauseRequest(group="payments"))
+
+
+async def test_a_flood_of_heartbeats_delays_only_its_own_stream(
+    clock, admission, serving, eventually
+):
+    async with serving() as world:
+        world.node.create("payments")
+        flooding, calm = world.connect(), world.connect()
+        noisy = (await flooding.join("payments", "noisy")).session_id
+        quiet = (await calm.join("payments", "quiet")).session_id
+        admission.excess.charge("somebody", 0.03)
+        for _ in range(50):
+            await flooding.beat(noisy)
+        await flooding.read("acks")
+        sequence = await calm.beat(quiet)
+        assert (await calm.read("acks")).acks[0].sequence == sequence
+        assert world.node.beaten == 2
+        clock.ms += 1000
+        await eventually(lambda: world.node.beaten == 51)
+
+
+def test_reads_pause_while_members_reconnect_but_not_for_ever(clock, admission):
+    def reads_run():
+        return bool(admission.reads.try_call("viewer", lambda: True))
+
+    admission.session_stream_opened()
+    assert reads_run(), "a single stream pauses nothing"
+    paused = []
+    for _ in range(6000):
+        clock.ms += 10
+        admission.session_stream_opened()
+        paused.append(not reads_run())
+    assert all(paused[:250])
+    assert sum(paused[3000:]) < 0.4 * 3000
+
+
+async def test_streams_are_counted_until_they_end(admission, serving, eventually):
+    admission.watches = Quota("streams", per_client=2, total=10)
+    async with serving() as world:
+
+        async def watch():
+            call = world.discovery.Watch(discovery_pb2.WatchRequest())
+            return call, await code(call.read())
+
+        (first, _), _, (_, third) = await watch(), (second := await watch()), await watch()
+        assert (second[1], third) == (grpc.StatusCode.OK, EXHAUSTED)
+        first.cancel()
+        async with asyncio.timeout(20):
+            while (await watch())[1] is EXHAUSTED:
+                pass
+
+
+async def test_health_watches_are_bounded_and_leave_health_checks_working(serving):
+    async with serving() as world:
+        health, request = health_pb2_grpc.HealthStub(world.channel), health_pb2.HealthCheckRequest()
+        watches = [health.Watch(request) for _ in range(250)]
+        codes = [await code(watch.read()) for watch in watches]
+        assert (codes.count(grpc.StatusCode.OK), codes.count(EXHAUSTED)) == (200, 50)
+        await health.Check(request)
+
+
+async def test_calls_without_a_request_are_bounded_and_time_out(serving, monkeypatch):
+    monkeypatch.setattr(gate, "REQUEST_TIMEOUT_S", 3.0)
+    async with serving() as world:
+        reflection = reflection_pb2_grpc.ServerReflectionStub(world.channel)
+        silent = [reflection.ServerReflectionInfo() for _ in range(20)]
+        unary = world.channel.stream_unary("/coord.api.v1.AdminService/GetStatus")()
+        codes = [await call.code() for call in silent]
+        assert (codes.count(EXHAUSTED), codes.count(grpc.StatusCode.UNAVAILABLE)) == (4, 16)
+        assert await unary.code() is grpc.StatusCode.UNAVAILABLE
+
+
+async def test_replies_that_are_not_read_are_bounded_per_client(admission, serving):
+    admission.buffers = Quota("bytes", per_client=500_000, total=10 << 20)
+    async with serving() as world:
+        for name in "abc":
+            world.node.create(name, slots=20_000)
+        channel = await world.reach(("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 1))
+        watch = channel.unary_stream("/coord.api.v1.DiscoveryService/Watch")
+        unread = [watch(b"") for _ in range(5)]
+        endings = [asyncio.create_task(call.code()) for call in unread]
+        ended, _ = await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)
+        assert ended.pop().result() is EXHAUSTED
+        assert len((await world.admin.ListGroups(admin_pb2.ListGroupsRequest())).groups) == 3
+
+
+async def test_malformed_and_refused_calls_write_one_line_and_no_traceback(serving, caplog):
+    async with serving() as world:
+        check = world.channel.unary_unary("/grpc.health.v1.Health/Check")
+        with caplog.at_level(logging.INFO):
+            for _ in range(20):
+                assert await code(check(b"\xff\xff")) is grpc.StatusCode.INVALID_ARGUMENT
+                assert await code(check(bytes(10_000))) is EXHAUSTED
+        assert [(one.message, one.exc_info) for one in caplog.records] == [
+            ("request refused: over a limit", None)
+        ]
