@@ -36,7 +36,7 @@ class Quota:
         self.force(client, units)
 
     async def acquire(self, client: Hashable, units: int = 1) -> None:
-        """Waits until the client has released enough. The caller must bound the waiters."""
+        """Waits until enough was released. The caller must bound the waiters."""
         if client not in self._waiting and self._fits(client, units):
             self.force(client, units)
             return
@@ -62,8 +62,8 @@ class Quota:
         self._held[client] -= units
         if not self._held[client]:
             del self._held[client]
-        if client in self._waiting:
-            self._wake(client)
+        for waiting in list(self._waiting):  # Others may be waiting for the total.
+            self._wake(waiting)
 
     def _fits(self, client: Hashable, units: int) -> bool:
         held = self._held.get(client, 0)

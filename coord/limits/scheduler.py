@@ -13,13 +13,14 @@ its steps run in the order of arrival. A client with expensive requests mostly d
 """
 
 import asyncio
+import bisect
 import heapq
 import types
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Hashable
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from coord.errors import TooMuch
 from coord.ports import Clock
@@ -40,13 +41,17 @@ WAKE_BATCH: Final = 8
 CLIENTS_REMEMBERED: Final = 10_000
 
 
+_Waiter: TypeAlias = tuple[int, asyncio.Future[bool]]
+"""A step's number in the order of arrival, and its future."""
+
+
 @dataclass(slots=True)
 class _Client:
     used_s: float
     """Virtual time: the share's virtual time when the client became active, plus its charges."""
-    waiting: deque[asyncio.Future[bool]] = field(default_factory=deque)
+    waiting: deque[_Waiter] = field(default_factory=deque)
     """Each resolves to True when it is its turn, or to False when it has waited too long."""
-    resumed: deque[asyncio.Future[bool]] = field(default_factory=deque)
+    resumed: deque[_Waiter] = field(default_factory=deque)
     """Steps of work that has started. They go before `waiting`."""
     in_heap: bool = False
 
@@ -166,20 +171,21 @@ class LoopShare:
 
     async def _wait_for_time(self, key: Hashable, deadline: float | None, *, resumed: bool) -> bool:
         """Returns False if the deadline passes first."""
-        first = False
-        while await self._wait(self._client(key), deadline, resumed=resumed, first=first):
-            if self._refill() > 0:
+        client, number = self._client(key), next(self._order)
+        queue = client.resumed if resumed else client.waiting
+        while await self._wait(client, queue, number, deadline):
+            # A step that was woken in the same batch may have emptied the bucket, and an earlier
+            # one may have queued again for that reason.
+            if self._refill() > 0 and not (queue and queue[0][0] < number):
                 return True
-            first = True  # A step that was woken in the same batch has emptied the bucket.
         return False
 
     async def _wait(
-        self, client: _Client, deadline: float | None, *, resumed: bool, first: bool
+        self, client: _Client, queue: deque[_Waiter], number: int, deadline: float | None
     ) -> bool:
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[bool] = loop.create_future()
-        queue = client.resumed if resumed else client.waiting
-        (queue.appendleft if first else queue.append)(waiter)
+        bisect.insort(queue, (number, waiter))
         self._queued += 1
         self._push(client)
         self._schedule()
@@ -190,8 +196,8 @@ class LoopShare:
             self._queued -= 1
             if timer is not None:
                 timer.cancel()
-            if (waiter.cancelled() or not waiter.result()) and waiter in queue:
-                queue.remove(waiter)
+            if (waiter.cancelled() or not waiter.result()) and (number, waiter) in queue:
+                queue.remove((number, waiter))
 
     def _push(self, client: _Client) -> None:
         if not client.in_heap:
@@ -217,7 +223,7 @@ class LoopShare:
             client.in_heap = False
             if len(client) and position_s == client.used_s:  # Else it was charged meanwhile.
                 self._virtual_s = max(self._virtual_s, position_s)
-                woken += _resolve((client.resumed or client.waiting).popleft(), True)
+                woken += _resolve((client.resumed or client.waiting).popleft()[1], True)
             if len(client):
                 self._push(client)
         self._schedule()

@@ -39,9 +39,9 @@ class Admission:
         self.clock = clock = SystemClock()
         self.reads = LoopShare(clock, READS_SHARE, overhead_s=CALL_OVERHEAD_S)
         self.commands = LoopShare(clock, COMMANDS_SHARE, overhead_s=CALL_OVERHEAD_S)
-        """Changes by operators, and members' requests other than heartbeats."""
+        """Changes by operators, members' requests other than heartbeats, and large messages."""
         self.excess = LoopShare(clock, EXCESS_SHARE, overhead_s=CALL_OVERHEAD_S)
-        """Heartbeats that no lease needs, and the parsing of members' large messages."""
+        """Heartbeats that no lease needs."""
 
         self._stream_opened_s = self._paused_until_s = float("-inf")
         self._priority_s = RECONNECT_PRIORITY_S

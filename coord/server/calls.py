@@ -118,27 +118,13 @@ class Calls:
 
     async def answer(self, method: str, request: Message, call: Call) -> bytes:
         """The serialized response. Raises CoordError."""
-        return await self._shared(self._route, method, request, call)
-
-    async def _shared(self, compute: Compute, method: str, request: Message, call: Call) -> bytes:
-        """Computes the response, or shares it with equal reads."""
-        if method not in READS:
-            return await compute(method, request, call)
-        key = (compute, method, request.SerializeToString())
-        arrived_s = self._admission.clock.engine_s() if call.arrived_s is None else call.arrived_s
-        return await self._replies.get(key, arrived_s, lambda: compute(method, request, call))
-
-    async def _route(self, method: str, request: Message, call: Call) -> bytes:
-        """Runs the handler on the leader if it must run there."""
         if method not in ON_LEADER or self._coordinator.leading:
-            return await self._handle(method, request, call)
+            return await self._answer_here(method, request, call)
         shown_anyway = method in WITHOUT_LEADER
         wait_ms = min(call.patience_ms // 2, LEADER_MS) if shown_anyway else call.patience_ms
         try:
             async with asyncio.timeout(wait_ms / 1000):
-                return await self._coordinator.call_leader(
-                    method, request.SerializeToString(), actor=call.actor
-                )
+                return await self._shared(self._ask_leader, method, request, call)
         except TimeoutError:
             unheard = _unanswered(
                 request, f"the leader did not answer {method} within {wait_ms} ms"
@@ -153,7 +139,22 @@ class Calls:
             f"no leader answers: this is what node {self._coordinator.name} knows, and may be old "
             f"({unheard.message})"
         )
-        return await self._handle(method, request, replace(call, warning=warning))
+        return await self._answer_here(method, request, replace(call, warning=warning))
+
+    async def _ask_leader(self, method: str, request: Message, call: Call) -> bytes:
+        raw = request.SerializeToString()
+        return await self._coordinator.call_leader(method, raw, actor=call.actor)
+
+    async def _answer_here(self, method: str, request: Message, call: Call) -> bytes:
+        return await self._shared(self._handle, method, request, call)
+
+    async def _shared(self, compute: Compute, method: str, request: Message, call: Call) -> bytes:
+        """Computes the response, or shares it with equal reads."""
+        if method not in READS:
+            return await compute(method, request, call)
+        key = (compute, call.warning, method, request.SerializeToString())
+        arrived_s = self._admission.clock.engine_s() if call.arrived_s is None else call.arrived_s
+        return await self._replies.get(key, arrived_s, lambda: compute(method, request, call))
 
     async def _handle(self, method: str, request: Message, call: Call) -> bytes:
         """Runs the handler here. Its checks can fail although the command was applied, in this
@@ -172,7 +173,7 @@ class Calls:
 
     async def ask(self, method: str, request: bytes, actor: str = "") -> bytes:
         """As `answer`, for the HTTP server."""
-        return await self._admit(self._route, method, request, actor)
+        return await self._admit(self.answer, method, request, actor)
 
     async def _admit(self, compute: Compute, method: str, raw: bytes, actor: str) -> bytes:
         """Validates and meters a request that did not come through this node's gRPC port."""
@@ -184,7 +185,7 @@ class Calls:
         async def work() -> bytes:
             request = parse(self._kinds[method], raw)
             validate_request(request)
-            reply = await self._shared(compute, method, request, call)
+            reply = await compute(method, request, call)
             admission.charge_reply((actor, method), reply)
             return reply
 
@@ -196,7 +197,7 @@ class Calls:
         if not self._coordinator.leading:
             leader = self._coordinator.header().leader or ""
             raise NotLeader(f"node {self._coordinator.name} does not lead", leader=leader)
-        return await self._admit(self._handle, method, raw, actor)
+        return await self._admit(self._answer_here, method, raw, actor)
 
 
 def _unanswered(request: Message, why: str) -> CoordError:

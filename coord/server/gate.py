@@ -88,6 +88,7 @@ class Gate:
         self._renewals = renewals
         self._around = around
         self._log = RateLimitedLog(log)
+        self._stopping = False
         self._changes: set[asyncio.Task[Any]] = set()
         """Calls that may have written to the log and have not been answered."""
 
@@ -113,6 +114,7 @@ class Gate:
 
         gRPC would end them with UNAVAILABLE, which tells a client that nothing happened.
         """
+        self._stopping = True
         if self._changes and grace_s:
             await asyncio.wait(self._changes, timeout=grace_s)
         if interrupted := set(self._changes):
@@ -178,15 +180,17 @@ class Gate:
 
     async def _unary(self, method: _Method, client: Hashable, context: Context) -> bytes:
         raw = await self._receive_one(method, client, context)
-        share = method.share
+        share, queue = method.share, method.path
         if method.request_type is member_pb2.HeartbeatRequest and len(raw) <= LARGE_BYTES:
             request = parse(member_pb2.HeartbeatRequest, raw)
-            if not any(map(request.HasField, ("open", "released", "close"))):
-                if self._renewals.admit([request.beat]):
-                    return await self._call(method, client, raw, context)
+            if request.HasField("open") and not request.beat.session_id:
+                queue = "open"
+            elif self._renewals.split([request.beat])[1] is None:
+                return await self._call(method, client, raw, context)
+            elif not (request.HasField("released") or request.HasField("close")):
                 share = self._admission.excess
         work = self._call(method, client, raw, context)
-        return await share.run((client, method.path), work, wait_s=_queue_wait_s(context))
+        return await share.run((client, queue), work, wait_s=_queue_wait_s(context))
 
     async def _call(self, method: _Method, client: Hashable, raw: bytes, context: Context) -> bytes:
         request = self._parse(method, raw)
@@ -204,6 +208,8 @@ class Gate:
         return reply
 
     async def _change(self, method: _Method, request: Message, context: Context) -> Any:
+        if self._stopping:  # It was queued when the others were interrupted.
+            raise leaving(self._coordinator)
         task = _current_task()
         self._changes.add(task)
         task.add_done_callback(self._changes.discard)
@@ -277,7 +283,7 @@ class Gate:
 
     async def _receive(self, method: _Method, client: Hashable, context: Context) -> bytes | None:
         if method.public:
-            self._admission.public_reads.take(client)
+            self._admission.public_reads.take((client, method.path))
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 raw = await context.read()
@@ -285,7 +291,7 @@ class Gate:
             raise Unavailable(f"no request arrived within {REQUEST_TIMEOUT_S:.0f} s") from None
         finally:
             if method.public:
-                self._admission.public_reads.release(client)
+                self._admission.public_reads.release((client, method.path))
         if not isinstance(raw, bytes):
             return None
         if len(raw) > (limit := LARGE_BYTES if method.public else most_bytes(method.path)):

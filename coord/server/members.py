@@ -14,7 +14,7 @@ import asyncio
 import logging
 from collections.abc import Coroutine, Hashable, Sequence
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
 import grpc.aio
@@ -43,8 +43,20 @@ from coord.server.validation import validate_request
 log = RateLimitedLog(logging.getLogger(__name__))
 
 OPEN_PATIENCE_MS: Final = 10_000
+FLUSH_S: Final = 1.0
+BYTES_PER_SESSION: Final = 256
+"""A large message is not queued if it has at most this much per live session of its stream."""
 COMMAND_BYTES: Final = 2048
 """A longer request counts as several against `Admission.member_commands`."""
+
+
+@dataclass(slots=True)
+class _Tasks:
+    """A stream's requests that are not answered yet."""
+
+    all: set[asyncio.Task[None]] = field(default_factory=set)
+    urgent: set[asyncio.Task[None]] = field(default_factory=set)
+    """Releases and closes."""
 
 
 class MemberService(member_pb2_grpc.MemberServiceServicer):
@@ -80,7 +92,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             roles=self._roles,
             heartbeat_ms=heartbeat_ms,
         )
-        self._streams: dict[Outbox, set[asyncio.Task[None]]] = {}
+        self._streams: dict[Outbox, _Tasks] = {}
         """Open streams, each with what it asked for and has not been answered yet."""
 
     @property
@@ -140,17 +152,22 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             on_closed=lambda session: self._lines.drop(outbox, session),
             turns=self._turns,
         )
-        under_way = self._streams[outbox] = set()
+        tasks = self._streams[outbox] = _Tasks()
         self._admission.session_stream_opened()
         writer = asyncio.create_task(_write(outbox, context))
         try:
             while await self._receive(client, context, outbox):
                 pass
             # Half-closed: the client may still wait for the answers to its last requests.
-            if under_way:
-                await asyncio.wait(under_way)
+            if tasks.all:
+                await asyncio.wait(tasks.all)
             outbox.finish()
             await writer
+        except CoordError:
+            # grpcio fails to send a status if the stream's first write is still in progress.
+            outbox.finish()
+            await asyncio.wait([writer], timeout=FLUSH_S)
+            raise
         except asyncio.CancelledError:
             if not outbox.overflowed:
                 raise
@@ -168,66 +185,71 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         raw = await context.read()
         if not isinstance(raw, bytes):
             return False
-        if len(raw) <= LARGE_BYTES:
-            request = parse(member_pb2.SessionRequest, raw)
-            beats = self._beats_of(request)
-            if request.HasField("beats") and not self._renewals.admit(beats):
-                # Charged to the stream, so that it delays no other stream of the same identity.
-                work = self._beat(beats, outbox)
-                await self._admission.excess.run(id(outbox), work, wait_s=None)
-                return True
+        admission = self._admission
+        if len(raw) <= LARGE_BYTES or len(raw) <= BYTES_PER_SESSION * self._lines.live(outbox):
+            command = await self._handle(raw, outbox, queue_excess=True)
         else:
-            work_on_large = self._parse_large(raw, outbox)
-            request, beats = await self._admission.excess.run(client, work_on_large, wait_s=None)
-        if request.HasField("beats"):
-            await self._beat(beats, outbox)
-        else:
-            await self._start_command(client, request, 1 + len(raw) // COMMAND_BYTES, outbox)
+            # A parsed message can take twenty times its size, so it is handled in a single step.
+            key = (client, "large")
+            admission.buffers.take(key, len(raw))
+            try:
+                work = self._handle(raw, outbox, queue_excess=False)
+                command = await admission.commands.run(key, work, wait_s=None)
+            finally:
+                admission.buffers.release(key, len(raw))
+        if command is not None:
+            await self._start_command(client, command, 1 + len(raw) // COMMAND_BYTES, outbox)
         return True
 
-    async def _parse_large(
-        self, raw: bytes, outbox: Outbox
-    ) -> tuple[member_pb2.SessionRequest, Sequence[member_pb2.Beat]]:
-        """Returns the request and its renewals. Excess heartbeats are handled here and not queued
-        again, because a parsed message can take twenty times its size."""
+    async def _handle(
+        self, raw: bytes, outbox: Outbox, *, queue_excess: bool
+    ) -> member_pb2.SessionRequest | None:
+        """Handles a message with heartbeats. Returns any other message."""
+        clock, share = self._admission.clock, self._admission.excess
+        started_s = clock.engine_s()
         request = parse(member_pb2.SessionRequest, raw)
-        beats = self._beats_of(request)
-        if self._renewals.admit(beats):
-            return request, beats
-        await self._beat(beats, outbox)
-        return request, ()
-
-    @staticmethod
-    def _beats_of(request: member_pb2.SessionRequest) -> Sequence[member_pb2.Beat]:
-        beats = request.beats.beats
-        if len(beats) > SESSIONS_MAX:
+        if not request.HasField("beats"):
+            return request
+        if (count := len(request.beats.beats)) > SESSIONS_MAX:
             raise TooMuch(
-                f"{len(beats)} heartbeats in one message; at most {SESSIONS_MAX}",
-                limit=SESSIONS_MAX,
+                f"{count} heartbeats in one message; at most {SESSIONS_MAX}", limit=SESSIONS_MAX
             )
-        return beats[:]  # A list is faster to iterate.
+        renewals, excess = self._renewals.split(request.beats.beats[:])
+        await self._beat(renewals, outbox)
+        if excess is not None and queue_excess:
+            # Charged to the stream, so that it delays no other stream of the same identity.
+            spent_s = clock.engine_s() - started_s
+            await share.run(id(outbox), self._beat(excess, outbox), wait_s=None)
+            share.charge(id(outbox), spent_s)
+        elif excess:
+            await self._beat(excess, outbox)
+        return None
 
     async def _start_command(
         self, client: Hashable, request: member_pb2.SessionRequest, units: int, outbox: Outbox
     ) -> None:
         """Runs an open, release or close in a task, so that the heartbeats behind it do not wait.
         The stream is read no further while its client has too many pending."""
-        if not request.HasField("open"):  # A bad open fails alone, and the stream continues.
+        opens = request.HasField("open")
+        if not opens:  # A bad open fails alone, and the stream continues.
             validate_request(request)
         if not request.WhichOneof("kind"):
             raise InvalidArgument(
                 "a session request without open, beats, released or close; is the client newer "
                 "than this node?"
             )
-        pending, under_way = self._admission.member_commands, self._streams[outbox]
-        await pending.acquire(client, units)
-        # Releases and closes have a queue of their own: a handover must not wait behind opens.
-        queue = (client, request.HasField("open"))
-        work = self._admission.commands.run(queue, self._command(request, outbox), wait_s=None)
+        # Releases and closes have a queue of their own, so that a handover does not wait behind
+        # opens. An open that follows one on its stream joins that queue, to keep their order.
+        tasks, pending = self._streams[outbox], self._admission.member_commands
+        urgent = not opens or bool(tasks.urgent)
+        await pending.acquire((client, opens), units)
+        command = self._command(request, outbox)
+        work = self._admission.commands.run((client, urgent), command, wait_s=None)
         task = asyncio.create_task(work)
-        under_way.add(task)
-        task.add_done_callback(under_way.discard)
-        task.add_done_callback(lambda _: pending.release(client, units))
+        task.add_done_callback(lambda _: pending.release((client, opens), units))
+        for group in (tasks.all,) if opens else (tasks.all, tasks.urgent):
+            group.add(task)
+            task.add_done_callback(group.discard)
 
     async def _command(self, request: member_pb2.SessionRequest, outbox: Outbox) -> None:
         if request.HasField("open"):

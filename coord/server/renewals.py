@@ -15,8 +15,10 @@ from coord.ports import Clock
 
 RENEWALS_PER_LEASE: Final = 12
 """Four times what members send by default."""
-EXTRA_ITEMS: Final = 8
-"""A message may have this many more other items (heartbeats, taken slots) than renewals."""
+EXTRA_BEATS: Final = 8
+"""Other heartbeats in a message are excess if they outnumber its renewals by more than this."""
+TAKEN_PER_BEAT: Final = 128
+"""So many taken slots count as one other heartbeat. The SDK sends at most 1,000 at a time."""
 
 
 class Renewals:
@@ -27,21 +29,24 @@ class Renewals:
         self._interval_max_s = heartbeat_ms / 2000 if heartbeat_ms else float("inf")
         self._due_s: dict[Handle, float] = {}
 
-    def admit(self, beats: Sequence[member_pb2.Beat]) -> bool:
-        """Whether a message consists mainly of renewals. Records the renewals that it finds."""
+    def split(
+        self, beats: Sequence[member_pb2.Beat]
+    ) -> tuple[Sequence[member_pb2.Beat], Sequence[member_pb2.Beat] | None]:
+        """Returns the heartbeats to handle at once, and the excess ones. The latter is None if the
+        message costs no more than its renewals justify. Records the renewals that it finds."""
         state, now_s = self._coordinator.state, self._clock.engine_s()
         if len(self._due_s) > 2 * len(state.sessions) + 1000:
             self._due_s = {key: at_s for key, at_s in self._due_s.items() if key in state.sessions}
-        renewals = others = 0
+        renewals, others, taken = [], [], 0
         for beat in beats:
             handle = state.handles.get(SessionId(beat.session_id))
             if handle is not None and self._due_s.get(handle, now_s) <= now_s:
                 interval_s = state.sessions[handle].ttl_ms / (1000 * RENEWALS_PER_LEASE)
                 self._due_s[handle] = now_s + min(interval_s, self._interval_max_s)
-                renewals += 1
+                renewals.append(beat)
             else:
-                others += 1
-            others += len(beat.taken)
-            if others > renewals + EXTRA_ITEMS:
-                return False
-        return renewals > 0
+                others.append(beat)
+            taken += len(beat.taken)
+        if renewals and len(others) + taken // TAKEN_PER_BEAT <= len(renewals) + EXTRA_BEATS:
+            return beats, None
+        return renewals, others

@@ -13,6 +13,8 @@ import random
 import sys
 import time
 from collections import Counter, defaultdict
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import uvloop
@@ -25,6 +27,7 @@ OUTSTANDING_MAX = 5000
 """Calls that are due while so many are unanswered are skipped, and do not count as offered. It is
 above the rate times the timeout, or a node could slow the reader down by queueing its calls."""
 BATCH_S = 0.01
+NICE = 10
 
 
 def build_requests(group: str) -> dict[str, Any]:
@@ -75,5 +78,15 @@ async def main(per_s: float, seconds: float, groups: int) -> None:
     print(json.dumps({"codes": codes, "cpu_ms": 1000 * (time.process_time() - cpu_s)}), flush=True)
 
 
+def lower_priority() -> None:
+    """This process must load the node, not take the members' CPU. While it is late the node works
+    through seconds of queued calls, and it catches up afterwards."""
+    os.nice(NICE)
+    if os.getsid(0) == os.getpid():
+        with suppress(OSError):  # Linux schedules each session as a group, with its own value.
+            Path("/proc/self/autogroup").write_text(str(NICE))
+
+
 if __name__ == "__main__":
+    lower_priority()
     uvloop.run(main(float(sys.argv[1]), float(sys.argv[2]), int(sys.argv[3])))

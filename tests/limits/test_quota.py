@@ -32,3 +32,13 @@ async def test_waiters_are_served_in_order_and_cancelled_ones_hold_nothing():
     quota.release("a", 2)
     quota.take("a")
     quota.take("a")
+
+
+async def test_a_waiter_continues_when_another_client_frees_the_total():
+    quota = Quota("bytes", per_client=5, total=5)
+    quota.take("a", 1)
+    quota.take("b", 4)
+    waiter = asyncio.create_task(quota.acquire("a"))
+    await asyncio.sleep(0)
+    quota.release("b", 4)
+    await asyncio.wait_for(waiter, 10)

@@ -121,3 +121,11 @@ def test_a_suspended_process_does_not_block_the_share_for_long():
     assert share.try_call("a", lambda: True) is None
     clock.now_s += scheduler.PAUSE_MAX_S + 0.01
     assert share.try_call("a", lambda: True)
+
+
+async def test_a_clients_work_starts_in_the_order_of_arrival():
+    clock, order = Clock(), []
+    share = LoopShare(clock, 0.5)
+    work = [share.run("a", spend(clock, 0.004, order, number)) for number in range(40)]
+    await drive(clock, [asyncio.create_task(one) for one in work])
+    assert order == list(range(40))

@@ -155,3 +155,58 @@ async def test_malformed_and_refused_calls_write_one_line_and_no_traceback(servi
         assert [(one.message, one.exc_info) for one in caplog.records] == [
             ("request refused: over a limit", None)
         ]
+
+
+async def test_a_large_message_of_renewals_is_not_queued(clock, admission, serving):
+    async with serving() as world:
+        world.node.create("payments")
+        service = world.connect()
+        clock.ms += 1000
+        sessions = [(await service.join("payments", f"m{n}")).session_id for n in range(60)]
+        for share in (admission.commands, admission.excess):
+            share.charge("somebody", 10)
+        await service.beat(*sessions, detail="x" * 200)
+        assert (await service.read("acks")).acks
+
+
+async def test_an_open_does_not_overtake_the_close_before_it(clock, admission, serving, eventually):
+    async with serving() as world:
+        world.node.create("payments")
+        service = world.connect()
+        session = (await service.join("payments", "a")).session_id
+        client = next(key for key in admission.commands._clients if key[1] is False)[0]
+        admission.commands.charge((client, True), 0.1)
+        await service.send(close=member_pb2.Close(session_id=session))
+        await service.send(open=member_pb2.Open(group="payments", member="a", request_id="again"))
+        await eventually(lambda: admission.commands._queued == 2)
+        clock.ms += 1000
+        await service.read("closed")
+        assert (await service.read("opened")).session_id != session
+
+
+async def test_a_change_that_is_still_queued_when_the_node_stops_is_not_executed(
+    clock, admission, serving, eventually
+):
+    async with serving() as world:
+        world.node.create("payments")
+        admission.commands.charge("somebody", 0.03)
+        pause = world.admin.Pause(admin_pb2.PauseRequest(group="payments"))
+        await eventually(lambda: admission.commands._queued)
+        stopping = asyncio.create_task(world.server.stop(10))
+        await asyncio.sleep(0)
+        clock.ms += 1000
+        assert await code(pause) is grpc.StatusCode.UNAVAILABLE
+        assert world.node.state.groups["payments"].pause is None
+        await stopping
+
+
+async def test_an_error_right_after_a_streams_first_reply_is_delivered(serving):
+    async with serving() as world:
+        world.node.create("payments")
+        session = (await world.connect().join("payments", "a")).session_id
+        good = member_pb2.Beats(beats=[member_pb2.Beat(session_id=session, sequence=1)])
+        messages = [member_pb2.SessionRequest(beats=good), member_pb2.SessionRequest()]
+        for _ in range(50):
+            call = world.members.Session(messages, timeout=10)
+            with pytest.raises(grpc.aio.AioRpcError, match="INVALID_ARGUMENT"):
+                [response async for response in call]

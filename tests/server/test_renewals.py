@@ -26,7 +26,7 @@ def test_heartbeats_at_the_expected_rate_are_renewals(node, configured_ms, inter
     renewals = Renewals(node, node.clock, configured_ms)
     beats = [join(node, f"m{number}") for number in range(100)]
     for _ in range(20):
-        assert renewals.admit(beats)
+        assert renewals.split(beats) == (beats, None)
         node.clock.ms += interval_ms
 
 
@@ -34,10 +34,18 @@ def test_repeated_unknown_and_padded_heartbeats_are_not(node):
     renewals = Renewals(node, node.clock)
     first, second, third = (join(node, name) for name in "abc")
     unknown = member_pb2.Beat(session_id=bytes(16), sequence=1)
-    assert renewals.admit([first])
-    assert not renewals.admit([first])
-    assert not renewals.admit([])
-    assert not renewals.admit([unknown])
-    assert not renewals.admit([second, *[unknown] * 100])
-    third.taken.extend([member_pb2.SlotTerm()] * 100)
-    assert not renewals.admit([third])
+    assert renewals.split([first]) == ([first], None)
+    assert renewals.split([first]) == ([], [first])
+    assert renewals.split([]) == ([], [])
+    assert renewals.split([*[unknown] * 100, second]) == ([second], [unknown] * 100)
+    third.taken.extend([member_pb2.SlotTerm()] * 4000)
+    assert renewals.split([third]) == ([third], [])
+
+
+def test_a_new_owner_of_many_slots_and_a_few_ended_sessions_cost_a_stream_nothing(node):
+    renewals = Renewals(node, node.clock)
+    owner = join(node, "owner")
+    owner.taken.extend([member_pb2.SlotTerm()] * 1000)
+    assert renewals.split([owner]) == ([owner], None)
+    beats = [member_pb2.Beat(session_id=bytes(16))] * 20 + [join(node, f"m{n}") for n in range(20)]
+    assert renewals.split(beats) == (beats, None)
