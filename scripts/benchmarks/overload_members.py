@@ -31,6 +31,7 @@ GROUP_SIZE = 4
 """So a quarter of the members are primaries."""
 JOINING_PER_S = 200
 REPORT_S = 0.1
+RECONNECT_GRACE_S = 1.0
 SESSION = "/coord.api.v1.MemberService/Session"
 
 
@@ -300,6 +301,8 @@ async def main(count: int, connections: int) -> None:
     def reconnect_all() -> None:
         for member in members:
             member.reconnect()
+        # This one process does the handshakes of all members. That time is no node's silence.
+        shared.answered_s = [time.monotonic() + RECONNECT_GRACE_S] * len(shared.endpoints)
         shared.disconnect()  # Before the new streams start, in the next iteration of the loop.
 
     loop.add_signal_handler(signal.SIGUSR1, reconnect_all)
