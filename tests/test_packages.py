@@ -61,7 +61,12 @@ def test_the_sdist_has_what_it_takes_to_build_and_deploy(built: Path) -> None:
     [sdist] = built.glob("*.tar.gz")
     with tarfile.open(sdist) as archive:
         names = {name.partition("/")[2] for name in archive.getnames()}
-    assert {"pyproject.toml", "LICENSE", "coord/core/machine.py", "deploy/setup-debian"} <= names
+    assert {
+        "pyproject.toml",
+        "LICENSE",
+        "coord/core/fsm/machine.py",
+        "deploy/setup-debian",
+    } <= names
     assert not any(name.startswith((".venv", "tests", "data")) for name in names)
 
 

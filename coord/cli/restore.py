@@ -15,8 +15,8 @@ from coord.cli.failures import FAILED
 from coord.cli.options import Settings, Verb
 from coord.cli.render import WARN, paint, span_ms, wrapped
 from coord.config import Config, load
+from coord.core.fsm.restore import epoch_at, restored
 from coord.core.ids import LogIndex
-from coord.core.restoring import epoch_at, restored
 from coord.core.state import State
 from coord.errors import ConfigError, StorageError
 from coord.system import SystemChance, SystemClock, SystemDisk

@@ -21,8 +21,8 @@ from coord.config.schema import (
     Timing,
 )
 from coord.config.timing import certify, told
+from coord.core.fsm.admin import LEASE_MIN_MS, problems
 from coord.core.ids import GroupName, NodeName
-from coord.core.operators import LEASE_MIN_MS, problems
 from coord.core.state import GroupSpec
 from coord.errors import ConfigError, Finding
 

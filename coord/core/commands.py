@@ -7,7 +7,6 @@ Time stamps and random numbers come WITH a command: applying it reads no clock a
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from coord.core.agenda import Appointment
 from coord.core.ids import (
     GroupName,
     Handle,
@@ -18,6 +17,7 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.nodes import Roster
+from coord.core.schedule import Appointment
 from coord.core.state import Cause, Group, GroupSpec, Lineage, Opening, Settings, Verdict
 
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from coord.core.commands import Progress
 from coord.core.ids import NOBODY, GroupName, Handle
+from coord.core.planning.ranking import UNHEARD, Report
 from coord.core.state import GRANT_RULES_LEVEL, State
-from coord.core.succession import UNHEARD, Report
 
 
 class OwnerProgress:

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from coord.core.agenda import Appointment
 from coord.core.ids import (
     NOBODY,
     GroupName,
@@ -22,6 +21,7 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.nodes import Roster
+from coord.core.schedule import Appointment
 from coord.core.spec import Failback as Failback
 from coord.core.spec import FailoverMode as FailoverMode
 from coord.core.spec import GroupSpec as GroupSpec

@@ -12,10 +12,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
 from coord.core.commands import Renew, Taken
+from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.ids import Handle, LogIndex, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
-from coord.core.operators import SLOTS_MAX
-from coord.core.succession import UNHEARD, Report
+from coord.core.planning.ranking import UNHEARD, Report
 from coord.errors import InvalidArgument, TooMuch
 from coord.store.v1 import peer_pb2
 from coord.wire.api import NUMBER_MAX

@@ -15,9 +15,9 @@ from coord.core.commands import Command
 from coord.core.events import Event
 from coord.core.ids import Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
 from coord.core.nodes import Roster
+from coord.core.planning.ranking import Probe, Report
+from coord.core.planning.view import View
 from coord.core.state import Outcome, State
-from coord.core.succession import Probe, Report
-from coord.core.view import View
 from coord.engine.port import Engine, EngineStatus, Image, RaftRole
 from coord.errors import CoordError, NotLeader, Unavailable
 from coord.node.alarm import Alarm

@@ -5,8 +5,8 @@ Only the leader has the members' reports. It sends its conclusion with each node
 """
 
 from coord.core.ids import Handle
+from coord.core.planning.ranking import UNHEARD, why_unfit
 from coord.core.state import State
-from coord.core.succession import UNHEARD, why_unfit
 from coord.engine.port import RaftRole
 from coord.node.judge import Judge
 from coord.store.v1 import peer_pb2

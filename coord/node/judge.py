@@ -12,6 +12,7 @@ from enum import IntEnum
 
 from coord.core.commands import Barrier, Command, Found, RaiseLevel, Renew, Taken, Transfer
 from coord.core.events import Ended, Event, GroupChanged, Moved, NodesChanged, Opened, Passed
+from coord.core.fsm.transfers import split
 from coord.core.ids import (
     GroupName,
     Handle,
@@ -25,12 +26,11 @@ from coord.core.ids import (
 )
 from coord.core.leases import LeaseClock
 from coord.core.nodes import FEATURE_LEVEL
-from coord.core.planner import Planner
+from coord.core.planning.planner import Planner
+from coord.core.planning.ranking import UNHEARD, Probe, Report, why_unfit
+from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
 from coord.core.state import Group, Settings, State
-from coord.core.succession import UNHEARD, Probe, Report, why_unfit
-from coord.core.transfers import split
-from coord.core.view import View
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node.batch import Pool, report_of, window_ms

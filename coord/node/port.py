@@ -12,9 +12,9 @@ from coord.core.commands import Command
 from coord.core.events import Event
 from coord.core.ids import GroupName, Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
 from coord.core.nodes import Roster
+from coord.core.planning.ranking import Probe
+from coord.core.planning.ranking import Report as Report
 from coord.core.state import Outcome, Session, State
-from coord.core.succession import Probe
-from coord.core.succession import Report as Report
 from coord.engine.port import EngineStatus
 from coord.store.v1 import peer_pb2
 

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from math import ceil
 
 from coord.core.events import Answered, Ended, Event, Opened, Passed, Renewed
+from coord.core.fsm.machine import apply, seal
 from coord.core.ids import LogIndex, MonoMs, NodeName, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
-from coord.core.machine import apply, seal
+from coord.core.planning.ranking import Report
 from coord.core.state import Group, Outcome, Settings, State
-from coord.core.succession import Report
 from coord.engine.port import Engine, Entry, Image, Ready
 from coord.errors import (
     BrokenInvariant,

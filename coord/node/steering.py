@@ -4,13 +4,13 @@ effect."""
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 
-from coord.core import wishes
 from coord.core.commands import AskRelease, Command, Transfer
 from coord.core.events import Event
-from coord.core.explain import about_member, explain
 from coord.core.ids import GroupName, LogIndex, SlotIndex
+from coord.core.planning import requests as wishes
+from coord.core.planning.explain import about_member, explain
+from coord.core.planning.view import View
 from coord.core.state import Outcome, State
-from coord.core.view import View
 from coord.node.handover import moved
 from coord.node.port import Explanation
 

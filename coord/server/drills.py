@@ -10,8 +10,8 @@ from coord.api.v1 import admin_pb2
 from coord.core.commands import Note
 from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex, WallMs
+from coord.core.planning.ranking import HEALTHY
 from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
-from coord.core.succession import HEALTHY
 from coord.errors import (
     Conflict,
     CoordError,

@@ -10,9 +10,9 @@ import logging
 from functools import partial
 from typing import Final
 
-from coord.core.agenda import LATE_MS, Act, Appointment, due_at_ms, next_due_ms
 from coord.core.commands import KeepAppointment
 from coord.core.ids import LogIndex, WallMs
+from coord.core.schedule import LATE_MS, Act, Appointment, due_at_ms, next_due_ms
 from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock

@@ -13,8 +13,8 @@ from typing import Final
 
 from coord.core.events import Event, GroupChanged
 from coord.core.ids import GroupName, Handle
+from coord.core.planning.ranking import Probe
 from coord.core.state import Session
-from coord.core.succession import Probe
 from coord.node.port import Coordinator
 from coord.server.probes import look_at
 

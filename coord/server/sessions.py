@@ -7,6 +7,7 @@ from typing import Final
 
 from coord.api.v1 import member_pb2
 from coord.core.commands import Ending, Open, Release, SetHeirs, Transfer
+from coord.core.fsm.transfers import SESSIONS_MAX
 from coord.core.ids import (
     NOBODY,
     GroupName,
@@ -17,7 +18,6 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.state import LINEAGE_LEVEL, Cause, Group, Lineage, Opening, Session
-from coord.core.transfers import SESSIONS_MAX
 from coord.errors import (
     Conflict,
     InvalidArgument,

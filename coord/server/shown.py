@@ -6,8 +6,8 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.ids import Handle
+from coord.core.planning.ranking import UNHEARD, Candidate, objection_to, why_unfit
 from coord.core.state import Group, State
-from coord.core.succession import UNHEARD, Candidate, objection_to, why_unfit
 from coord.node.port import MemberFacts
 from coord.wire.api import departed_told, length, member_told
 from coord.wire.replication import encode_replication

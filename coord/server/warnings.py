@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord.api.v1 import types_pb2
-from coord.core.choice import FAILOVERS, recent_failovers
 from coord.core.ids import NOBODY
+from coord.core.planning.assignment import FAILOVERS, recent_failovers
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
 from coord.server.drills import drills_noted
 from coord.wire.api import milliseconds

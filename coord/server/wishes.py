@@ -7,8 +7,8 @@ would refuse.
 from typing import Any, Protocol
 
 from coord.core.commands import Command
+from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex, WallMs
-from coord.core.machine import apply
 from coord.core.state import State
 from coord.errors import named
 from coord.node.port import Coordinator

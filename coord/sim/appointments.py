@@ -3,9 +3,9 @@
 A leader that does not know yet that it is none any more looks at what is due like its successor.
 """
 
-from coord.core.agenda import Appointment
 from coord.core.commands import DropAppointment, KeepAppointment, PutAppointment
 from coord.core.ids import WallMs
+from coord.core.schedule import Appointment
 from coord.core.state import Outcome
 from coord.errors import CoordError
 from coord.sim.nodes import SimNode

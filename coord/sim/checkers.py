@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from coord.core import invariants
-from coord.core.agenda import Appointment
 from coord.core.events import Answered, Ended, Event, Moved, Opened, Renewed, SlotsChanged
 from coord.core.ids import GroupName, SessionId, SlotIndex
+from coord.core.schedule import Appointment
 from coord.core.state import Cause, Outcome, State
 from coord.engine.guard import entry_at
 from coord.engine.port import Entry

@@ -7,9 +7,9 @@ so these cannot be judged from the log. Nothing here calls the planner's eligibi
 from collections.abc import Iterator
 
 from coord.core.commands import AskRelease, Command, Grant, Transfer
+from coord.core.planning.ranking import FAILED, HEALTHY, UNHEARD
+from coord.core.planning.view import View
 from coord.core.state import Cause, Failback, FailoverMode, Group, Session, Slot
-from coord.core.succession import FAILED, HEALTHY, UNHEARD
-from coord.core.view import View
 
 AUTOMATIC = (Cause.UNHEALTHY, Cause.FAILBACK, Cause.REBALANCED)
 FAILURES = (Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY)

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from coord.core.succession import Report
+from coord.core.planning.ranking import Report
 from coord.sim.damages import DAMAGES
 from coord.sim.host_faults import HOST_FAULTS
 from coord.sim.kernel import TOKEN

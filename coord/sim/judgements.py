@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterable, Iterator
 
 from coord.core.commands import AskRelease, Command, Transfer
 from coord.core.events import Event
-from coord.core.planner import Decision, Planner
+from coord.core.fsm.transfers import eligible
+from coord.core.planning.planner import Decision, Planner
+from coord.core.planning.ranking import FAILED, UNHEARD
+from coord.core.planning.view import View
 from coord.core.state import Cause, FailoverMode, Group
-from coord.core.succession import FAILED, UNHEARD
-from coord.core.transfers import eligible
-from coord.core.view import View
 from coord.sim.decision_checks import check_decision
 from coord.sim.wait_checks import WaitChecker
 

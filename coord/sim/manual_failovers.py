@@ -3,8 +3,8 @@
 from contextlib import suppress
 
 from coord.core.ids import SlotIndex
+from coord.core.planning.requests import failover
 from coord.core.state import FailoverMode, Group
-from coord.core.wishes import failover
 from coord.errors import Rejected
 from coord.sim.trouble import Trouble
 

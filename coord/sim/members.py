@@ -8,7 +8,7 @@ from coord.client.aio import Member
 from coord.client.records import Tenure
 from coord.client.session import Authority, LeaseKeeper
 from coord.core.ids import GroupName, MemberId
-from coord.core.succession import Report
+from coord.core.planning.ranking import Report
 from coord.errors import CoordError
 from coord.sim.chance import SimChance
 from coord.sim.kernel import SimKernel

@@ -9,7 +9,6 @@ from dataclasses import replace
 from itertools import count
 from typing import Any
 
-from coord.core import machine, moves, operators, planner, succession, transfers, working
 from coord.core.commands import (
     AskRelease,
     DeleteGroup,
@@ -18,7 +17,12 @@ from coord.core.commands import (
     RemoveMember,
     Transfer,
 )
+from coord.core.fsm import admin as operators
+from coord.core.fsm import machine, transfers
+from coord.core.fsm import transaction as working
 from coord.core.ids import NOBODY
+from coord.core.planning import moves, planner
+from coord.core.planning import ranking as succession
 from coord.core.state import Cause, Group, State
 from coord.engine import identity
 from coord.node import replica

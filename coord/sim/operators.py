@@ -13,8 +13,8 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.ids import GroupName, MemberId, SlotIndex
+from coord.core.planning.requests import failover, switchover
 from coord.core.state import Outcome
-from coord.core.wishes import failover, switchover
 from coord.errors import CoordError, OutcomeUnknown, Rejected
 from coord.node.judge import Phase
 from coord.sim.appointments import operator_makes_an_appointment

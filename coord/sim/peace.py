@@ -2,8 +2,8 @@
 
 from coord.agent.supervisor import LONGEST_DELAY_MS
 from coord.client.driver import RESUME_PATIENCE_MS
+from coord.core.planning.ranking import Report
 from coord.core.state import FailoverMode
-from coord.core.succession import Report
 from coord.sim.members import SimMember
 from coord.sim.nodes import SYNC_MS, SimNode
 from coord.sim.papers import SPARE

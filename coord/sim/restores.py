@@ -6,8 +6,8 @@ primary live on, until their leases end.
 
 from dataclasses import replace
 
+from coord.core.fsm.restore import restored
 from coord.core.nodes import Roster
-from coord.core.restoring import restored
 from coord.core.state import State
 from coord.engine.seeding import seed
 from coord.sim.echoes import Echoes

@@ -15,8 +15,8 @@ from collections.abc import Callable
 
 from coord.core.commands import DeleteGroup, PutGroup, RemoveMember
 from coord.core.ids import GroupName, MemberId, NodeName, SlotIndex
+from coord.core.planning.requests import switchover
 from coord.core.state import GroupSpec, Settings, State
-from coord.core.wishes import switchover
 from coord.engine.segments import PREFIX
 from coord.engine.settings import EngineSettings
 from coord.sim.disk import MemoryDisk

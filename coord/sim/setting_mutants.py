@@ -4,11 +4,15 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from coord.core import choice, moves, planner, restoring, succession, transfers
+from coord.core.fsm import restore as restoring
+from coord.core.fsm import transfers
 from coord.core.ids import GroupName
+from coord.core.planning import assignment as choice
+from coord.core.planning import moves, planner
+from coord.core.planning import ranking as succession
+from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
 from coord.core.state import Failback, FailoverMode, Group, GroupSpec, Session, State
-from coord.core.view import View
 from coord.sim.mutant import Mutant
 from coord.sim.options import GroupPlan
 from coord.sim.patches import Patches

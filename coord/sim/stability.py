@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from coord.core.succession import DEGRADED, FAILED, HEALTHY
+from coord.core.planning.ranking import DEGRADED, FAILED, HEALTHY
 from coord.sim.chance import SimChance
 from coord.sim.trouble import Trouble
 from coord.sim.workload import Workload

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 
 from coord.core.commands import AskRelease, Command
 from coord.core.events import Event, Moved, Opened
+from coord.core.planning.view import View
 from coord.core.state import Cause
-from coord.core.view import View
 
 COOLDOWN_MS = 2_000
 """The least time between two demotions of a primary that got its slot back after the first."""

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from coord.core.commands import SetHeirs
 from coord.core.ids import MemberId, SlotIndex, Term
+from coord.core.planning.ranking import DEGRADED, HEALTHY
 from coord.core.state import GRANT_RULES_LEVEL
-from coord.core.succession import DEGRADED, HEALTHY
 from coord.sim.chance import SimChance
 from coord.sim.members import SimMember
 from coord.sim.options import GroupPlan

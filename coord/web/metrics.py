@@ -23,10 +23,10 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from coord.core.events import Event, Moved, Renewed, TakenOver
+from coord.core.fsm.transfers import eligible
 from coord.core.ids import GroupName
 from coord.core.replication import Replication, SyncMode
 from coord.core.state import Cause, Group, Transition
-from coord.core.transfers import eligible
 from coord.engine.port import RaftRole
 from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr

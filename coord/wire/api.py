@@ -12,7 +12,6 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from coord.api.v1 import admin_pb2, member_pb2, types_pb2
-from coord.core.delays import delays
 from coord.core.ids import (
     NAME,
     NAME_RULE,
@@ -22,6 +21,7 @@ from coord.core.ids import (
     SessionId,
     WallMs,
 )
+from coord.core.slo import delays
 from coord.core.state import (
     Audit,
     Cause,

@@ -5,10 +5,10 @@ from functools import lru_cache
 from typing import Final
 
 from coord.api.v1 import types_pb2
-from coord.core.agenda import APPOINTMENTS_MAX, Act, Appointment, due_at_ms
-from coord.core.hours import DAY_MS, STEPS_MAX
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
+from coord.core.schedule import APPOINTMENTS_MAX, Act, Appointment, due_at_ms
 from coord.core.state import State
+from coord.core.time_windows import DAY_MS, STEPS_MAX
 from coord.errors import InvalidArgument
 from coord.wire.api import LONGEST_MS, check_text, length, milliseconds, moment
 

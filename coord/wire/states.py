@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from coord.core.agenda import Appointment
 from coord.core.history import restored
 from coord.core.ids import GroupName, LogIndex
 from coord.core.nodes import Roster
+from coord.core.schedule import Appointment
 from coord.core.state import (
     Audit,
     Group,

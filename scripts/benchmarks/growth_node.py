@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any
 
 from coord.core.commands import Ending, Grant, Open, PutGroup, Transfer
+from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, LogIndex, MemberId, NodeName, SessionId, SlotIndex
-from coord.core.machine import apply
 from coord.core.nodes import Roster
+from coord.core.planning.ranking import UNHEARD
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
-from coord.core.succession import UNHEARD
 from coord.daemon.collector import loading, spare_pauses
 from coord.engine.settings import EngineSettings
 from coord.engine.syncobj import SyncObjEngine

@@ -6,12 +6,12 @@ import time
 
 from coord.core.commands import Command, Found, Open, PutGroup, Renew
 from coord.core.events import Ended, Opened, Renewed
+from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId, SessionId
 from coord.core.leases import LeaseClock
-from coord.core.machine import apply
-from coord.core.planner import Decision, Planner
+from coord.core.planning.planner import Decision, Planner
+from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Settings, State
-from coord.core.view import View
 from coord.daemon.collector import spare_pauses
 
 GROUPS, MEMBERS = 1_000, 5

@@ -6,7 +6,7 @@ import coord
 from coord.api.v1 import member_pb2
 from coord.client.actions import Promote, SendBeat, SendReleased
 from coord.client.session import UNCONFIRMED_MAX, LeaseKeeper
-from coord.core.operators import SLOTS_MAX
+from coord.core.fsm.admin import SLOTS_MAX
 from tests.client.cluster import Cluster
 
 MESSAGE_MAX = 256 << 10

@@ -7,6 +7,7 @@ import pytest
 from coord.core import invariants
 from coord.core.commands import Command, Found, Open, PutGroup, Release, Renew, Transfer
 from coord.core.events import Answered, Ended, Event, Opened, Renewed
+from coord.core.fsm.machine import apply, seal
 from coord.core.ids import (
     GroupName,
     Handle,
@@ -18,11 +19,10 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.leases import LeaseClock
-from coord.core.machine import apply, seal
-from coord.core.planner import Planner
+from coord.core.planning.planner import Planner
+from coord.core.planning.ranking import Probe, Report
+from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Outcome, Session, Settings, State
-from coord.core.succession import Probe, Report
-from coord.core.view import View
 
 
 class Rules:

@@ -4,7 +4,7 @@ from collections import Counter
 
 from coord.core.commands import AskedRelease, AskRelease, PutGroup, SetDrain, Transfer
 from coord.core.ids import MemberId, SlotIndex
-from coord.core.moves import MOVES_AT_ONCE
+from coord.core.planning.moves import MOVES_AT_ONCE
 from coord.core.state import Cause, GroupSpec
 
 

@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-from coord.core.agenda import APPOINTMENTS_MAX, Act, Appointment, due_at_ms, next_due_ms
 from coord.core.commands import (
     DeleteGroup,
     DropAppointment,
@@ -10,6 +9,7 @@ from coord.core.commands import (
     Note,
     PutAppointment,
 )
+from coord.core.schedule import APPOINTMENTS_MAX, Act, Appointment, due_at_ms, next_due_ms
 from coord.core.state import DRILLS_KEPT
 
 DAY_MS = 86_400_000

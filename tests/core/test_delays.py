@@ -1,7 +1,7 @@
 """How long failovers took, and how many kept the promise."""
 
-from coord.core.delays import delays
 from coord.core.ids import GroupName, LogIndex, MemberId
+from coord.core.slo import delays
 from coord.core.state import Cause, Move, Transition
 
 

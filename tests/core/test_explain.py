@@ -3,10 +3,10 @@
 import pytest
 
 from coord.core.commands import Renew, Taken
-from coord.core.explain import about_member, explain
 from coord.core.ids import SlotIndex, Term
+from coord.core.planning.explain import about_member, explain
+from coord.core.planning.ranking import Probe
 from coord.core.state import Failback, FailoverMode
-from coord.core.succession import Probe
 from coord.errors import InvalidArgument, NotFound
 
 

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from coord.core.hours import first_moment, hours
+from coord.core.time_windows import first_moment, hours
 
 THURSDAY = "2026-12-17T10:00"
 

@@ -22,8 +22,8 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Ended, Passed, Renewed, TakenOver
+from coord.core.fsm.machine import apply
 from coord.core.ids import NOBODY, GroupName, Handle, LogIndex, MemberId, SessionId, SlotIndex, Term
-from coord.core.machine import apply
 from coord.core.state import DEPARTED_KEPT, REQUESTS_KEPT, Cause, Group, GroupSpec, Settings, State
 
 
@@ -366,7 +366,7 @@ def test_equal_logs_give_equal_states_and_digests(pair):
     replayed = State()
     for index, command in enumerate(pair.log, start=1):
         events = apply(replayed, LogIndex(index), command)
-        from coord.core.machine import seal
+        from coord.core.fsm.machine import seal
 
         seal(replayed, repr(command).encode(), events)
     assert replayed == pair.state

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.core.ids import Handle, SlotIndex
-from coord.core.placement import Seat, shares, spread, surplus
+from coord.core.planning.placement import Seat, shares, spread, surplus
 
 seats_of = st.lists(st.tuples(st.integers(1, 300), st.integers(0, 40)), min_size=1, max_size=8).map(
     lambda items: [Seat(Handle(i + 1), w, c) for i, (w, c) in enumerate(items)]

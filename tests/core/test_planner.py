@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.core import wishes
 from coord.core.commands import AskRelease, Ending, RemoveMember, SetDrain, SetPause, Transfer
-from coord.core.explain import explain
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
-from coord.core.planner import GROUPS_AT_ONCE
+from coord.core.planning import requests as wishes
+from coord.core.planning.explain import explain
+from coord.core.planning.planner import GROUPS_AT_ONCE
 from coord.core.state import Cause, Failback, FailoverMode, ZonePreference
 from coord.errors import Conflict, InvalidArgument, NotFound
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core import wishes
+from coord.core.planning import requests as wishes
 from coord.core.replication import Replication, ReplicationState
 from coord.core.state import Failback
 from coord.errors import Conflict

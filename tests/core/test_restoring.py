@@ -1,15 +1,16 @@
-"""coord.core.restoring: a new cluster takes over everything but authority."""
+"""coord.core.fsm.restore: a new cluster takes over everything but authority."""
 
 from dataclasses import replace
 
 import pytest
 
-from coord.core import invariants, wishes
+from coord.core import invariants
 from coord.core.audit import broken_at
 from coord.core.commands import Grant, Note, SetPause, Transfer
-from coord.core.explain import explain
+from coord.core.fsm.restore import EPOCH_MAX, EPOCH_START_MS, epoch_at, restored
 from coord.core.ids import NOBODY, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
-from coord.core.restoring import EPOCH_MAX, EPOCH_START_MS, epoch_at, restored
+from coord.core.planning import requests as wishes
+from coord.core.planning.explain import explain
 from coord.core.state import Cause, State
 from coord.errors import Conflict
 from coord.wire.states import encode_state

@@ -2,7 +2,7 @@
 
 from coord.core.commands import Release, Renew, SetDrain, Taken, Transfer
 from coord.core.ids import GroupName, MemberId, SlotIndex, Term
-from coord.core.turns import PATIENCE_MS
+from coord.core.planning.drain_order import PATIENCE_MS
 
 GROUPS = ("g1", "g2", "g3")
 

@@ -10,8 +10,8 @@ from coord.core import invariants
 from coord.core.commands import Command, Open, PutGroup
 from coord.core.events import Answered, Event, Renewed
 from coord.core.ids import GroupName, Handle, MemberId, NodeName, SessionId
+from coord.core.planning.ranking import UNHEARD, Report
 from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
-from coord.core.succession import UNHEARD, Report
 from coord.engine.port import Image
 from coord.engine.settings import EngineSettings
 from coord.engine.syncobj import SyncObjEngine

@@ -2,7 +2,7 @@
 
 from coord.api.v1.member_pb2 import Beat
 from coord.core.ids import Handle, LogIndex
-from coord.core.succession import FAILED, HEALTHY, Report
+from coord.core.planning.ranking import FAILED, HEALTHY, Report
 from coord.node.batch import REMINDERS_AT_ONCE, Gathering
 from coord.server.beats import report_of
 

@@ -7,7 +7,6 @@ from itertools import count
 
 import pytest
 
-from coord.core import wishes
 from coord.core.commands import (
     DeleteGroup,
     Ending,
@@ -22,10 +21,11 @@ from coord.core.commands import (
     SetPause,
     Transfer,
 )
-from coord.core.explain import explain
-from coord.core.operators import SLOTS_MAX
+from coord.core.fsm.admin import SLOTS_MAX
+from coord.core.planning import requests as wishes
+from coord.core.planning.explain import explain
+from coord.core.planning.ranking import DEGRADED, FAILED, Report
 from coord.core.state import Cause, Failback, FailoverMode, GroupSpec, Opening, ZonePreference
-from coord.core.succession import DEGRADED, FAILED, Report
 from coord.errors import Conflict
 from tests.node.conftest import Replicas
 
@@ -546,7 +546,9 @@ def test_explaining_a_large_group_does_not_plan_every_slot(replicas, monkeypatch
     s.releases = False
     s.join("c", capacity=250)
     planned = []
-    monkeypatch.setattr("coord.core.choice.Grant", lambda **g: planned.append(g) or Grant(**g))
+    monkeypatch.setattr(
+        "coord.core.planning.assignment.Grant", lambda **g: planned.append(g) or Grant(**g)
+    )
     account = explain(s.view, "g", "lose a")
     assert account.successor == "c"
     assert any(line.startswith("450 of its slots would have no owner") for line in account.summary)

@@ -5,8 +5,8 @@ import pytest
 from coord.core.commands import Ending, Note, PutGroup, Transfer
 from coord.core.events import Passed, Renewed
 from coord.core.ids import SessionId
+from coord.core.planning.ranking import Report
 from coord.core.state import Cause, GroupSpec
-from coord.core.succession import Report
 from coord.errors import ConfigError, TooMuch
 from coord.node import batch, errands
 from coord.node import replica as replica_module

@@ -7,8 +7,8 @@ import pytest
 
 from coord.core.commands import Open, PutGroup
 from coord.core.events import Opened
+from coord.core.planning.ranking import UNHEARD
 from coord.core.state import GroupSpec, Opening
-from coord.core.succession import UNHEARD
 from coord.errors import InvalidArgument
 from coord.node.batch import Gathering
 from coord.node.waiters import Waiters

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from coord.core.fsm.machine import apply, seal
 from coord.core.ids import LogIndex
-from coord.core.machine import apply, seal
 from coord.engine.journal import Journal
 from coord.engine.snapshot import SnapshotStore
 from coord.engine.syncobj import COMMAND

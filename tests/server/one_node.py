@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from typing import Any
 
-from coord.core import explain, wishes
 from coord.core.commands import Barrier, Command, PutGroup, Renew, Taken, Transfer
 from coord.core.events import (
     Answered,
@@ -22,15 +21,17 @@ from coord.core.events import (
     Renewed,
     SlotsChanged,
 )
+from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, Handle, LogIndex, NodeName, SessionId, SlotIndex, WallMs
 from coord.core.leases import LeaseClock
-from coord.core.machine import apply
 from coord.core.nodes import Roster, founders
-from coord.core.planner import Planner
+from coord.core.planning import explain
+from coord.core.planning import requests as wishes
+from coord.core.planning.planner import Planner
+from coord.core.planning.ranking import Probe
+from coord.core.planning.ranking import Report as Told
+from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Outcome, Settings, State
-from coord.core.succession import Probe
-from coord.core.succession import Report as Told
-from coord.core.view import View
 from coord.engine.port import EngineStatus, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, named
 from coord.node.batch import TAKEN_MAX

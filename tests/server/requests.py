@@ -12,8 +12,8 @@ from google.protobuf import message_factory
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config.access import Access, Role, token_digest
-from coord.core.agenda import Appointment
 from coord.core.commands import Open, PutAppointment
+from coord.core.schedule import Appointment
 from coord.core.state import LINEAGE_LEVEL, Opening
 from coord.server.access import Doorkeeper
 from tests.server.one_node import OneNode

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from coord.core import wishes
 from coord.core.commands import Open, Release, SetDrain, Transfer
+from coord.core.planning import requests as wishes
 from coord.core.state import Opening
 from coord.errors import CoordError
 from coord.node.handover import moved

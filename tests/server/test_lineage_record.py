@@ -13,8 +13,8 @@ from coord.agent.drivers.lineage_tracker import REFRESH_MS, LineageTracker
 from coord.agent.drivers.sync_state import SyncState
 from coord.api.v1 import admin_pb2, member_pb2
 from coord.core.commands import RaiseLevel
-from coord.core.restoring import restored
-from coord.core.succession import FAILED, Report
+from coord.core.fsm.restore import restored
+from coord.core.planning.ranking import FAILED, Report
 from coord.errors import Conflict
 from coord.system import SystemClock
 from tests.server.willing import join, refusal

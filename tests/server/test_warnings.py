@@ -7,8 +7,8 @@ import pytest
 from coord.api.v1 import types_pb2
 from coord.core.commands import Note, Open, SetPause
 from coord.core.ids import GroupName, MemberId, SessionId
+from coord.core.planning.ranking import Report
 from coord.core.state import FailoverMode, Opening
-from coord.core.succession import Report
 from coord.server.shown import members_told
 from coord.server.warnings import cluster_warnings, group_warnings
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.wishes import switchover
+from coord.core.planning.requests import switchover
 from coord.sim.agents import SETUPS
 from coord.sim.options import Options
 from coord.sim.simulation import Simulation

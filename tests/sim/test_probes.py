@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from coord.core.planning.ranking import Probe
+from coord.core.planning.view import View
 from coord.core.state import State
-from coord.core.succession import Probe
-from coord.core.view import View
 from coord.node.judge import Judge
 from coord.sim.chance import SimChance
 from coord.sim.simulation import Simulation

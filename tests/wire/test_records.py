@@ -8,7 +8,8 @@ from typing import Any, get_args, get_origin, get_type_hints
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
-from coord.core import agenda, commands, spec, state
+from coord.core import commands, spec, state
+from coord.core import schedule as agenda
 from coord.wire.records import message_of
 
 RECORDS = [

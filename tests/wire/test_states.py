@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.core.agenda import Appointment
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId, SessionId, SlotIndex, Term, WallMs
+from coord.core.schedule import Appointment
 from coord.core.state import (
     Audit,
     Cause,

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, WallMs
 from coord.core.leases import LeaseClock
+from coord.core.planning.ranking import UNHEARD, Candidate, Probe, Report
 from coord.core.state import Group, Session, State
-from coord.core.succession import UNHEARD, Candidate, Probe, Report
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,8 +16,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from coord.core import moves
-from coord.core.choice import ORDERED, Choice, choose, must_hold, paused
 from coord.core.commands import Command, Ending, EndQuiet, Reasoning, SetPause, Transfer
 from coord.core.events import (
     Ended,
@@ -30,10 +28,12 @@ from coord.core.events import (
     TakenOver,
 )
 from coord.core.ids import NOBODY, GroupName, Handle, LogIndex, MonoMs, SlotIndex
-from coord.core.releases import Releases
+from coord.core.planning import moves
+from coord.core.planning.assignment import ORDERED, Choice, choose, must_hold, paused
+from coord.core.planning.drain_order import Turns
+from coord.core.planning.releases import Releases
+from coord.core.planning.view import View
 from coord.core.state import Cause, Group
-from coord.core.turns import Turns
-from coord.core.view import View
 
 RETRY_MS = 500
 """A decision that was neither applied nor refused by then is made again."""

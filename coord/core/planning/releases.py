@@ -4,8 +4,8 @@ from collections.abc import Iterable, Sequence
 
 from coord.core.commands import Command, Refuse
 from coord.core.ids import NOBODY, GroupName, Handle, MonoMs, SlotIndex
+from coord.core.planning.view import View
 from coord.core.state import Group, Slot
-from coord.core.view import View
 
 FORGET_ABOVE = 1_000
 """So many requests are remembered before it is looked which of them still stand."""

@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from coord.core.commands import Grant
+from coord.core.fsm.restore import restore_objection
+from coord.core.fsm.transfers import at_capacity, loads
 from coord.core.ids import NOBODY, Handle, SlotIndex, WallMs
-from coord.core.placement import Seat, spread
-from coord.core.restoring import restore_objection
+from coord.core.planning.placement import Seat, spread
+from coord.core.planning.ranking import Candidate, Ranking, objection_to, rank
+from coord.core.planning.view import View
 from coord.core.state import Cause, FailoverMode, Group, Session, Slot, State, Verdict
-from coord.core.succession import Candidate, Ranking, objection_to, rank
-from coord.core.transfers import at_capacity, loads
-from coord.core.view import View
 
 FULL = "all fit members are at their capacity"
 FAILOVERS = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY})

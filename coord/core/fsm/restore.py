@@ -18,12 +18,12 @@ It presumes that the lost cluster is stopped, or it would go on granting.
 from dataclasses import replace
 
 from coord.core.commands import EndQuiet
+from coord.core.fsm.transaction import Working
 from coord.core.ids import NOBODY, TERM_COUNTER_BITS, LogIndex, WallMs
 from coord.core.leases import judge_wait_ms
 from coord.core.nodes import Roster
+from coord.core.planning.view import View
 from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, State
-from coord.core.view import View
-from coord.core.working import Working
 
 EPOCH_START_MS = 1_735_689_600_000
 """2025-01-01, UTC."""

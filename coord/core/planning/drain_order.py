@@ -5,7 +5,7 @@ group begins when the last one's new owner has taken over.
 """
 
 from coord.core.ids import GroupName, LogIndex, MonoMs
-from coord.core.view import View
+from coord.core.planning.view import View
 
 PATIENCE_MS = 3_000
 """A new owner that has not said by then that it took over may be one that never says so."""

@@ -22,7 +22,6 @@ from dataclasses import replace
 from itertools import repeat
 from typing import Any, TypeVar
 
-from coord.core import operators, restoring, transfers
 from coord.core.commands import (
     AskRelease,
     Barrier,
@@ -47,10 +46,13 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
+from coord.core.fsm import admin as operators
+from coord.core.fsm import restore as restoring
+from coord.core.fsm import transfers
+from coord.core.fsm.transaction import Working, rejected
 from coord.core.ids import Handle, LogIndex
 from coord.core.progress import record_progress
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
-from coord.core.working import Working, rejected
 
 C = TypeVar("C")
 

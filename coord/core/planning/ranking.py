@@ -9,10 +9,10 @@ transition and shown everywhere as they are.
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from coord.core.fsm.transfers import replicated_objection
 from coord.core.ids import MemberId
 from coord.core.replication import Replication, ReplicationState
 from coord.core.state import Group, GroupSpec, Session, State, Verdict, ZonePreference
-from coord.core.transfers import replicated_objection
 
 HEALTHY, DEGRADED, FAILED = 0, 1, 2
 

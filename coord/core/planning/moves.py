@@ -8,15 +8,15 @@ Except for a removal, an owner is asked only if another member would be granted 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from coord.core.choice import choose, paused, rank_for, why_not
 from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
+from coord.core.fsm.transfers import closed_place, eligible
 from coord.core.ids import NOBODY, Handle, MemberId, MonoMs, SlotIndex, Term
-from coord.core.placement import Seat, spread, surplus
+from coord.core.planning.assignment import choose, paused, rank_for, why_not
+from coord.core.planning.drain_order import AGAIN_MS, Turns
+from coord.core.planning.placement import Seat, spread, surplus
+from coord.core.planning.ranking import HEALTHY, UNHEARD, Candidate, rank, why_unfit
+from coord.core.planning.view import View
 from coord.core.state import Cause, Failback, FailoverMode, Group
-from coord.core.succession import HEALTHY, UNHEARD, Candidate, rank, why_unfit
-from coord.core.transfers import closed_place, eligible
-from coord.core.turns import AGAIN_MS, Turns
-from coord.core.view import View
 
 MOVES_AT_ONCE = 100
 """Slots of a group that live members are asked for in one round. Each is work that somebody has to

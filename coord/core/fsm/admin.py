@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from coord.core import agenda
+from coord.core import schedule as agenda
 from coord.core.commands import (
     DeleteGroup,
     DropAppointment,
@@ -17,6 +17,7 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.events import NodesChanged
+from coord.core.fsm.transaction import Working, rejected
 from coord.core.ids import NOBODY, GroupName, WallMs
 from coord.core.spec import PROBES
 from coord.core.state import (
@@ -29,7 +30,6 @@ from coord.core.state import (
     Settings,
     Slot,
 )
-from coord.core.working import Working, rejected
 
 GROUPS_MAX = 10_000
 SLOTS_MAX = 20_000

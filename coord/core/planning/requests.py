@@ -3,14 +3,14 @@ what stands against it, or returns the command that does it."""
 
 from dataclasses import replace
 
-from coord.core.choice import choose, must_hold, rank_for
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
+from coord.core.fsm.transfers import loads, replicated_objection
 from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex
+from coord.core.planning.assignment import choose, must_hold, rank_for
+from coord.core.planning.ranking import FAILED, UNHEARD, why_unfit
+from coord.core.planning.view import View
 from coord.core.replication import ReplicationState
 from coord.core.state import LINEAGE_LEVEL, Cause, Group, Session, Slot
-from coord.core.succession import FAILED, UNHEARD, why_unfit
-from coord.core.transfers import loads, replicated_objection
-from coord.core.view import View
 from coord.errors import Conflict, NotFound
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning, SetHeirs, Transfer
 from coord.core.events import ReleaseAsked
+from coord.core.fsm.transaction import Working, rejected
 from coord.core.ids import NOBODY, GroupName, Handle, SlotIndex, Term
 from coord.core.state import (
     GRANT_RULES_LEVEL,
@@ -17,7 +18,6 @@ from coord.core.state import (
     Session,
     State,
 )
-from coord.core.working import Working, rejected
 
 SESSIONS_MAX = 200_000
 """Live sessions in one cluster: at 1 KB each the state stays in memory and snapshots in seconds."""

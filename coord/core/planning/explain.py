@@ -2,11 +2,22 @@
 
 from dataclasses import dataclass, field
 
-from coord.core.choice import FULL, Choice, choose, must_hold, paused, rank_for, why_not
-from coord.core.delays import delays
+from coord.core.fsm.restore import restore_objection
 from coord.core.ids import NOBODY, GroupName, Handle, MemberId, SlotIndex
 from coord.core.leases import judge_wait_ms
-from coord.core.restoring import restore_objection
+from coord.core.planning.assignment import (
+    FULL,
+    Choice,
+    choose,
+    must_hold,
+    paused,
+    rank_for,
+    why_not,
+)
+from coord.core.planning.ranking import Ranking, why_unfit
+from coord.core.planning.requests import group_named, losses_by
+from coord.core.planning.view import View
+from coord.core.slo import delays
 from coord.core.state import (
     Cause,
     Failback,
@@ -15,9 +26,6 @@ from coord.core.state import (
     Slot,
     Verdict,
 )
-from coord.core.succession import Ranking, why_unfit
-from coord.core.view import View
-from coord.core.wishes import group_named, losses_by
 from coord.errors import InvalidArgument, NotFound
 
 SLOTS_TRIED = 100

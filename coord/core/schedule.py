@@ -8,8 +8,8 @@ drill is begun by an entry that only one leader can win; so a change of leader k
 from dataclasses import dataclass
 from enum import IntEnum
 
-from coord.core.hours import STEPS_MAX, Hours, first_moment, hours
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
+from coord.core.time_windows import STEPS_MAX, Hours, first_moment, hours
 
 APPOINTMENTS_MAX = 2_000
 """In one cluster: a drill and a switchover for each of a thousand groups."""
