@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config import parse
-from coord.engine.link import GREETING_BYTES, Link
+from coord.engine.transport.connection import GREETING_BYTES, Link
 from coord.errors import ConfigError
 from coord.server.serve import start_server
 from coord.store.v1 import peer_pb2

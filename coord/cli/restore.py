@@ -107,7 +107,7 @@ def begun(config: Config, state: State, epoch: int | None) -> State:
 
 def write(config: Config, node: str, index: LogIndex, stored: bytes) -> None:
     # Only here: it loads the engine, which no other command needs.
-    from coord.engine.seeding import seed
+    from coord.engine.bootstrap import seed
 
     directory = config.data_dir(node)
     disk = SystemDisk(directory)

@@ -304,7 +304,7 @@ class EndQuiet:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetNodes:
     """The cluster's nodes are these from now on. The engine lets it into the log only if it may
-    follow the list before, and goes by it from that moment: see `coord.engine.electorate`."""
+    follow the list before, and goes by it from that moment: see `coord.engine.raft.membership`."""
 
     request_id: str
     roster: Roster

@@ -27,7 +27,7 @@ from hashlib import sha256
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Node, Roster
 from coord.core.state import State
-from coord.engine.seeding import origin
+from coord.engine.bootstrap import origin
 from coord.errors import StorageError
 from coord.ports import Disk
 from coord.store.v1 import peer_pb2

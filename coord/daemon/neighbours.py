@@ -12,7 +12,7 @@ from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node, Roster
 from coord.core.state import State
 from coord.daemon.admission import Admission
-from coord.engine.peers import PeerLinks
+from coord.engine.transport.peers import PeerLinks
 from coord.node.founding import check_level
 from coord.server.access import Doorkeeper
 from coord.store.v1 import peer_pb2

@@ -20,10 +20,10 @@ from coord.daemon.neighbours import Neighbours
 from coord.daemon.papers import Papers
 from coord.daemon.quarantine import check_quarantine, quarantine
 from coord.daemon.telemetry import open_spans
-from coord.engine.identity import open_identity
-from coord.engine.peers import PeerLinks
+from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.syncobj import SyncObjEngine
+from coord.engine.storage.identity import open_identity
+from coord.engine.transport.peers import PeerLinks
 from coord.errors import StorageError
 from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.node.coordinator import Coordinator

@@ -14,8 +14,8 @@ from coord.core.events import Answered, Ended, Event, Moved, Opened, Renewed, Sl
 from coord.core.ids import GroupName, SessionId, SlotIndex
 from coord.core.schedule import Appointment
 from coord.core.state import Cause, Outcome, State
-from coord.engine.guard import entry_at
 from coord.engine.port import Entry
+from coord.engine.raft.validation import entry_at
 from coord.sim.depositions import Depositions
 from coord.sim.grant_checks import GrantChecker
 from coord.sim.members import SimMember

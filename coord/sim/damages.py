@@ -10,10 +10,10 @@ leader first, and is thrown away if there is none.
 
 from coord.core.nodes import Node
 from coord.core.state import State
-from coord.engine.guard import LogEntry
-from coord.engine.journal import Journal
-from coord.engine.segments import PREFIX
-from coord.engine.snapshot import Snapshot, SnapshotStore
+from coord.engine.raft.validation import LogEntry
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.segments import PREFIX
+from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
 from coord.sim.disk import MemoryDisk
 from coord.sim.newcomers import candidate, is_whole, look_after, replace_node

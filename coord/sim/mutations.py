@@ -24,7 +24,7 @@ from coord.core.ids import NOBODY
 from coord.core.planning import moves, planner
 from coord.core.planning import ranking as succession
 from coord.core.state import Cause, Group, State
-from coord.engine import identity
+from coord.engine.storage import identity
 from coord.node import replica
 from coord.sim import node_mutations, papers, restores
 from coord.sim.patches import Patches

@@ -9,7 +9,7 @@ from coord.core.events import GroupChanged
 from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
 from coord.engine.port import Leadership
-from coord.engine.stepper import Stepper
+from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.batch import Gathering
 from coord.node.errands import Errands, no_majority

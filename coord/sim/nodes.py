@@ -8,9 +8,9 @@ from coord.core.events import Answered, Event, Passed
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Roster
 from coord.core.state import Group, Outcome, Slot
-from coord.engine.journal import Journal
 from coord.engine.port import Image, Ready
-from coord.engine.syncobj import SyncObjEngine
+from coord.engine.raft.syncobj import SyncObjEngine
+from coord.engine.storage.journal import Journal
 from coord.errors import CoordError, StorageError
 from coord.node.effects import Capture
 from coord.node.waiters import Waiters

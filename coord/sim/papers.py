@@ -6,7 +6,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node, Roster
 from coord.core.state import State
 from coord.daemon.admission import Admission
-from coord.engine.identity import Identity, open_identity
+from coord.engine.storage.identity import Identity, open_identity
 from coord.errors import StorageError
 from coord.ports import Chance, Disk
 from coord.store.v1 import peer_pb2

@@ -12,14 +12,16 @@ from typing import Any
 
 from coord.core.ids import NodeName
 from coord.daemon.admission import Admission
-from coord.engine import guard, journal, segments, snapshot, stepper
-from coord.engine.electorate import Electorate
-from coord.engine.guard import Fitting
-from coord.engine.journal import Journal
-from coord.engine.prevote import Elections, Rounds
-from coord.engine.replicator import Replicator
-from coord.engine.segments import Frame
-from coord.engine.syncobj import SyncObj
+from coord.engine.raft import stepper
+from coord.engine.raft import validation as guard
+from coord.engine.raft.election import Elections, Rounds
+from coord.engine.raft.membership import Electorate
+from coord.engine.raft.replication import Replicator
+from coord.engine.raft.syncobj import SyncObj
+from coord.engine.raft.validation import Fitting
+from coord.engine.storage import journal, segments, snapshot
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.segments import Frame
 from coord.sim.disk import MemoryDisk
 from coord.sim.mutant import Mutant
 from coord.sim.patches import Patches

@@ -9,7 +9,7 @@ from dataclasses import replace
 from coord.core.fsm.restore import restored
 from coord.core.nodes import Roster
 from coord.core.state import State
-from coord.engine.seeding import seed
+from coord.engine.bootstrap import seed
 from coord.sim.echoes import Echoes
 from coord.sim.nodes import SimNode
 from coord.sim.papers import SPARE, Papers

@@ -17,8 +17,8 @@ from coord.core.commands import DeleteGroup, PutGroup, RemoveMember
 from coord.core.ids import GroupName, MemberId, NodeName, SlotIndex
 from coord.core.planning.requests import switchover
 from coord.core.state import GroupSpec, Settings, State
-from coord.engine.segments import PREFIX
 from coord.engine.settings import EngineSettings
+from coord.engine.storage.segments import PREFIX
 from coord.sim.disk import MemoryDisk
 from coord.sim.members import SimMember
 from coord.sim.newcomers import replace_node

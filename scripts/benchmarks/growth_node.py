@@ -21,8 +21,8 @@ from coord.core.nodes import Roster
 from coord.core.planning.ranking import UNHEARD
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
 from coord.daemon.collector import loading, spare_pauses
+from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.syncobj import SyncObjEngine
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.store.v1 import peer_pb2

@@ -9,8 +9,8 @@ from coord.core.commands import SetNodes
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
 from coord.engine.port import EngineStatus, Image, RaftRole, Ready
+from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.syncobj import SyncObjEngine
 from coord.errors import Conflict, Unavailable
 from coord.sim.chance import SimChance
 from coord.sim.disk import MemoryDisk, PowerLoss

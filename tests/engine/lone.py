@@ -4,8 +4,8 @@ from typing import Any
 
 from coord.core.ids import NodeName
 from coord.engine.port import RaftRole, Ready
+from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.syncobj import SyncObjEngine
 from coord.sim.chance import SimChance
 from coord.sim.disk import MemoryDisk
 from coord.store.v1 import peer_pb2

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.engine.backoff import MEMORY_S
 from coord.engine.port import RaftRole
+from coord.engine.raft.backoff import MEMORY_S
 from tests.engine.cluster import Cluster
 
 SEEDS = range(5)

@@ -6,11 +6,11 @@ import pytest
 
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
-from coord.engine.electorate import Electorate
 from coord.engine.port import RaftRole
-from coord.engine.prevote import Elections
+from coord.engine.raft.election import Elections
+from coord.engine.raft.membership import Electorate
+from coord.engine.raft.syncobj import SyncObj
 from coord.engine.settings import EngineSettings
-from coord.engine.syncobj import SyncObj
 from coord.errors import Conflict, CoordError, Unavailable
 from tests.engine.cluster import Cluster
 from tests.engine.safeguards import needs, nothing

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.engine.guard import (
+from coord.engine.raft.validation import (
     Fitting,
     LogEntry,
     Unfitting,
@@ -12,8 +12,8 @@ from coord.engine.guard import (
     next_to_try,
     reconcile,
 )
-from coord.engine.journal import Journal
-from coord.engine.snapshot import Snapshot
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import Append

@@ -4,8 +4,8 @@ from contextlib import suppress
 import pytest
 
 from coord.core.ids import NodeName
-from coord.engine.identity import Identity, open_identity
-from coord.engine.journal import Journal
+from coord.engine.storage.identity import Identity, open_identity
+from coord.engine.storage.journal import Journal
 from coord.errors import StorageError
 from coord.sim.disk import MemoryDisk, PowerLoss
 

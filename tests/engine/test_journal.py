@@ -3,8 +3,8 @@ from contextlib import suppress
 
 import pytest
 
-from coord.engine import journal as journal_module
-from coord.engine.journal import Entry, Journal
+from coord.engine.storage import journal as journal_module
+from coord.engine.storage.journal import Entry, Journal
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.disk import MemoryDisk, PowerLoss
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.engine import peers
-from coord.engine.link import FRAME_BYTES, UNSENT_BYTES
+from coord.engine.transport import peers
+from coord.engine.transport.connection import FRAME_BYTES, UNSENT_BYTES
 from coord.store.v1.peer_pb2 import Envelope, Hello
 from tests.engine.linked import (
     N1,

@@ -9,8 +9,8 @@ import uvloop
 
 from coord.config.certs import create_authority
 from coord.core.ids import NodeName
-from coord.engine import peers
-from coord.engine.peers import split_address
+from coord.engine.transport import peers
+from coord.engine.transport.peers import split_address
 from coord.store.v1.peer_pb2 import Append, Envelope, Hello, Raft, Refusal
 from tests.engine.linked import N1, N2, Node, book, call_in, framed, hung_up, running, until
 from tests.engine.lone import Lone

@@ -16,9 +16,9 @@ import uvloop
 
 from coord.config.certs import create_authority, issue
 from coord.core.ids import NodeName
-from coord.engine import peers
-from coord.engine.link import Link
-from coord.engine.peers import INBOUND_MAX, split_address
+from coord.engine.transport import peers
+from coord.engine.transport.connection import Link
+from coord.engine.transport.peers import INBOUND_MAX, split_address
 from coord.errors import ConfigError
 from coord.store.v1.peer_pb2 import Envelope, Hello
 from tests.engine.linked import (

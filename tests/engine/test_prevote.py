@@ -2,7 +2,7 @@
 
 from coord.core.ids import NodeName
 from coord.engine.port import RaftRole
-from coord.engine.prevote import Elections, Rounds
+from coord.engine.raft.election import Elections, Rounds
 from coord.store.v1.peer_pb2 import Append, TimeoutNow, VoteReply, VoteRequest
 from tests.engine.cluster import Cluster
 from tests.engine.lone import Lone

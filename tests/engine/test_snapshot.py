@@ -3,7 +3,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.engine.snapshot import NAME, Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import NAME, Snapshot, SnapshotStore
 from coord.errors import StorageError
 from coord.sim.disk import MemoryDisk, PowerLoss
 

@@ -3,9 +3,9 @@
 import pytest
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine import stepper
 from coord.engine.port import Image, RaftRole
-from coord.engine.progress import UNANSWERED_BYTES
+from coord.engine.raft import stepper
+from coord.engine.raft.progress import UNANSWERED_BYTES
 from coord.engine.settings import EngineSettings
 from coord.errors import BrokenInvariant, ConfigError, StorageError, TooMuch
 from coord.store.v1.peer_pb2 import AppendReply

@@ -1,12 +1,12 @@
 """Who leads: D2, D9, D12, D17 of the engine's chapter, each with its safeguard and without."""
 
 from coord.core.ids import NodeName
-from coord.engine.backoff import Backoff
-from coord.engine.journal import Journal
 from coord.engine.port import RaftRole
-from coord.engine.prevote import Elections
-from coord.engine.replicator import Replicator
-from coord.engine.syncobj import SyncObj
+from coord.engine.raft.backoff import Backoff
+from coord.engine.raft.election import Elections
+from coord.engine.raft.replication import Replicator
+from coord.engine.raft.syncobj import SyncObj
+from coord.engine.storage.journal import Journal
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster
 from tests.engine.lone import Lone

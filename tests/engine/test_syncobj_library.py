@@ -11,12 +11,12 @@ from pysyncobj import syncobj as library
 from pysyncobj.node import Node
 
 from coord.core.ids import NodeName
-from coord.engine import stepper, syncobj, tested
-from coord.engine.journal import Journal
-from coord.engine.replicator import Replicator
+from coord.engine.raft import stepper, syncobj, tested
+from coord.engine.raft.replication import Replicator
+from coord.engine.raft.stepper import Stepper
+from coord.engine.raft.syncobj import SyncObj
 from coord.engine.settings import EngineSettings
-from coord.engine.stepper import Stepper
-from coord.engine.syncobj import SyncObj
+from coord.engine.storage.journal import Journal
 from coord.errors import BrokenInvariant, StorageError, TooMuch
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster

@@ -8,17 +8,19 @@ from typing import Any
 import pytest
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine import guard, stepper, transfer
-from coord.engine.guard import Fitting, Log
-from coord.engine.journal import Journal
 from coord.engine.port import Image, RaftRole
-from coord.engine.progress import Progress
-from coord.engine.replicator import Replicator
+from coord.engine.raft import snapshot_transfer as transfer
+from coord.engine.raft import stepper
+from coord.engine.raft import validation as guard
+from coord.engine.raft.progress import Progress
+from coord.engine.raft.replication import Replicator
+from coord.engine.raft.snapshot_transfer import Offer, Sending
+from coord.engine.raft.stepper import Stepper
+from coord.engine.raft.syncobj import SyncObj
+from coord.engine.raft.validation import Fitting, Log
 from coord.engine.settings import EngineSettings
-from coord.engine.snapshot import Snapshot
-from coord.engine.stepper import Stepper
-from coord.engine.syncobj import SyncObj
-from coord.engine.transfer import Offer, Sending
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.snapshot import Snapshot
 from coord.errors import StorageError
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster

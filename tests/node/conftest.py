@@ -13,8 +13,8 @@ from coord.core.ids import GroupName, Handle, MemberId, NodeName, SessionId
 from coord.core.planning.ranking import UNHEARD, Report
 from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
 from coord.engine.port import Image
+from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.syncobj import SyncObjEngine
 from coord.node.effects import Effects
 from coord.node.replica import Replica
 from coord.sim.disk import MemoryDisk

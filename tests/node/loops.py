@@ -9,8 +9,8 @@ import grpc
 from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
 from coord.core.nodes import FEATURE_LEVEL, founders
 from coord.core.state import Group, Settings, Slot
+from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.syncobj import SyncObjEngine
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.server.serve import start_server

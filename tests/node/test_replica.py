@@ -269,8 +269,8 @@ def test_a_node_of_another_cluster_or_drift_refuses_to_start(replicas):
 
 
 def make_engine(replicas, node):
+    from coord.engine.raft.syncobj import SyncObjEngine
     from coord.engine.settings import EngineSettings
-    from coord.engine.syncobj import SyncObjEngine
 
     return SyncObjEngine(
         name=node.name,

@@ -12,23 +12,23 @@ from typing import TYPE_CHECKING, Any
 
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine import guard
-from coord.engine.backoff import Backoff
-from coord.engine.electorate import UNKNOWN, Electorate
 from coord.engine.port import EngineStatus, Image, PeerStatus, RaftRole, Ready
-from coord.engine.prevote import Elections
-from coord.engine.progress import Progress
+from coord.engine.raft import validation as guard
+from coord.engine.raft.backoff import Backoff
+from coord.engine.raft.election import Elections
+from coord.engine.raft.membership import UNKNOWN, Electorate
+from coord.engine.raft.progress import Progress
+from coord.engine.raft.snapshot_transfer import Offer, Receiving, Sending
 from coord.engine.settings import EngineSettings
-from coord.engine.snapshot import Snapshot
-from coord.engine.transfer import Offer, Receiving, Sending
+from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, CoordError
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import roster_in
 
 if TYPE_CHECKING:
-    from coord.engine.journal import Journal
-    from coord.engine.syncobj import SyncObj
+    from coord.engine.raft.syncobj import SyncObj
+    from coord.engine.storage.journal import Journal
 
 
 ANSWERS = ("append_reply", "vote_reply")

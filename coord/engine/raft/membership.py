@@ -27,7 +27,7 @@ from collections.abc import Mapping, Sequence
 
 from coord.core.ids import NodeName
 from coord.core.nodes import NodeRole, Roster, founders, objection
-from coord.engine.guard import LogEntry
+from coord.engine.raft.validation import LogEntry
 from coord.errors import Conflict, CoordError, Unavailable
 from coord.wire.commands import roster_in
 

@@ -9,7 +9,7 @@ import zlib
 from dataclasses import dataclass, replace
 from hashlib import sha256
 
-from coord.engine.snapshot import Snapshot
+from coord.engine.storage.snapshot import Snapshot
 from coord.store.v1 import peer_pb2
 
 CHUNK_BYTES = 1 << 20

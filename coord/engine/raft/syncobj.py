@@ -16,14 +16,14 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine import tested
-from coord.engine.guard import Fitting, LogEntry
-from coord.engine.journal import Journal
 from coord.engine.port import Entry, RaftRole
-from coord.engine.replicator import Replicator
+from coord.engine.raft import tested
+from coord.engine.raft.replication import Replicator
+from coord.engine.raft.stepper import Stepper, running
+from coord.engine.raft.validation import Fitting, LogEntry
 from coord.engine.settings import EngineSettings
-from coord.engine.snapshot import Snapshot
-from coord.engine.stepper import Stepper, running
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant
 from coord.ports import Chance, Clock, Disk
 

@@ -8,11 +8,11 @@ takes the long way (`replicator.receive`).
 from typing import TYPE_CHECKING
 
 from coord.core.ids import NodeName
-from coord.engine import guard
+from coord.engine.raft import validation as guard
 from coord.store.v1 import peer_pb2
 
 if TYPE_CHECKING:
-    from coord.engine.replicator import Replicator
+    from coord.engine.raft.replication import Replicator
 
 
 def hear(

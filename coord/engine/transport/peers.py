@@ -19,7 +19,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from google.protobuf.message import DecodeError
 
 from coord.core.ids import NodeName
-from coord.engine.link import Link
+from coord.engine.transport.connection import Link
 from coord.errors import ConfigError
 from coord.limits.listener import Connection, Listener
 from coord.limits.logs import RateLimitedLog

@@ -16,7 +16,7 @@ wrote in which order. Why no separate file for term and vote: two files can disa
 
 from typing import overload
 
-from coord.engine.segments import (
+from coord.engine.storage.segments import (
     AT,
     ENTRY,
     IS_CONTINUED,

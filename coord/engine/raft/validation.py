@@ -7,8 +7,8 @@ D-numbers are those of the package's docstring.
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
-from coord.engine.journal import Journal
-from coord.engine.snapshot import Snapshot
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, StorageError
 from coord.store.v1 import peer_pb2
 

@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from coord.engine.transfer import Sending
+from coord.engine.raft.snapshot_transfer import Sending
 
 UNANSWERED_BYTES = 8 << 20
 """Entries on their way to one follower: enough for 10 Gbit/s over 6 ms, and little enough that the

@@ -8,10 +8,10 @@ what it began with, and new nodes compare that before they take part.
 from hashlib import sha256
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.guard import begin_at
-from coord.engine.identity import Identity, write_identity
-from coord.engine.journal import Journal
-from coord.engine.snapshot import Snapshot, SnapshotStore
+from coord.engine.raft.validation import begin_at
+from coord.engine.storage.identity import Identity, write_identity
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
 from coord.ports import Chance, Disk
 

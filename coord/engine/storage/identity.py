@@ -14,9 +14,9 @@ from dataclasses import asdict, dataclass
 from hashlib import sha256
 
 from coord.core.ids import NodeName
-from coord.engine.journal import Journal
-from coord.engine.segments import PREFIX
-from coord.engine.snapshot import NAME as SNAPSHOT
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.segments import PREFIX
+from coord.engine.storage.snapshot import NAME as SNAPSHOT
 from coord.errors import StorageError
 from coord.ports import Chance, Disk
 

@@ -25,16 +25,16 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from coord.core.ids import NodeName
-from coord.engine.backoff import Backoff
-from coord.engine.electorate import Electorate
-from coord.engine.journal import Journal
 from coord.engine.port import majority
+from coord.engine.raft.backoff import Backoff
+from coord.engine.raft.membership import Electorate
 from coord.engine.settings import EngineSettings
+from coord.engine.storage.journal import Journal
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 
 if TYPE_CHECKING:
-    from coord.engine.syncobj import SyncObj
+    from coord.engine.raft.syncobj import SyncObj
 
 
 class Rounds:

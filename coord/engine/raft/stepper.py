@@ -12,22 +12,22 @@ from typing import TYPE_CHECKING
 
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine import smalltalk
-from coord.engine.electorate import Electorate
-from coord.engine.guard import LogEntry, entry_at, reconcile
-from coord.engine.journal import Journal
 from coord.engine.port import EngineStatus, Image, Leadership, Ready
-from coord.engine.replicator import Replicator
+from coord.engine.raft import smalltalk
+from coord.engine.raft.membership import Electorate
+from coord.engine.raft.replication import Replicator
+from coord.engine.raft.snapshot_transfer import Offer
+from coord.engine.raft.validation import LogEntry, entry_at, reconcile
 from coord.engine.settings import EngineSettings
-from coord.engine.snapshot import Snapshot, SnapshotStore
-from coord.engine.transfer import Offer
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import BrokenInvariant, TooMuch
 from coord.ports import Clock, Disk
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import roster_in
 
 if TYPE_CHECKING:
-    from coord.engine.syncobj import SyncObj
+    from coord.engine.raft.syncobj import SyncObj
 
 PROPOSALS = 10_000
 """Noted for one step. A step takes a few milliseconds, so more than this is a node that hangs."""
