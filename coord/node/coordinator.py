@@ -21,15 +21,15 @@ from coord.core.state import Outcome, State
 from coord.engine.port import Engine, EngineStatus, Image, RaftRole
 from coord.errors import CoordError, NotLeader, Unavailable
 from coord.node.alarm import Alarm
-from coord.node.calls import Calls, Handler
 from coord.node.effects import Capture, Effects
-from coord.node.errands import no_majority, outcome_unknown
 from coord.node.fitness import Fitness
-from coord.node.judge import Phase
+from coord.node.forwarding import Calls, Handler
+from coord.node.leader import Phase
+from coord.node.pending import no_majority, outcome_unknown
 from coord.node.port import Header, MemberFacts, MemberStream
 from coord.node.replica import CHECKPOINT_TOKEN, Replica
-from coord.node.reports import Reports, described
 from coord.node.state_check import StateCheck
+from coord.node.status import Reports, described
 from coord.node.steering import Steering
 from coord.node.taken import check_taken
 from coord.node.waiters import Waiters

@@ -8,7 +8,7 @@ from coord.core.ids import Handle
 from coord.core.planning.ranking import UNHEARD, why_unfit
 from coord.core.state import State
 from coord.engine.port import RaftRole
-from coord.node.judge import Judge
+from coord.node.leader import Judge
 from coord.store.v1 import peer_pb2
 
 

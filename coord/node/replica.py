@@ -24,11 +24,11 @@ from coord.errors import (
     StorageError,
     named,
 )
-from coord.node.batch import TAKEN_MAX, Gathering
 from coord.node.effects import Capture, Effects
-from coord.node.errands import Errands
 from coord.node.founding import check_agreed, check_level
-from coord.node.judge import Judge, Phase
+from coord.node.heartbeats import TAKEN_MAX, Gathering
+from coord.node.leader import Judge, Phase
+from coord.node.pending import Errands
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command

@@ -11,9 +11,9 @@ from coord.core.leases import LeaseClock
 from coord.engine.port import Leadership
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
-from coord.node.batch import Gathering
-from coord.node.errands import Errands, no_majority
-from coord.node.judge import Judge, Phase
+from coord.node.heartbeats import Gathering
+from coord.node.leader import Judge, Phase
+from coord.node.pending import Errands, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
 from coord.sim.nodes import SimNode

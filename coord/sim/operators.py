@@ -16,7 +16,7 @@ from coord.core.ids import GroupName, MemberId, SlotIndex
 from coord.core.planning.requests import failover, switchover
 from coord.core.state import Outcome
 from coord.errors import CoordError, OutcomeUnknown, Rejected
-from coord.node.judge import Phase
+from coord.node.leader import Phase
 from coord.sim.appointments import operator_makes_an_appointment
 from coord.sim.members import ZONES
 from coord.sim.newcomers import tend

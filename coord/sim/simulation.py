@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
 from coord.core.ids import GroupName
-from coord.node.judge import Phase
+from coord.node.leader import Phase
 from coord.sim.agents import SimAgent
 from coord.sim.bindings import bound
 from coord.sim.chance import SimChance

@@ -15,7 +15,7 @@ from coord.core.ids import GroupName
 from coord.core.state import GroupSpec
 from coord.engine.settings import EngineSettings
 from coord.errors import ConfigError
-from coord.node import batch
+from coord.node import heartbeats as batch
 
 Loader = Callable[..., Config]
 

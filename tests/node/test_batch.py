@@ -1,9 +1,9 @@
-"""coord.node.batch: what a node gathers for the leader."""
+"""coord.node.heartbeats: what a node gathers for the leader."""
 
 from coord.api.v1.member_pb2 import Beat
 from coord.core.ids import Handle, LogIndex
 from coord.core.planning.ranking import FAILED, HEALTHY, Report
-from coord.node.batch import REMINDERS_AT_ONCE, Gathering
+from coord.node.heartbeats import REMINDERS_AT_ONCE, Gathering
 from coord.server.beats import report_of
 
 MEMBER, INDEX = Handle(1), LogIndex(1)

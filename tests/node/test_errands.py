@@ -2,7 +2,7 @@
 
 from coord.core.ids import NodeName
 from coord.errors import NotLeader, OutcomeUnknown, TooMuch
-from coord.node.errands import DECLINED_MS, UNDER_WAY_MAX, Errands
+from coord.node.pending import DECLINED_MS, UNDER_WAY_MAX, Errands
 
 N1, N2 = NodeName("n1"), NodeName("n2")
 WISH = ("wish", b"command")

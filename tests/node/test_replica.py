@@ -8,7 +8,8 @@ from coord.core.ids import SessionId
 from coord.core.planning.ranking import Report
 from coord.core.state import Cause, GroupSpec
 from coord.errors import ConfigError, TooMuch
-from coord.node import batch, errands
+from coord.node import heartbeats as batch
+from coord.node import pending as errands
 from coord.node import replica as replica_module
 
 

@@ -10,7 +10,7 @@ from coord.core.events import Opened
 from coord.core.planning.ranking import UNHEARD
 from coord.core.state import GroupSpec, Opening
 from coord.errors import InvalidArgument
-from coord.node.batch import Gathering
+from coord.node.heartbeats import Gathering
 from coord.node.waiters import Waiters
 from tests.node.conftest import PAYMENTS
 from tests.node.loops import running

@@ -34,7 +34,7 @@ from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Outcome, Settings, State
 from coord.engine.port import EngineStatus, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, named
-from coord.node.batch import TAKEN_MAX
+from coord.node.heartbeats import TAKEN_MAX
 from coord.node.port import Explanation, Header, MemberFacts, MemberStream, Report
 from coord.node.taken import check_taken
 from coord.store.v1 import peer_pb2

@@ -13,7 +13,7 @@ from coord.core.commands import PutAppointment, SetPause
 from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.schedule import Appointment, due_at_ms
 from coord.errors import InvalidArgument, Unavailable
-from coord.node.batch import Gathering
+from coord.node.heartbeats import Gathering
 from coord.node.taken import check_taken
 from coord.server import operations
 from coord.server.probes import look_at

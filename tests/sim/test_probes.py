@@ -7,7 +7,7 @@ import pytest
 from coord.core.planning.ranking import Probe
 from coord.core.planning.view import View
 from coord.core.state import State
-from coord.node.judge import Judge
+from coord.node.leader import Judge
 from coord.sim.chance import SimChance
 from coord.sim.simulation import Simulation
 

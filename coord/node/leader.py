@@ -33,8 +33,8 @@ from coord.core.progress import OwnerProgress
 from coord.core.state import Group, Settings, State
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
-from coord.node.batch import Pool, report_of, window_ms
-from coord.node.errands import REQUESTS_MAX, not_leading
+from coord.node.heartbeats import Pool, report_of, window_ms
+from coord.node.pending import REQUESTS_MAX, not_leading
 from coord.node.port import MemberFacts
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
