@@ -14,7 +14,7 @@ from coord.core.state import State
 from coord.daemon.admission import Admission
 from coord.engine.transport.peers import PeerLinks
 from coord.node.founding import check_level
-from coord.server.access import Doorkeeper
+from coord.server.rpc.auth import Doorkeeper
 from coord.store.v1 import peer_pb2
 
 

@@ -17,8 +17,8 @@ import grpc
 from coord.config.schema import Config, Pages
 from coord.config.tls import Identity, identity
 from coord.errors import CoordError
-from coord.server.access import Doorkeeper
-from coord.server.transport import server_credentials
+from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.transport import server_credentials
 
 log = logging.getLogger("coord.daemon")
 

@@ -17,7 +17,7 @@ from coord.node.port import Coordinator
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider
 
-    from coord.server.spans import Spans
+    from coord.server.rpc.tracing import Spans
 
 log = logging.getLogger("coord.daemon")
 
@@ -40,7 +40,7 @@ def open_spans(coordinator: Coordinator, parts: AsyncExitStack) -> "Spans | None
         return None
     try:
         provider = _provider(exporter, coordinator.name)
-        from coord.server.spans import Spans
+        from coord.server.rpc.tracing import Spans
     except Exception as error:
         log.warning(
             "no spans are sent: OTEL_* asks for them, but they cannot be",

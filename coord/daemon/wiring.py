@@ -29,8 +29,8 @@ from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.state_check import StateDiverged
-from coord.server.access import Doorkeeper
-from coord.server.acks import Acks
+from coord.server.monitoring.ack_latency import Acks
+from coord.server.rpc.auth import Doorkeeper
 from coord.server.serve import Server, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemChance, SystemClock, SystemDisk, resident_bytes

@@ -16,28 +16,28 @@ from coord.config.schema import Config
 from coord.limits.descriptors import API_MAX
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
-from coord.server.access import Doorkeeper
-from coord.server.acks import Acks
-from coord.server.admission import Admission
-from coord.server.agenda import Agenda
-from coord.server.cache import GroupCache
-from coord.server.calls import Calls
-from coord.server.drills import Drills
-from coord.server.gate import Around, Gate, endpoints_elsewhere
-from coord.server.headers import Headers
-from coord.server.health import SERVICES, HealthService
-from coord.server.keeper import Keeper
-from coord.server.measured import Recheck
-from coord.server.members import MemberService
-from coord.server.membership import Membership
-from coord.server.operations import Operations
-from coord.server.outbox import WAITING_MAX
-from coord.server.overview import Overview
-from coord.server.prober import Prober
-from coord.server.reads import DiscoveryService
-from coord.server.renewals import Renewals
-from coord.server.transport import Handler, create_server
-from coord.server.wishes import Wishes
+from coord.server.admin.drills import Drills
+from coord.server.admin.membership import Membership
+from coord.server.admin.operations import Operations
+from coord.server.admin.queries import Overview
+from coord.server.admin.schedule import Agenda
+from coord.server.admin.scheduler import Keeper
+from coord.server.admin.submit import Wishes
+from coord.server.discovery import DiscoveryService
+from coord.server.member.outbox import WAITING_MAX
+from coord.server.member.renewals import Renewals
+from coord.server.member.service import MemberService
+from coord.server.monitoring.ack_latency import Acks
+from coord.server.monitoring.health import SERVICES, HealthService
+from coord.server.monitoring.prober import Prober
+from coord.server.monitoring.timing import Recheck
+from coord.server.rpc.admission import Admission
+from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.dispatch import Calls
+from coord.server.rpc.headers import Headers
+from coord.server.rpc.interceptor import Around, Gate, endpoints_elsewhere
+from coord.server.rpc.transport import Handler, create_server
 
 GOODBYE_MS: Final = 300
 """How long connected members are given to read where to go on."""

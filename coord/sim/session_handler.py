@@ -13,10 +13,10 @@ from coord.core.ids import NOBODY, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
 from coord.errors import CoordError, SessionLost, named
 from coord.node.port import Coordinator, MemberStream
-from coord.server.beats import report_of, taken_of
-from coord.server.outbox import opened
-from coord.server.roles import Roles, release
-from coord.server.sessions import _same_process
+from coord.server.member.decode import report_of, taken_of
+from coord.server.member.outbox import opened
+from coord.server.member.roles import Roles, release
+from coord.server.member.sessions import _same_process
 from coord.sim.chance import SimChance
 from coord.sim.nodes import SimNode
 from coord.sim.watched import MemberWatcher

@@ -62,7 +62,7 @@ class Known(Protocol):
 
 
 class Doors(Protocol):
-    """Who may do what; see `coord.server.access.Doorkeeper`."""
+    """Who may do what; see `coord.server.rpc.auth.Doorkeeper`."""
 
     def pass_for(self, token: str, certificate: Mapping[str, Any] | None) -> Callable[[], Any]: ...
 

@@ -12,7 +12,7 @@ from coord.core.state import State
 from coord.daemon.admission import Admission
 from coord.daemon.neighbours import Addresses, Neighbours
 from coord.errors import ConfigError
-from coord.server.access import Doorkeeper
+from coord.server.rpc.auth import Doorkeeper
 from coord.sim.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock

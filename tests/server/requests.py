@@ -15,7 +15,7 @@ from coord.config.access import Access, Role, token_digest
 from coord.core.commands import Open, PutAppointment
 from coord.core.schedule import Appointment
 from coord.core.state import LINEAGE_LEVEL, Opening
-from coord.server.access import Doorkeeper
+from coord.server.rpc.auth import Doorkeeper
 from tests.server.one_node import OneNode
 from tests.server.service import PATIENCE_S
 

@@ -17,8 +17,8 @@ from coord.config.access import Access, Role, token_digest
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import TooMuch
-from coord.server.access import CALLS_BURST, RPCS, Doorkeeper
-from coord.server.transport import server_credentials
+from coord.server.rpc.auth import CALLS_BURST, RPCS, Doorkeeper
+from coord.server.rpc.transport import server_credentials
 from tests.server.one_node import OneNode
 from tests.server.service import Service
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from coord.core.commands import Renew
 from coord.core.ids import Handle, SessionId
-from coord.server.acks import GIVEN_UP_S, Acks
+from coord.server.monitoring.ack_latency import GIVEN_UP_S, Acks
 from coord.store.v1 import peer_pb2
 from tests.server.test_warnings import join
 

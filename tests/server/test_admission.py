@@ -11,9 +11,10 @@ from grpc_reflection.v1alpha import reflection_pb2_grpc
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.limits import scheduler
 from coord.limits.quota import Quota
-from coord.server import admission as budgets
-from coord.server import gate, serve
-from coord.server.admission import Admission
+from coord.server import serve
+from coord.server.rpc import admission as budgets
+from coord.server.rpc import interceptor as gate
+from coord.server.rpc.admission import Admission
 from tests.server.one_node import Clock
 from tests.server.test_access import code
 

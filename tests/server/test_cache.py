@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from coord.api.v1 import admin_pb2
-from coord.server import cache
-from coord.server.cache import ReplyCache
+from coord.server.rpc import cache
+from coord.server.rpc.cache import ReplyCache
 from coord.system import SystemClock
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.ids import GroupName
 from coord.errors import TooMuch
-from coord.server.feed import WAITING_MAX, Watcher
+from coord.server.watch import WAITING_MAX, Watcher
 
 
 async def test_a_watcher_that_falls_behind_is_told_to_come_back() -> None:

@@ -8,7 +8,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.commands import KeepAppointment
-from coord.server.keeper import INTERRUPTED_MS
+from coord.server.admin.scheduler import INTERRUPTED_MS
 from tests.server.willing import join, part, refusal
 
 HOUR_MS = 3_600_000

@@ -7,7 +7,14 @@ import pytest
 
 from coord.config import load
 from coord.core.ids import NodeName
-from coord.server.measured import ELECTIONS_MANY, LEAST, Measured, Measuring, Recheck, broken
+from coord.server.monitoring.timing import (
+    ELECTIONS_MANY,
+    LEAST,
+    Measured,
+    Measuring,
+    Recheck,
+    broken,
+)
 from coord.store.v1 import peer_pb2
 
 CONFIG = load(Path(__file__).parents[2] / "cluster.toml")

@@ -7,9 +7,9 @@ import pytest
 
 from coord.core.commands import Open
 from coord.core.state import Opening, Session
-from coord.server.headers import Headers
-from coord.server.outbox import Outbox
-from coord.server.roles import Roles
+from coord.server.member.outbox import Outbox
+from coord.server.member.roles import Roles
+from coord.server.rpc.headers import Headers
 
 
 @pytest.fixture

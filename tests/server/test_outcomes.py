@@ -11,7 +11,7 @@ from coord.api.v1 import admin_pb2, member_pb2
 from coord.client.channel import error_of
 from coord.core.commands import DeleteGroup
 from coord.errors import InvalidArgument, NotFound, OutcomeUnknown, Unavailable
-from coord.server.calls import Call
+from coord.server.rpc.dispatch import Call
 from coord.system import SystemClock
 from tests.node.loops import running, until
 from tests.server.willing import join, part
@@ -135,7 +135,7 @@ async def test_a_change_in_progress_is_unknown_when_the_node_stops():
 
 
 async def test_an_uncommitted_unary_open_is_unknown(monkeypatch):
-    monkeypatch.setattr("coord.server.members.OPEN_PATIENCE_MS", 300)
+    monkeypatch.setattr("coord.server.member.service.OPEN_PATIENCE_MS", 300)
     async with running() as cluster:
         cluster.partition()
         request = member_pb2.HeartbeatRequest(open={"group": "g", "member": "a"})

@@ -11,8 +11,8 @@ from coord.agent.drivers.sync_state import SyncState
 from coord.agent.reports import Reporter
 from coord.agent.wards import Ward
 from coord.errors import PermissionDenied, TooMuch, Unavailable
-from coord.server.access import Doorkeeper
-from coord.server.sessions import Sessions
+from coord.server.member.sessions import Sessions
+from coord.server.rpc.auth import Doorkeeper
 from coord.system import SystemClock
 from tests.server.requests import PRIMARY, SECRET, STANDBY, populated
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord.errors import ConfigError
-from coord.server.outbox import Outbox
+from coord.server.member.outbox import Outbox
 
 
 async def test_a_port_that_is_taken_is_an_error_that_says_so(serving: Any) -> None:

@@ -9,7 +9,7 @@ import h2.events
 import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
-from coord.server.transport import CALLS_PER_CONNECTION, HEADERS_MAX
+from coord.server.rpc.transport import CALLS_PER_CONNECTION, HEADERS_MAX
 from tests.server.test_access import code
 
 

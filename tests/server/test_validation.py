@@ -15,9 +15,9 @@ from coord.core.schedule import Appointment, due_at_ms
 from coord.errors import InvalidArgument, Unavailable
 from coord.node.heartbeats import Gathering
 from coord.node.taken import check_taken
-from coord.server import operations
-from coord.server.probes import look_at
-from coord.server.validation import validate_request
+from coord.server.admin import operations
+from coord.server.monitoring.probes import look_at
+from coord.server.rpc.validation import validate_request
 from coord.wire.appointments import appointment_told
 from coord.wire.commands import encode_command
 from coord.wire.json import to_json_dict

@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 from coord.config.access import Access, Role, token_digest
-from coord.server.access import Doorkeeper
+from coord.server.rpc.auth import Doorkeeper
 from coord.sim.chance import SimChance
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http

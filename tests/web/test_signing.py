@@ -13,7 +13,7 @@ from coord.config.access import Access, Role
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import PermissionDenied, Unauthenticated
-from coord.server.access import Doorkeeper
+from coord.server.rpc.auth import Doorkeeper
 from coord.sim.chance import SimChance
 from coord.system import SystemClock
 from coord.web.app import start_http

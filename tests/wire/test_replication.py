@@ -3,7 +3,7 @@
 from coord import Replication, ReplicationState
 from coord.api.v1.member_pb2 import Beat
 from coord.core.replication import DETAIL_BYTES
-from coord.server.beats import report_of
+from coord.server.member.decode import report_of
 from coord.wire.replication import LAG_MAX, encode_replication
 
 

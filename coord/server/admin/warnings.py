@@ -11,7 +11,7 @@ from coord.api.v1 import types_pb2
 from coord.core.ids import NOBODY
 from coord.core.planning.assignment import FAILOVERS, recent_failovers
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
-from coord.server.drills import drills_noted
+from coord.server.admin.drills import drills_noted
 from coord.wire.api import milliseconds
 
 LAG_MAX: Final = 1_000

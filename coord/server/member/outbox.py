@@ -19,9 +19,9 @@ from coord.api.v1 import member_pb2
 from coord.core.ids import LogIndex, SessionId, SlotIndex, Term
 from coord.core.state import Session
 from coord.errors import CoordError, TooMuch
-from coord.server.headers import Headers
-from coord.server.roles import Roles, release
-from coord.server.turns import Turns
+from coord.server.member.roles import Roles, release
+from coord.server.member.turns import Turns
+from coord.server.rpc.headers import Headers
 from coord.wire.api import TEXT_MAX, length
 
 WAITING_MAX: Final = 10_000

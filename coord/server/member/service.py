@@ -26,21 +26,21 @@ from coord.errors import CoordError, InvalidArgument, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
-from coord.server.acks import Acks
-from coord.server.admission import LARGE_BYTES, Admission
-from coord.server.beats import report_of, taken_of
-from coord.server.desk import Desk
-from coord.server.gate import Context, parse, patience_ms
-from coord.server.headers import Headers
-from coord.server.lines import SESSIONS_MAX, Lines
-from coord.server.outbox import WAITING_MAX, Outbox, overflow
-from coord.server.renewals import Renewals
-from coord.server.roles import Roles
-from coord.server.sessions import Sessions
-from coord.server.turns import Turns
-from coord.server.validation import validate_request
+from coord.server.member.decode import report_of, taken_of
+from coord.server.member.outbox import WAITING_MAX, Outbox, overflow
+from coord.server.member.registry import SESSIONS_MAX, Lines
+from coord.server.member.renewals import Renewals
+from coord.server.member.roles import Roles
+from coord.server.member.sessions import Sessions
+from coord.server.member.turns import Turns
+from coord.server.member.unary import Desk
+from coord.server.monitoring.ack_latency import Acks
+from coord.server.rpc.admission import LARGE_BYTES, Admission
+from coord.server.rpc.headers import Headers
+from coord.server.rpc.interceptor import Context, parse, patience_ms
+from coord.server.rpc.validation import validate_request
 
-log = RateLimitedLog(logging.getLogger(__name__))
+log = RateLimitedLog(logging.getLogger("coord.server.members"))
 
 OPEN_PATIENCE_MS: Final = 10_000
 FLUSH_S: Final = 1.0

@@ -15,7 +15,7 @@ from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import GroupName, SlotIndex
 from coord.core.state import Transition
 from coord.node.port import Coordinator
-from coord.server.gate import Context, Serve
+from coord.server.rpc.interceptor import Context, Serve
 
 HEARTBEAT: Final = "/coord.api.v1.MemberService/Heartbeat"
 """Thousands a second, all alike. Those on streams have no call, and so no span, of their own."""

@@ -13,7 +13,7 @@ from coord.core.state import State
 from coord.errors import named
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
-from coord.server.calls import Call
+from coord.server.rpc.dispatch import Call
 from coord.wire.api import check_text
 
 

@@ -21,13 +21,13 @@ from coord.errors import (
     cause,
 )
 from coord.node.port import Coordinator
-from coord.server import outbox
-from coord.server.beats import report_of, taken_of
-from coord.server.headers import Headers
-from coord.server.lines import Lines
-from coord.server.ownership import required_identity
-from coord.server.roles import Roles
-from coord.server.sessions import Sessions
+from coord.server.member import outbox
+from coord.server.member.decode import report_of, taken_of
+from coord.server.member.ownership import required_identity
+from coord.server.member.registry import Lines
+from coord.server.member.roles import Roles
+from coord.server.member.sessions import Sessions
+from coord.server.rpc.headers import Headers
 
 DESK_SESSIONS_MAX: Final = 100_000
 WAITING_MAX: Final = 20_000

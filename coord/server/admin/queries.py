@@ -16,14 +16,14 @@ from coord.core.state import Group, State
 from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.ports import Clock
-from coord.server.cache import GroupCache
-from coord.server.calls import Call
-from coord.server.drills import drills_noted
-from coord.server.headers import Headers
-from coord.server.measured import Recheck
-from coord.server.nodes import nodes_told, violations_between
-from coord.server.shown import members_told
-from coord.server.warnings import cluster_warnings, group_warnings
+from coord.server.admin.drills import drills_noted
+from coord.server.admin.node_status import nodes_told, violations_between
+from coord.server.admin.shown import members_told
+from coord.server.admin.warnings import cluster_warnings, group_warnings
+from coord.server.monitoring.timing import Recheck
+from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.dispatch import Call
+from coord.server.rpc.headers import Headers
 from coord.wire.api import audit_told, delays_told, length, transition_told
 from coord.wire.appointments import appointments_told
 from coord.wire.states import encode_state

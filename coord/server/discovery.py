@@ -11,12 +11,12 @@ from coord.core.keys import slot_for
 from coord.core.state import Group
 from coord.errors import NotFound
 from coord.node.port import Coordinator
-from coord.server.cache import GroupCache
-from coord.server.calls import PATIENCE_MS, Call, Calls
-from coord.server.feed import Feed
-from coord.server.gate import Context, caller, patience_ms
-from coord.server.headers import Headers
-from coord.server.overview import group_named
+from coord.server.admin.queries import group_named
+from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.dispatch import PATIENCE_MS, Call, Calls
+from coord.server.rpc.headers import Headers
+from coord.server.rpc.interceptor import Context, caller, patience_ms
+from coord.server.watch import Feed
 from coord.wire.api import slot_told
 
 CONFIRM_MS: Final = 5_000

@@ -29,8 +29,8 @@ from coord.errors import (
 )
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
-from coord.server.access import calling
-from coord.server.ownership import check_owner, owned_session, required_identity
+from coord.server.member.ownership import check_owner, owned_session, required_identity
+from coord.server.rpc.auth import calling
 from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from
 
 RELEASE_PATIENCE_MS: Final = 30_000

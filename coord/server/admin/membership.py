@@ -32,15 +32,15 @@ from coord.errors import (
     settles_request,
 )
 from coord.node.port import Coordinator
-from coord.server.calls import Call
-from coord.server.headers import Headers
-from coord.server.nodes import SILENT_MS
-from coord.server.wishes import Wishes
+from coord.server.admin.node_status import SILENT_MS
+from coord.server.admin.submit import Wishes
+from coord.server.rpc.dispatch import Call
+from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
 from coord.wire.addresses import split_address
 from coord.wire.api import check_name, check_text
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.server.membership")
 
 T = TypeVar("T")
 

@@ -16,9 +16,9 @@ from coord.core.schedule import LATE_MS, Act, Appointment, due_at_ms, next_due_m
 from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
 from coord.ports import Chance, Clock
-from coord.server.drills import Drills, outcome_noted
+from coord.server.admin.drills import Drills, outcome_noted
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.server.keeper")
 
 LOOK_EVERY_S: Final = 1.0
 KEPT_AT_ONCE: Final = 16

@@ -16,10 +16,10 @@ from google.protobuf.message import Message
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause
 from coord.node.port import Coordinator
-from coord.server.access import RPCS, Right
-from coord.server.admission import Admission
-from coord.server.cache import ReplyCache
-from coord.server.gate import (
+from coord.server.rpc.admission import Admission
+from coord.server.rpc.auth import RPCS, Right
+from coord.server.rpc.cache import ReplyCache
+from coord.server.rpc.interceptor import (
     ARRIVED_S,
     Context,
     Serve,
@@ -29,7 +29,7 @@ from coord.server.gate import (
     parse,
     patience_ms,
 )
-from coord.server.validation import validate_request
+from coord.server.rpc.validation import validate_request
 
 ON_LEADER: Final = frozenset(
     {

@@ -3,7 +3,7 @@
 from coord.config.access import Role
 from coord.core.ids import NOBODY, SessionId
 from coord.core.state import Opening, Session, State
-from coord.server.access import calling
+from coord.server.rpc.auth import calling
 
 
 def check_owner(session: Session | Opening) -> None:

@@ -16,7 +16,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.errors import NotFound
 from coord.node.port import Coordinator
-from coord.server.gate import Context
+from coord.server.rpc.interceptor import Context
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 

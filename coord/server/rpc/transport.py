@@ -9,7 +9,7 @@ import grpc.aio
 
 from coord.config.tls import Identity
 from coord.errors import ConfigError
-from coord.server.access import BEATS_BYTES_MAX
+from coord.server.rpc.auth import BEATS_BYTES_MAX
 
 # In quotes: this class takes parameters in its type stubs only.
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"

@@ -9,12 +9,12 @@ from coord.core.commands import DropAppointment, PutAppointment
 from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.ports import Clock
-from coord.server.calls import Call
-from coord.server.drills import check_kind
-from coord.server.headers import Headers
-from coord.server.keeper import Keeper
-from coord.server.overview import group_named
-from coord.server.wishes import Wishes
+from coord.server.admin.drills import check_kind
+from coord.server.admin.queries import group_named
+from coord.server.admin.scheduler import Keeper
+from coord.server.admin.submit import Wishes
+from coord.server.rpc.dispatch import Call
+from coord.server.rpc.headers import Headers
 from coord.wire.appointments import (
     appointment_from,
     appointment_told,

@@ -16,8 +16,8 @@ from coord.core.ids import GroupName
 from coord.core.state import Transition
 from coord.errors import TooMuch
 from coord.node.port import Coordinator
-from coord.server.cache import GroupCache
-from coord.server.headers import Headers
+from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.headers import Headers
 from coord.wire.api import transition_told
 
 WAITING_MAX: Final = 100

@@ -32,14 +32,14 @@ from coord.limits.quota import Quota
 from coord.limits.scheduler import WAIT_MAX_S, LoopShare
 from coord.node.port import Coordinator
 from coord.ports import Chance
-from coord.server.access import CALLER, RPCS, Doorkeeper, Right, calling, most_bytes
-from coord.server.access import Context as Context
-from coord.server.admission import LARGE_BYTES, Admission
-from coord.server.renewals import Renewals
-from coord.server.transport import Handler
-from coord.server.validation import validate_request
+from coord.server.member.renewals import Renewals
+from coord.server.rpc.admission import LARGE_BYTES, Admission
+from coord.server.rpc.auth import CALLER, RPCS, Doorkeeper, Right, calling, most_bytes
+from coord.server.rpc.auth import Context as Context
+from coord.server.rpc.transport import Handler
+from coord.server.rpc.validation import validate_request
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.server.gate")
 
 DOMAIN: Final = "coord"
 MESSAGE_MAX: Final = 1000

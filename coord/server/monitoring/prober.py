@@ -16,9 +16,9 @@ from coord.core.ids import GroupName, Handle
 from coord.core.planning.ranking import Probe
 from coord.core.state import Session
 from coord.node.port import Coordinator
-from coord.server.probes import look_at
+from coord.server.monitoring.probes import look_at
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.server.prober")
 
 LOOK_EVERY_S: Final = 0.25
 USUALLY_MS: Final = 10_000

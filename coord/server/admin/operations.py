@@ -21,11 +21,11 @@ from coord.core.state import Transition
 from coord.errors import Conflict, InvalidArgument, NotFound
 from coord.node.port import Coordinator
 from coord.ports import Clock
-from coord.server.calls import Call
-from coord.server.drills import Drills
-from coord.server.headers import Headers
-from coord.server.overview import Overview, group_named
-from coord.server.wishes import Wishes
+from coord.server.admin.drills import Drills
+from coord.server.admin.queries import Overview, group_named
+from coord.server.admin.submit import Wishes
+from coord.server.rpc.dispatch import Call
+from coord.server.rpc.headers import Headers
 from coord.wire.api import check_name, check_text, milliseconds, spec_from, transition_told
 
 ACKNOWLEDGED_WITHIN_MS: Final = 2_000
