@@ -32,9 +32,9 @@ from coord.agent.settings import Settings
 from coord.agent.supervisor import Supervisor
 from coord.client import aio
 from coord.client.channel import ENDPOINTS_VARIABLE
-from coord.client.company import Company
-from coord.client.inheritance import Inheritance, LastingKeeper
+from coord.client.handoff import Inheritance, LastingKeeper
 from coord.client.records import Tenure as Granted
+from coord.client.shared_connection import Company
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable

@@ -27,7 +27,7 @@ from coord.agent.roles import HookRole, Role
 from coord.agent.settings import Settings
 from coord.agent.wards import Ward
 from coord.agent.witness import Witness
-from coord.client.company import Company
+from coord.client.shared_connection import Company
 from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
 from coord.system import SystemChance, SystemClock, birth_of

@@ -9,8 +9,8 @@ from coord.agent.rules import CheckRule, Rules
 from coord.agent.settings import About, Run, Settings
 from coord.client import aio, drill
 from coord.client.callbacks import Callback
-from coord.client.company import Company
 from coord.client.session import LeaseKeeper
+from coord.client.shared_connection import Company
 
 log = logging.getLogger("coord.agent")
 

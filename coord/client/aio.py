@@ -12,8 +12,8 @@ from coord.client.callbacks import Callback
 from coord.client.channel import Tls, endpoints_or_default
 from coord.client.discovery import Client
 from coord.client.driver import Driver
-from coord.client.joining import Joining
 from coord.client.records import HEALTH, Primary, Tenure
+from coord.client.registration import Joining
 from coord.client.session import UNCONFIRMED_MAX, LeaseKeeper
 from coord.client.stream import Nodes
 from coord.client.witness import VARIABLE, entrust, register

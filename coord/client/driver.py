@@ -27,9 +27,9 @@ from coord.client.actions import (
 )
 from coord.client.callbacks import Callback, Callbacks
 from coord.client.claim import Claim
-from coord.client.inheritance import LastingKeeper
-from coord.client.joining import Joining
+from coord.client.handoff import LastingKeeper
 from coord.client.records import Primary, Tenure, primary_of
+from coord.client.registration import Joining
 from coord.client.session import STOP_TIMEOUT_MS, LeaseKeeper
 from coord.client.stream import Nodes, Streams
 from coord.errors import (

@@ -13,7 +13,7 @@ from coord.agent.deadline import POLL_MAX_MS
 from coord.agent.processes import Processes
 from coord.agent.roles import HookRole
 from coord.agent.settings import Hooks, Identity, Program, Run, Settings
-from coord.client.company import Company
+from coord.client.shared_connection import Company
 from coord.sim.guardians import SimGuardian
 from coord.sim.kernel import BIRTH
 from coord.sim.loop import current

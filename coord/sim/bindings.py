@@ -14,7 +14,7 @@ from typing import Any
 
 from coord.agent import agent, deadline, processes, procfs, wards, witness
 from coord.client import aio, callbacks, driver, endpoints, stream
-from coord.client.joining import Joining
+from coord.client.registration import Joining
 from coord.errors import CoordError
 from coord.sim.kernel import BIRTH, TOKEN
 from coord.sim.loop import current

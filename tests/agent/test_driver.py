@@ -9,7 +9,7 @@ from coord.agent.agent import Agent
 from coord.agent.processes import Processes
 from coord.agent.roles import Driver, HookRole, RetryLater
 from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program, Settings
-from coord.client.company import Company
+from coord.client.shared_connection import Company
 from coord.system import SystemClock
 
 

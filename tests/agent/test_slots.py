@@ -5,7 +5,7 @@ import asyncio
 from coord.agent.agent import Agent
 from coord.agent.keep import role_of
 from coord.agent.plan import load
-from coord.client.company import Company
+from coord.client.shared_connection import Company
 from coord.system import SystemClock
 from tests.agent.test_processes import guarded
 

@@ -1,9 +1,9 @@
-"""coord.client.inheritance: one process goes on with another's session, and wins nothing by it."""
+"""coord.client.handoff: one process goes on with another's session, and wins nothing by it."""
 
 import json
 
 from coord.client.actions import Demote, Promote, SendBeat, SendReleased
-from coord.client.inheritance import Inheritance, LastingKeeper
+from coord.client.handoff import Inheritance, LastingKeeper
 from coord.client.session import LeaseKeeper
 from tests.client.keepers import S1, only, open_session, sequence
 

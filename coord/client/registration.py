@@ -9,7 +9,7 @@ from coord.api.v1 import member_pb2
 from coord.logqueue import sdk_logger
 from coord.ports import Chance
 
-log = sdk_logger(__name__)
+log = sdk_logger("coord.client.joining")
 
 SAVE_S = 0.5
 """How long joining and leaving wait for the state file."""
