@@ -9,8 +9,8 @@ import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from coord.agent.processes import Processes
-from coord.agent.settings import About, Check, CheckKind
+from coord.agent.config.member import About, Check, CheckKind
+from coord.agent.process.guardian_client import Processes
 
 log = logging.getLogger(__name__)
 

@@ -7,8 +7,8 @@ from typing import Final
 
 from aiohttp import web
 
-from coord.agent.agent import Agent
 from coord.agent.health_api import document, passes
+from coord.agent.member import Agent
 from coord.errors import InvalidArgument, NotFound
 from coord.limits.http import HttpGuards
 from coord.limits.ports import BoundedPort, open_port

@@ -14,10 +14,10 @@ import logging
 from dataclasses import asdict
 from typing import Any
 
-from coord.agent.guardian import EPITAPH
-from coord.agent.plan import Plan
-from coord.agent.reports import Reporter
-from coord.agent.wards import Ward
+from coord.agent.config.load import Plan
+from coord.agent.process.guardian import EPITAPH
+from coord.agent.witness.registry import Ward
+from coord.agent.witness.reporter import Reporter
 from coord.client.channel import Tls
 from coord.logqueue import stderr
 

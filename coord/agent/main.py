@@ -30,7 +30,7 @@ def main() -> None:
     end = words.index("--") if "--" in words else len(words)
     if CHANNEL not in os.environ and not set(ASKING) & set(words[:end]):
         _become_parent(words)
-    from coord.agent.commands import agent
+    from coord.agent.cli import agent
 
     agent.main(words[:end], prog_name="coord-agent", obj=tuple(words[end + 1 :]))
 

@@ -3,10 +3,10 @@
 import logging
 from typing import Final
 
-from coord.agent.processes import Processes
-from coord.agent.roles import Role
+from coord.agent.config.member import About, Run, Settings
+from coord.agent.drivers.base import Role
+from coord.agent.process.guardian_client import Processes
 from coord.agent.rules import CheckRule, Rules
-from coord.agent.settings import About, Run, Settings
 from coord.client import aio, drill
 from coord.client.callbacks import Callback
 from coord.client.session import LeaseKeeper

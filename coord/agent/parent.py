@@ -37,9 +37,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
-from coord.agent import guardian
-from coord.agent.deadline import KillDeadline
-from coord.agent.kernel import (
+from coord.agent.process import guardian
+from coord.agent.process.deadline import KillDeadline
+from coord.agent.process.linux import (
     adopt_orphans,
     came,
     end_with,
@@ -52,8 +52,8 @@ from coord.agent.kernel import (
     unreaped,
     wake_by_signals,
 )
-from coord.agent.procfs import kill_tree, orphans
-from coord.agent.watchdog import Watchdog
+from coord.agent.process.procfs import kill_tree, orphans
+from coord.agent.process.watchdog import Watchdog
 from coord.logqueue import stderr
 from coord.system import steady_ns
 

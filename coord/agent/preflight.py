@@ -1,8 +1,8 @@
 """Runs the preflight of a member's database driver. It may block: for `coord-agent check` only."""
 
+from coord.agent.config.member import Settings
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.findings import Finding
-from coord.agent.settings import Settings
 from coord.errors import CoordError
 
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
+from coord.agent.config.load import Plan, load
+from coord.agent.config.member import Identity
 from coord.agent.drivers.database import Database
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import DISCARD, REINIT
-from coord.agent.plan import Plan, load
-from coord.agent.settings import Identity
 from coord.client.witness import ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 

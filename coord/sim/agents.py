@@ -8,11 +8,11 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, cast
 
-from coord.agent.agent import Agent
-from coord.agent.deadline import POLL_MAX_MS
-from coord.agent.processes import Processes
-from coord.agent.roles import HookRole
-from coord.agent.settings import Hooks, Identity, Program, Run, Settings
+from coord.agent.config.member import Hooks, Identity, Program, Run, Settings
+from coord.agent.drivers.base import HookRole
+from coord.agent.member import Agent
+from coord.agent.process.deadline import POLL_MAX_MS
+from coord.agent.process.guardian_client import Processes
 from coord.client.shared_connection import Company
 from coord.sim.guardians import SimGuardian
 from coord.sim.kernel import BIRTH

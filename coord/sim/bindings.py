@@ -12,7 +12,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from coord.agent import agent, deadline, processes, procfs, wards, witness
+from coord.agent import member as agent
+from coord.agent.process import deadline, procfs
+from coord.agent.process import guardian_client as processes
+from coord.agent.witness import monitor as witness
+from coord.agent.witness import registry as wards
 from coord.client import aio, callbacks, driver, endpoints, stream
 from coord.client.registration import Joining
 from coord.errors import CoordError

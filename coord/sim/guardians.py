@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Container
 from typing import TYPE_CHECKING
 
-from coord.agent.deadline import KillDeadline, Reading
-from coord.agent.jobs import Jobs
+from coord.agent.process.deadline import KillDeadline, Reading
+from coord.agent.process.jobs import Jobs
 from coord.sim.loop import Handle, SimLoop, current
 
 if TYPE_CHECKING:

@@ -5,13 +5,14 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from coord.agent import procfs, wards
 from coord.agent.actions import Stopped
-from coord.agent.agent import Agent
-from coord.agent.deadline import KillDeadline
-from coord.agent.jobs import Jobs
-from coord.agent.processes import Processes
+from coord.agent.member import Agent
+from coord.agent.process import procfs
+from coord.agent.process.deadline import KillDeadline
+from coord.agent.process.guardian_client import Processes
+from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor import Supervisor
+from coord.agent.witness import registry as wards
 from coord.client import driver
 from coord.client.actions import Demote
 from coord.client.driver import Driver

@@ -4,7 +4,7 @@ import errno
 from collections.abc import Callable
 from typing import Any
 
-from coord.agent.witness import Witness
+from coord.agent.witness.monitor import Witness
 from coord.sim.loop import SimLoop, current
 from coord.sim.world import MS, MachineClock, World
 

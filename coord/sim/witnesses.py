@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from coord.agent.witness import Witness
+from coord.agent.witness.monitor import Witness
 from coord.core.commands import Ending, Transfer
 from coord.core.ids import GroupName, MemberId
 from coord.core.state import Cause

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.cgroup import NOTE, emptied, left_empty, name_for
+from coord.agent.process.cgroup import NOTE, emptied, left_empty, name_for
 
 
 @pytest.fixture

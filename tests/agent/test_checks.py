@@ -11,7 +11,7 @@ from aiohttp import web
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from coord.agent.checks import Checks
-from coord.agent.settings import Check, CheckKind
+from coord.agent.config.member import Check, CheckKind
 
 
 class Nothing:

@@ -93,8 +93,8 @@ def test_a_data_folder_has_one_agent_and_no_server_of_others(tmp_path: Path) -> 
 
 ROLES = """
 import asyncio, sys
-from coord.agent.keep import load_roles, role_of
-from coord.agent.plan import load
+from coord.agent.runtime import load_roles, role_of
+from coord.agent.config.load import load
 
 plan = load(sys.argv[1])
 load_roles(plan)

@@ -5,10 +5,10 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from coord.agent.agent import Agent
-from coord.agent.processes import Processes
-from coord.agent.roles import Driver, HookRole, RetryLater
-from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program, Settings
+from coord.agent.config.member import Check, CheckKind, Hooks, Identity, Program, Settings
+from coord.agent.drivers.base import Driver, HookRole, RetryLater
+from coord.agent.member import Agent
+from coord.agent.process.guardian_client import Processes
 from coord.client.shared_connection import Company
 from coord.system import SystemClock
 

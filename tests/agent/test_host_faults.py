@@ -95,7 +95,7 @@ async def test_an_agent_works_while_its_state_disk_is_stalled(stage, tmp_path, m
 
 SLOW_HANDOFF = """
 import time
-from coord.agent.witness import Witness
+from coord.agent.witness.monitor import Witness
 guard = Witness.guard
 def slow(self, group, member, holders, secret):
     time.sleep(3 if secret else 0)

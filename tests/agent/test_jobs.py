@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from coord.agent.deadline import NS_PER_MS, KillDeadline
-from coord.agent.jobs import Jobs
+from coord.agent.process.deadline import NS_PER_MS, KillDeadline
+from coord.agent.process.jobs import Jobs
 
 PID = 7
 DEADLINE_NS = 1000 * NS_PER_MS

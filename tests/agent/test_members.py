@@ -9,7 +9,7 @@ from typing import Any
 import grpc.aio
 from click.testing import CliRunner
 
-from coord.agent.commands import agent
+from coord.agent.cli import agent
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from tests.agent.conftest import eventually
 

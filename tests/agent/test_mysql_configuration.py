@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from coord.agent.config.load import load
 from coord.agent.drivers.database import Copies
 from coord.agent.drivers.mysql.configuration import Configuration
 from coord.agent.drivers.mysql.connections import Connections
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import parse
 from coord.agent.drivers.mysql.preflight import preflight
-from coord.agent.plan import load
 from coord.errors import ConfigError, Unavailable
 
 ADMIN = shutil.which("mariadb-admin")

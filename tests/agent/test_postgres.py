@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 
 from coord.agent.actions import Start, Stop, Tenure
-from coord.agent.plan import load
+from coord.agent.config.load import load
 from coord.agent.supervisor import Rules, Supervisor
 from coord.errors import ConfigError
 from payer import Payer, overlaps

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from coord.agent.kernel import receive
-from coord.agent.processes import Processes, take
+from coord.agent.process.guardian_client import Processes, take
+from coord.agent.process.linux import receive
 from coord.errors import StorageError
 from coord.system import SystemClock
 
@@ -52,7 +52,7 @@ class Parent:
                 "state": str(self._folder),
                 "last_word": ["/bin/true"],
             }
-            start = "import sys; from coord.agent.guardian import main; main(sys.argv[1])"
+            start = "import sys; from coord.agent.process.guardian import main; main(sys.argv[1])"
             self.guardian = subprocess.Popen(  # noqa: ASYNC220 -- returns at once
                 (sys.executable, "-c", start, json.dumps(options)),
                 pass_fds=(far.fileno(), self._lock),

@@ -7,8 +7,8 @@ import pytest
 from aiohttp import web
 
 from coord.agent.actions import Turn
-from coord.agent.roles import HookRole, Station
-from coord.agent.settings import Hooks, Program
+from coord.agent.config.member import Hooks, Program
+from coord.agent.drivers.base import HookRole, Station
 from coord.errors import Unavailable
 
 STATION = Station(group="payments", member="a", role="primary", term=7)

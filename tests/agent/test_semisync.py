@@ -11,7 +11,7 @@ from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.semisync_server import NAME, Server
-from coord.agent.processes import Processes
+from coord.agent.process.guardian_client import Processes
 from coord.system import SystemChance, SystemClock
 
 

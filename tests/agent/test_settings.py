@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.plan import Plan, load, socket_of
-from coord.agent.settings import About, CheckKind, Run, Settings
+from coord.agent.config.load import Plan, load, socket_of
+from coord.agent.config.member import About, CheckKind, Run, Settings
 from coord.errors import ConfigError
 
 MEMBER = '[member]\ngroup = "payments"\nid = "a"\nendpoints = ["127.0.0.1:7101"]\n'

@@ -2,9 +2,9 @@
 
 import asyncio
 
-from coord.agent.agent import Agent
-from coord.agent.keep import role_of
-from coord.agent.plan import load
+from coord.agent.config.load import load
+from coord.agent.member import Agent
+from coord.agent.runtime import role_of
 from coord.client.shared_connection import Company
 from coord.system import SystemClock
 from tests.agent.test_processes import guarded

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from coord.agent import watchdog
-from coord.agent.watchdog import Watchdog
+from coord.agent.process import watchdog
+from coord.agent.process.watchdog import Watchdog
 from coord.daemon.local import spawn
 
 

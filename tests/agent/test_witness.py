@@ -15,10 +15,11 @@ from typing import Any
 import pytest
 
 import coord
-from coord.agent import procfs, wards
-from coord.agent.desk import Desk
-from coord.agent.wards import Ward
-from coord.agent.witness import Witness
+from coord.agent.control_socket import Desk
+from coord.agent.process import procfs
+from coord.agent.witness import registry as wards
+from coord.agent.witness.monitor import Witness
+from coord.agent.witness.registry import Ward
 from coord.client.witness import entrust, register
 from coord.daemon.local import spawn
 from coord.errors import Conflict, NotFound, Unavailable

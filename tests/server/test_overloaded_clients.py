@@ -8,8 +8,8 @@ import pytest
 
 import coord
 from coord.agent.drivers.sync_state import SyncState
-from coord.agent.reports import Reporter
-from coord.agent.wards import Ward
+from coord.agent.witness.registry import Ward
+from coord.agent.witness.reporter import Reporter
 from coord.errors import PermissionDenied, TooMuch, Unavailable
 from coord.server.member.sessions import Sessions
 from coord.server.rpc.auth import Doorkeeper

@@ -23,7 +23,7 @@ from coord.agent.drivers.storage.layout import (
 )
 from coord.agent.drivers.storage.leftovers import adopt_leftovers
 from coord.agent.drivers.storage.replacement import NEW, SEALED, Replacement
-from coord.agent.processes import Processes
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 
 __all__ = ["MYSQL", "POSTGRES", "DataDirectory", "is_empty", "run_tool"]

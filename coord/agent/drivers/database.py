@@ -9,7 +9,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any, Final
 
-from coord.agent.procfs import may_work_in
+from coord.agent.process.procfs import may_work_in
 from coord.config.reading import Table
 from coord.errors import StorageError
 

@@ -10,6 +10,8 @@ import logging
 import re
 from typing import ClassVar, Final
 
+from coord.agent.config.member import Identity
+from coord.agent.drivers.base import HookRole
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, SEMISYNC_STATUS, Control, Variables
@@ -20,9 +22,7 @@ from coord.agent.drivers.mysql.promotion import INTERNAL_USERS
 from coord.agent.drivers.mysql.relay_logs import unapplied
 from coord.agent.drivers.mysql.semisync import SemisyncRole
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_status
-from coord.agent.processes import Processes
-from coord.agent.roles import HookRole
-from coord.agent.settings import Identity
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 from coord.system import SystemChance

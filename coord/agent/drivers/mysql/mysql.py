@@ -10,6 +10,8 @@ import re
 from contextlib import suppress
 from typing import ClassVar, Final
 
+from coord.agent.config.member import Identity
+from coord.agent.drivers.base import HookRole
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.control import (
@@ -28,9 +30,7 @@ from coord.agent.drivers.mysql.state import (
     ServerState,
     with_status,
 )
-from coord.agent.processes import Processes
-from coord.agent.roles import HookRole
-from coord.agent.settings import Identity
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 from coord.system import SystemChance

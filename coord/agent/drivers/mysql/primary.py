@@ -12,6 +12,7 @@ import logging
 import signal
 from typing import Final
 
+from coord.agent.drivers.base import RetryLater, Station
 from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.context import Context, repeat
@@ -21,7 +22,6 @@ from coord.agent.drivers.mysql.promotable import Promotable, eligible
 from coord.agent.drivers.mysql.semisync_server import FIRST
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.sync_state import Left
-from coord.agent.roles import RetryLater, Station
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")

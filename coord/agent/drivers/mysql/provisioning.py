@@ -18,7 +18,7 @@ from coord.agent.drivers.mysql.layout import DIRECTORIES, find_logs, locations
 from coord.agent.drivers.mysql.options import Options, option_file
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
 from coord.agent.drivers.storage import files
-from coord.agent.processes import Processes
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 
 FIRST: Final = "coord.first"

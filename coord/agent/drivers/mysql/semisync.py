@@ -13,6 +13,8 @@ from dataclasses import replace
 from typing import Final
 
 from coord.agent.actions import Turn
+from coord.agent.config.member import Identity
+from coord.agent.drivers.base import Driver, HookRole, RetryLater, Station
 from coord.agent.drivers.database import Copies, Sole, mind_the_disk
 from coord.agent.drivers.mysql.configuration import INIT_FILE
 from coord.agent.drivers.mysql.connections import error_number, rejected
@@ -25,8 +27,6 @@ from coord.agent.drivers.mysql.semisync_server import EMPTY, PID_FILE
 from coord.agent.drivers.mysql.standby import Standby
 from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState
-from coord.agent.roles import Driver, HookRole, RetryLater, Station
-from coord.agent.settings import Identity
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, OutcomeUnknown, Unavailable
 from coord.ports import Clock

@@ -17,7 +17,7 @@ from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner
 from coord.agent.drivers.mysql.reload import Reloader
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
 from coord.agent.drivers.storage import files
-from coord.agent.processes import Processes
+from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.ports import Chance
 

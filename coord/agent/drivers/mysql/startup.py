@@ -4,11 +4,11 @@ import asyncio
 import logging
 from typing import Final
 
+from coord.agent.drivers.base import RetryLater, Station
 from coord.agent.drivers.lineage import Action, Decision
 from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.semisync_server import ASTRAY, EMPTY
 from coord.agent.drivers.sync_state import Left
-from coord.agent.roles import RetryLater, Station
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")

@@ -13,7 +13,7 @@ from coord.agent.drivers.postgres.timeline import Control, read_control
 from coord.agent.drivers.postgres.tools import Tools
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import leads_elsewhere
-from coord.agent.processes import Processes
+from coord.agent.process.guardian_client import Processes
 from coord.errors import CoordError, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")

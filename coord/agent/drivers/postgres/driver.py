@@ -18,7 +18,9 @@ from functools import partial
 from typing import Final
 
 from coord.agent.actions import Turn
+from coord.agent.config.member import Identity
 from coord.agent.drivers import continuity
+from coord.agent.drivers.base import Driver, HookRole, RetryLater, Station
 from coord.agent.drivers.database import Copies, Sole, mind_the_disk
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action
@@ -36,9 +38,7 @@ from coord.agent.drivers.postgres.standby import Standby
 from coord.agent.drivers.postgres.state import ServerState, read_final_state
 from coord.agent.drivers.postgres.timeline import Control
 from coord.agent.drivers.sync_state import Left, SyncState
-from coord.agent.processes import Processes
-from coord.agent.roles import Driver, HookRole, RetryLater, Station
-from coord.agent.settings import Identity
+from coord.agent.process.guardian_client import Processes
 from coord.core.replication import Replication
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 from coord.ports import Clock

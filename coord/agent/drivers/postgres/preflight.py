@@ -28,7 +28,7 @@ from coord.agent.drivers.postgres.connections import one_line
 from coord.agent.drivers.postgres.server import PID_FILE, load_control, startup_problems
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.findings import Finding
-from coord.agent.procfs import may_work_in
+from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError
 
 TOOL_TIMEOUT_S: Final = 20

@@ -6,6 +6,7 @@ import signal
 from contextlib import suppress
 from typing import Final
 
+from coord.agent.drivers.base import Station
 from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres import slots, verify
@@ -16,7 +17,6 @@ from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_state
 from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
 from coord.agent.drivers.sync_state import Left
-from coord.agent.roles import Station
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import ConfigError, CoordError
 

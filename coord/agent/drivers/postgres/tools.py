@@ -8,7 +8,7 @@ from coord.agent.drivers.data_directory import DataDirectory, run_tool
 from coord.agent.drivers.postgres.binaries import find_programs
 from coord.agent.drivers.postgres.connections import CONNECT_S
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.processes import Processes
+from coord.agent.process.guardian_client import Processes
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")

@@ -10,7 +10,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from coord.agent.settings import Settings, read_connection, read_member
+from coord.agent.config.member import Settings, read_connection, read_member
 from coord.config.load import read_text, refused, tables_of
 from coord.config.reading import Table
 

@@ -8,7 +8,7 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from coord.agent.deadline import NS_PER_MS, Due, KillDeadline, Reading
+from coord.agent.process.deadline import NS_PER_MS, Due, KillDeadline, Reading
 
 VERSION = 2
 """Guardians that send none write to their log between killing a hung agent and the program."""

@@ -48,11 +48,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from coord.agent import procfs
-from coord.agent.cgroup import Cgroup
-from coord.agent.deadline import KillDeadline, Reading
-from coord.agent.jobs import Jobs
-from coord.agent.kernel import (
+from coord.agent.process import procfs
+from coord.agent.process.cgroup import Cgroup
+from coord.agent.process.deadline import KillDeadline, Reading
+from coord.agent.process.jobs import Jobs
+from coord.agent.process.linux import (
     adopt_orphans,
     came,
     end_with,

@@ -13,13 +13,13 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from coord.agent import wards
-from coord.agent.procfs import open_process
-from coord.agent.wards import Ward
+from coord.agent.process.procfs import open_process
+from coord.agent.witness import registry as wards
+from coord.agent.witness.registry import Ward
 from coord.errors import Conflict, NotFound, TooMuch, Unavailable
 from coord.ports import Chance
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.agent.witness")
 
 WARDS_MAX = 4096
 """Each holds a file descriptor and a line of the file that every new one rewrites."""

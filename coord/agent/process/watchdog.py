@@ -11,7 +11,7 @@ import os
 import struct
 import sys
 
-from coord.agent.kernel import log
+from coord.agent.process.linux import log
 from coord.system import steady_ns
 
 SET_TIMEOUT = 0xC0045706

@@ -6,7 +6,7 @@ import signal
 import socket
 from contextlib import suppress
 
-from coord.agent.procfs import children_file
+from coord.agent.process.procfs import children_file
 from coord.logqueue import stderr
 
 PR_SET_PDEATHSIG, PR_SET_NAME, PR_SET_CHILD_SUBREAPER = 1, 15, 36

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-from coord.agent.witness import Witness
+from coord.agent.witness.monitor import Witness
 from coord.client.witness import ask
 from coord.core.ids import NAME
 from coord.errors import (
@@ -25,7 +25,7 @@ from coord.errors import (
     Unavailable,
 )
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.agent.desk")
 
 QUESTION_MAX = 4096
 PATIENCE_S = 2.0

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from coord.agent.plan import Plan, WatchdogMode, load, socket_of
+from coord.agent.config.load import Plan, WatchdogMode, load, socket_of
 from coord.agent.preflight import findings_of
 from coord.agent.reinit import reinit
 from coord.client.witness import VARIABLE, ask
@@ -19,7 +19,7 @@ from coord.errors import ConfigError, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
 
 if TYPE_CHECKING:
-    from coord.agent.link import Turn
+    from coord.agent.process.parent_client import Turn
 
 log = logging.getLogger("coord.agent")
 
@@ -70,8 +70,8 @@ agent.add_command(reinit)
 
 def _run(path: Path, command: tuple[str, ...]) -> int:
     # gRPC takes a third of a second to load: `status`, which is asked all the time, goes without.
-    from coord.agent.keep import load_roles, watchdog_of
-    from coord.agent.link import await_turn
+    from coord.agent.process.parent_client import await_turn
+    from coord.agent.runtime import load_roles, watchdog_of
 
     try:
         plan = load(path, command)
@@ -88,8 +88,8 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
 
 
 async def _keep(plan: Plan, turn: "Turn") -> int:
-    from coord.agent.keep import keep
-    from coord.agent.link import ParentLink
+    from coord.agent.process.parent_client import ParentLink
+    from coord.agent.runtime import keep
 
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()

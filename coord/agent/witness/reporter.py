@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 import grpc.aio
 
-from coord.agent.wards import Ward
+from coord.agent.witness.registry import Ward
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import MEMBER_OPTIONS, Tls, dial, metadata_for
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.agent.reports")
 
 CALL_S = 5.0
 RETRY_S = 0.2

@@ -24,11 +24,11 @@ from coord.agent.actions import (
 )
 from coord.agent.checks import Checks
 from coord.agent.condition import Condition
+from coord.agent.config.member import Settings
+from coord.agent.drivers.base import Driver, RetryLater, Role, Station
 from coord.agent.membership import member_of, rules_of, strike
-from coord.agent.processes import Held, Processes, Running
-from coord.agent.roles import Driver, RetryLater, Role, Station
+from coord.agent.process.guardian_client import Held, Processes, Running
 from coord.agent.rules import Memo, Phase
-from coord.agent.settings import Settings
 from coord.agent.supervisor import Supervisor
 from coord.client import aio
 from coord.client.channel import ENDPOINTS_VARIABLE

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from coord.agent.actions import Turn
-from coord.agent.processes import Processes
-from coord.agent.settings import Hooks, Program
+from coord.agent.config.member import Hooks, Program
+from coord.agent.process.guardian_client import Processes
 from coord.client.session import LeaseKeeper
 from coord.core.replication import Replication
 from coord.errors import Unavailable

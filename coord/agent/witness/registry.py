@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from coord.agent import procfs
+from coord.agent.process import procfs
 
 FILE = "wards.json"
 

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from coord.agent.kernel import end_with, receive
 from coord.agent.parent import CHANNEL
+from coord.agent.process.linux import end_with, receive
 
 
 class Turn(NamedTuple):

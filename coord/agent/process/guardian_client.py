@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from coord.agent.deadline import KillDeadline
-from coord.agent.procfs import kill_tree
+from coord.agent.process.deadline import KillDeadline
+from coord.agent.process.procfs import kill_tree
 from coord.errors import StorageError
 from coord.ports import Clock
 from coord.system import birth_of, steady_ns

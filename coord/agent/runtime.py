@@ -11,22 +11,22 @@ import sys
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
-from coord.agent import wards
-from coord.agent.agent import Agent
-from coord.agent.cgroup import left_empty, name_for
-from coord.agent.desk import Desk
+from coord.agent.config.load import Plan, WatchdogMode
+from coord.agent.config.member import Settings
+from coord.agent.control_socket import Desk
+from coord.agent.drivers.base import HookRole, Role
 from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.last_word import epitaph_of
-from coord.agent.link import ParentLink
-from coord.agent.plan import Plan, WatchdogMode
-from coord.agent.processes import Processes, take
-from coord.agent.reports import Reporter
-from coord.agent.roles import HookRole, Role
-from coord.agent.settings import Settings
-from coord.agent.wards import Ward
-from coord.agent.witness import Witness
+from coord.agent.member import Agent
+from coord.agent.process.cgroup import left_empty, name_for
+from coord.agent.process.guardian_client import Processes, take
+from coord.agent.process.parent_client import ParentLink
+from coord.agent.witness import registry as wards
+from coord.agent.witness.monitor import Witness
+from coord.agent.witness.registry import Ward
+from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import Company
 from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
