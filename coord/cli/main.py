@@ -2,29 +2,29 @@
 
 import click
 
-from coord.cli.agenda import agenda
-from coord.cli.audit import audit
-from coord.cli.certs import certs
-from coord.cli.completion import completion
-from coord.cli.config import config
-from coord.cli.drill import drill
-from coord.cli.explain import explain
-from coord.cli.fence import fence
-from coord.cli.group import group
-from coord.cli.handover import failover, switchover
-from coord.cli.history import history
-from coord.cli.member import member
-from coord.cli.node import node
+from coord.cli.commands.agenda import agenda
+from coord.cli.commands.audit import audit
+from coord.cli.commands.certs import certs
+from coord.cli.commands.completion import completion
+from coord.cli.commands.config import config
+from coord.cli.commands.drain import drain, undrain
+from coord.cli.commands.drill import drill
+from coord.cli.commands.explain import explain
+from coord.cli.commands.fence import fence
+from coord.cli.commands.group import group
+from coord.cli.commands.history import history
+from coord.cli.commands.member import member
+from coord.cli.commands.node import node
+from coord.cli.commands.pause import pause, resume
+from coord.cli.commands.restore import backup
+from coord.cli.commands.role import role
+from coord.cli.commands.status import status
+from coord.cli.commands.switchover import failover, switchover
+from coord.cli.commands.token import token
+from coord.cli.commands.verify import verify
+from coord.cli.commands.watch import watch
 from coord.cli.options import Root
-from coord.cli.pause import pause, resume
-from coord.cli.pipes import outlast_readers
-from coord.cli.place import drain, undrain
-from coord.cli.restore import backup
-from coord.cli.role import role
-from coord.cli.status import status
-from coord.cli.token import token
-from coord.cli.verify import verify
-from coord.cli.watch import watch
+from coord.cli.output.pipes import outlast_readers
 
 SECTIONS = {
     "Look": (status, watch, history, explain, role, verify, audit),

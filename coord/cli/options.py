@@ -18,8 +18,8 @@ import click
 from click.core import ParameterSource
 from google.protobuf.message import Message
 
-from coord.cli import failures
-from coord.cli.render import WIDTH, harmless
+from coord.cli.output import errors as failures
+from coord.cli.output.render import WIDTH, harmless
 from coord.config.reading import duration_ms
 from coord.errors import CoordError
 from coord.system import SystemChance

@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from coord.api.v1 import admin_pb2
-from coord.cli.calls import meant
+from coord.cli.rpc.client import meant
 from coord.errors import (
     AlreadyExists,
     Conflict,

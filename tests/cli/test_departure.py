@@ -28,7 +28,7 @@ def test_a_drain_waits_until_nothing_is_left_and_tells_each_hand_over(coordctl, 
 
 
 def test_what_has_no_successor_stays_and_fails_the_command(coordctl, node, monkeypatch) -> None:
-    monkeypatch.setattr("coord.cli.departure.LOOK_EVERY_S", 0.001)
+    monkeypatch.setattr("coord.cli.commands.departure.LOOK_EVERY_S", 0.001)
     node.answers["Drain"] = leaving("payments", to="")
     result = coordctl("drain", "--zone", "a")
     assert result.exit_code == 1

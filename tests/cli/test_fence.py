@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli import fence
+from coord.cli.commands import fence
 
 
 def test_a_database_that_checks_terms_passes_and_is_left_as_it_was(coordctl) -> None:

@@ -1,8 +1,8 @@
 """A group's settings: each can be set here, and setting one leaves the others alone."""
 
 from coord.api.v1 import types_pb2
-from coord.cli.group import HELP
-from coord.cli.render import milliseconds
+from coord.cli.commands.group import HELP
+from coord.cli.output.render import milliseconds
 
 
 def test_every_setting_of_the_api_has_an_option_with_help(coordctl) -> None:

@@ -17,7 +17,7 @@ def test_it_waits_until_another_node_leads(coordctl, node) -> None:
 
 
 def test_a_leader_that_stays_is_no_success(coordctl, node, monkeypatch) -> None:
-    monkeypatch.setattr("coord.cli.node.PAUSE_S", 0)
+    monkeypatch.setattr("coord.cli.commands.node.PAUSE_S", 0)
     node.answers["TransferLeadership"] = led_by("n1", admin_pb2.TransferLeadershipResponse)
     node.answers["GetStatus"] = led_by("n1")
     result = coordctl("node", "transfer-leader", "n2")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.cli.render import Cell, listed, size, span_ms, table
+from coord.cli.output.render import Cell, listed, size, span_ms, table
 
 
 def test_columns_are_aligned_and_colour_takes_no_room() -> None:

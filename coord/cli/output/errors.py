@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 import click
 
-from coord.cli.render import BAD, WARN, paint, printable
+from coord.cli.output.render import BAD, WARN, paint, printable
 from coord.errors import (
     AlreadyExists,
     ConfigError,

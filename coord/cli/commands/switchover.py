@@ -6,13 +6,13 @@ from datetime import datetime
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.agenda import later, schedule
-from coord.cli.completion import GROUP, MEMBER
-from coord.cli.endpoints import connect
-from coord.cli.failures import FAILED
+from coord.cli.commands.agenda import later, schedule
+from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import Change, Settings, Verb, changes
-from coord.cli.render import BAD, WARN, paint, wrapped
-from coord.cli.transitions import delay, movement
+from coord.cli.output.errors import FAILED
+from coord.cli.output.render import BAD, WARN, paint, wrapped
+from coord.cli.output.transitions import delay, movement
+from coord.cli.rpc.endpoints import connect
 
 SWITCHOVER_MS = 30_000
 """An owner gets 10 s to release unless its group says otherwise; then its lease has to run out."""

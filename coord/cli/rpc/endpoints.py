@@ -10,9 +10,9 @@ from pathlib import Path
 import click
 import grpc
 
-from coord.cli.calls import Cluster
-from coord.cli.links import Links
 from coord.cli.options import Settings
+from coord.cli.rpc.channels import Links
+from coord.cli.rpc.client import Cluster
 from coord.client.channel import Tls
 from coord.config import Config, load
 from coord.config.schema import Client

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from coord.api.v1 import discovery_pb2, types_pb2
-from coord.cli.render import BAD, GOOD, WARN, count, paint, time_of_day
-from coord.cli.transitions import OUTAGES, delay, movement, why
+from coord.cli.output.render import BAD, GOOD, WARN, count, paint, time_of_day
+from coord.cli.output.transitions import OUTAGES, delay, movement, why
 from coord.system import SystemClock
 
 SLOTS_TOLD = 4

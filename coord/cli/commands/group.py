@@ -11,14 +11,14 @@ import click
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.agenda import lines as agenda
-from coord.cli.completion import GROUP
-from coord.cli.endpoints import connect
-from coord.cli.member import members
+from coord.cli.commands.agenda import lines as agenda
+from coord.cli.commands.completion import GROUP
+from coord.cli.commands.member import members
+from coord.cli.commands.status import groups as overview
 from coord.cli.options import Change, Noun, Settings, changes, duration
-from coord.cli.render import WARN, count, milliseconds, moment, paint, span, table, wrapped
-from coord.cli.status import groups as overview
-from coord.cli.story import present
+from coord.cli.output.changes import present
+from coord.cli.output.render import WARN, count, milliseconds, moment, paint, span, table, wrapped
+from coord.cli.rpc.endpoints import connect
 
 HELP = {
     "slots": "1: active-passive. More: active-active, shared out over all members.",

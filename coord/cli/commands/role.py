@@ -5,9 +5,9 @@ from collections.abc import Iterable
 import click
 
 from coord.api.v1 import discovery_pb2, types_pb2
-from coord.cli.completion import GROUP, MEMBER
-from coord.cli.endpoints import connect
+from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import Settings, Verb
+from coord.cli.rpc.endpoints import connect
 
 # What OCF resource agents answer to `monitor`.
 PRIMARY, STANDBY, NONE = 8, 0, 7

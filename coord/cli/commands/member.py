@@ -5,11 +5,11 @@ from collections.abc import Iterable, Iterator
 import click
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
-from coord.cli import departure
-from coord.cli.completion import GROUP, MEMBER
-from coord.cli.endpoints import connect
+from coord.cli.commands import departure
+from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import Change, Noun, Settings, changes
-from coord.cli.render import BAD, GOOD, WARN, Cell, span, table
+from coord.cli.output.render import BAD, GOOD, WARN, Cell, span, table
+from coord.cli.rpc.endpoints import connect
 from coord.wire.replication import decode_replication
 
 HEALTH_WORDS = {

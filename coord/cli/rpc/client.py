@@ -17,7 +17,7 @@ import click
 import grpc
 from google.protobuf.message import Message
 
-from coord.cli.links import Links, Unreachable
+from coord.cli.rpc.channels import Links, Unreachable
 from coord.client.channel import error_of, metadata_for
 from coord.errors import CoordError, OutcomeUnknown, TooMuch, Unavailable, cause, settles_request
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
-from coord.cli.backup import backup as backup
-from coord.cli.backup import read
-from coord.cli.failures import FAILED
+from coord.cli.commands.backup import backup as backup
+from coord.cli.commands.backup import read
 from coord.cli.options import Settings, Verb
-from coord.cli.render import WARN, paint, span_ms, wrapped
+from coord.cli.output.errors import FAILED
+from coord.cli.output.render import WARN, paint, span_ms, wrapped
 from coord.config import Config, load
 from coord.core.fsm.restore import epoch_at, restored
 from coord.core.ids import LogIndex

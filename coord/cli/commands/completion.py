@@ -36,7 +36,7 @@ def _names(pick: Callable[[admin_pb2.GetStatusResponse, str], Iterable[str]]) ->
     def complete(
         ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:
-        from coord.cli.endpoints import cluster_of
+        from coord.cli.rpc.endpoints import cluster_of
 
         try:
             cluster = cluster_of(ctx.ensure_object(Settings), timeout_ms=PATIENCE_MS)

@@ -5,11 +5,10 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.agenda import call_off, schedule, show
-from coord.cli.completion import GROUP
-from coord.cli.endpoints import connect
+from coord.cli.commands.agenda import call_off, schedule, show
+from coord.cli.commands.completion import GROUP
 from coord.cli.options import Change, Noun, Settings, changes, duration
-from coord.cli.render import (
+from coord.cli.output.render import (
     BAD,
     GOOD,
     Cell,
@@ -22,6 +21,7 @@ from coord.cli.render import (
     timezone,
     wrapped,
 )
+from coord.cli.rpc.endpoints import connect
 
 KINDS = ["switchover", "crash", "freeze"]
 DRILL_MS = 120_000

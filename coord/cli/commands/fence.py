@@ -9,9 +9,9 @@ from typing import Any, cast
 
 import click
 
-from coord.cli.failures import FAILED
 from coord.cli.options import Noun, Settings
-from coord.cli.render import BAD, GOOD, paint
+from coord.cli.output.errors import FAILED
+from coord.cli.output.render import BAD, GOOD, paint
 from coord.errors import CoordError, InvalidArgument, StaleTerm, Unavailable
 from coord.fencing.files import FileGuard
 from coord.fencing.postgres import PostgresGuard

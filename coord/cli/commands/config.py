@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
-from coord.cli.endpoints import HERE
-from coord.cli.failures import WRONG_USAGE
 from coord.cli.options import Noun, Settings
-from coord.cli.render import GOOD, WARN, count, paint, records, span_ms, table, wrapped
+from coord.cli.output.errors import WRONG_USAGE
+from coord.cli.output.render import GOOD, WARN, count, paint, records, span_ms, table, wrapped
+from coord.cli.rpc.endpoints import HERE
 from coord.config import Certificate, Config, certify, load, sentence
 from coord.errors import ConfigError
 

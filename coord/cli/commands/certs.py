@@ -5,8 +5,8 @@ from typing import Literal
 
 import click
 
-from coord.cli.endpoints import HERE
 from coord.cli.options import Noun, Settings
+from coord.cli.rpc.endpoints import HERE
 from coord.config import load
 from coord.errors import ConfigError
 

@@ -5,11 +5,10 @@ from collections.abc import Iterable, Iterator
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.agenda import lines as agenda
-from coord.cli.endpoints import connect
-from coord.cli.member import unfit_because
+from coord.cli.commands.agenda import lines as agenda
+from coord.cli.commands.member import unfit_because
 from coord.cli.options import Settings, Verb
-from coord.cli.render import (
+from coord.cli.output.render import (
     BAD,
     GOOD,
     WARN,
@@ -24,6 +23,7 @@ from coord.cli.render import (
     table,
     wrapped,
 )
+from coord.cli.rpc.endpoints import connect
 from coord.wire.replication import decode_replication
 
 SLOW_SYNC_MS = 50

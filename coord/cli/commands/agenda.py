@@ -6,10 +6,10 @@ from datetime import datetime, timedelta
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.completion import GROUP
-from coord.cli.endpoints import connect
+from coord.cli.commands.completion import GROUP
 from coord.cli.options import Change, Noun, Settings, changes, duration
-from coord.cli.render import WARN, Cell, milliseconds, moment, records, span, timezone
+from coord.cli.output.render import WARN, Cell, milliseconds, moment, records, span, timezone
+from coord.cli.rpc.endpoints import connect
 from coord.system import SystemClock
 
 

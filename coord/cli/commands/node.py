@@ -7,10 +7,10 @@ from typing import Any, TypeVar
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.completion import NODE
-from coord.cli.endpoints import connect
+from coord.cli.commands.completion import NODE
 from coord.cli.options import Change, Noun, Settings, changes
-from coord.cli.render import BAD, Cell, size, span, table
+from coord.cli.output.render import BAD, Cell, size, span, table
+from coord.cli.rpc.endpoints import connect
 from coord.errors import OutcomeUnknown, after_change
 
 F = TypeVar("F", bound=Callable[..., Any])

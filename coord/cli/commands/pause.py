@@ -4,10 +4,10 @@ import click
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
-from coord.cli.completion import GROUP
-from coord.cli.endpoints import connect
+from coord.cli.commands.completion import GROUP
 from coord.cli.options import Change, Settings, Verb, changes, duration
-from coord.cli.render import span_ms
+from coord.cli.output.render import span_ms
+from coord.cli.rpc.endpoints import connect
 
 
 @click.command(cls=Verb)

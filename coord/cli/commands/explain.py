@@ -5,11 +5,11 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.completion import GROUP, MEMBER
-from coord.cli.endpoints import connect
+from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import Settings, Verb
-from coord.cli.render import WARN, paint, wrapped
-from coord.cli.transitions import verdicts
+from coord.cli.output.render import WARN, paint, wrapped
+from coord.cli.output.transitions import verdicts
+from coord.cli.rpc.endpoints import connect
 
 
 @click.command(cls=Verb)

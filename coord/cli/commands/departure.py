@@ -6,12 +6,12 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.calls import Cluster
-from coord.cli.endpoints import connect
-from coord.cli.failures import FAILED
 from coord.cli.options import Change, Settings
-from coord.cli.render import GOOD, WARN, count, paint, span, wrapped
-from coord.cli.transitions import movement
+from coord.cli.output.errors import FAILED
+from coord.cli.output.render import GOOD, WARN, count, paint, span, wrapped
+from coord.cli.output.transitions import movement
+from coord.cli.rpc.client import Cluster
+from coord.cli.rpc.endpoints import connect
 from coord.errors import after_change
 
 PATIENCE_MS = 600_000

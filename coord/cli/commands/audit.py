@@ -5,10 +5,10 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.endpoints import connect
-from coord.cli.failures import FAILED
 from coord.cli.options import Settings, Verb
-from coord.cli.render import count, moment, table, timezone
+from coord.cli.output.errors import FAILED
+from coord.cli.output.render import count, moment, table, timezone
+from coord.cli.rpc.endpoints import connect
 from coord.core.audit import broken_at, digest_of
 from coord.core.state import AUDIT_KEPT
 from coord.wire.api import audit_from

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.endpoints import connect
 from coord.cli.options import Settings, Verb, duration
-from coord.cli.render import BAD, GOOD, WARN, count, listed, paint, wrapped
+from coord.cli.output.render import BAD, GOOD, WARN, count, listed, paint, wrapped
+from coord.cli.rpc.endpoints import connect
 
 CHECKPOINT_LEVEL = 3
 LOOKS = 40

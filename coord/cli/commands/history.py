@@ -7,10 +7,9 @@ import click
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
-from coord.cli.completion import GROUP
-from coord.cli.endpoints import connect
+from coord.cli.commands.completion import GROUP
 from coord.cli.options import Settings, Verb
-from coord.cli.render import (
+from coord.cli.output.render import (
     BAD,
     GOOD,
     WARN,
@@ -23,7 +22,8 @@ from coord.cli.render import (
     span_ms,
     timezone,
 )
-from coord.cli.transitions import OUTAGES, Transition, movement, percentile
+from coord.cli.output.transitions import OUTAGES, Transition, movement, percentile
+from coord.cli.rpc.endpoints import connect
 
 KEPT = 200
 """The cluster keeps as many for a group; the figures at the end are made of all of them."""

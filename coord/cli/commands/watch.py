@@ -9,14 +9,14 @@ import click
 import grpc
 
 from coord.api.v1 import discovery_pb2
-from coord.cli.calls import Cluster, Wish, meant, method_for
-from coord.cli.completion import GROUP
-from coord.cli.endpoints import connect
-from coord.cli.links import Unreachable
+from coord.cli.commands.completion import GROUP
 from coord.cli.options import Settings, Verb
-from coord.cli.pipes import reader_left
-from coord.cli.render import WARN, harmless, paint
-from coord.cli.story import Story
+from coord.cli.output.changes import Story
+from coord.cli.output.pipes import reader_left
+from coord.cli.output.render import WARN, harmless, paint
+from coord.cli.rpc.channels import Unreachable
+from coord.cli.rpc.client import Cluster, Wish, meant, method_for
+from coord.cli.rpc.endpoints import connect
 from coord.errors import CoordError, TooMuch, Unavailable
 from coord.wire.json import to_json_dict
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from coord.api.v1 import types_pb2
-from coord.cli.render import GOOD, WARN, Cell, span, table
+from coord.cli.output.render import GOOD, WARN, Cell, span, table
 
 Transition = types_pb2.Transition
 

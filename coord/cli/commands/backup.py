@@ -14,9 +14,9 @@ from typing import Any
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.endpoints import connect
 from coord.cli.options import Noun, Settings
-from coord.cli.render import size
+from coord.cli.output.render import size
+from coord.cli.rpc.endpoints import connect
 from coord.core.state import State
 from coord.errors import CoordError, StorageError
 from coord.system import SystemClock, SystemDisk

@@ -3,9 +3,9 @@
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli import departure
-from coord.cli.endpoints import connect
+from coord.cli.commands import departure
 from coord.cli.options import Change, Settings, Verb, changes
+from coord.cli.rpc.endpoints import connect
 
 
 @click.command(cls=Verb)
