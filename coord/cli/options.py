@@ -20,7 +20,7 @@ from google.protobuf.message import Message
 
 from coord.cli.output import errors as failures
 from coord.cli.output.render import WIDTH, harmless
-from coord.config.reading import duration_ms
+from coord.config.tables import duration_ms
 from coord.errors import CoordError
 from coord.system import SystemChance
 from coord.wire.json import to_json_dict

@@ -7,9 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from coord.config.callers import accesses, client_of
-from coord.config.lines import locate
-from coord.config.reading import Notes, Table, shown_ms
+from coord.config.load_access import accesses, client_of
+from coord.config.locations import locate
 from coord.config.schema import (
     Cluster,
     Config,
@@ -20,6 +19,7 @@ from coord.config.schema import (
     Storage,
     Timing,
 )
+from coord.config.tables import Notes, Table, shown_ms
 from coord.config.timing import certify, told
 from coord.core.fsm.admin import LEASE_MIN_MS, problems
 from coord.core.ids import GroupName, NodeName

@@ -1,8 +1,8 @@
-"""coord.config.lines: where a key stands, whatever stands before it."""
+"""coord.config.locations: where a key stands, whatever stands before it."""
 
 import tomllib
 
-from coord.config.lines import line_of, locate
+from coord.config.locations import line_of, locate
 
 TEXT = '''\
 # [not] = "a table"

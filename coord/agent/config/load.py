@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from coord.agent.config.member import Settings, read_connection, read_member
 from coord.config.load import read_text, refused, tables_of
-from coord.config.reading import Table
+from coord.config.tables import Table
 
 if TYPE_CHECKING:
     from coord.client.channel import Tls

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from coord.agent.drivers.mysql.mariadb_settings import Mariadb, read_mariadb
 from coord.agent.drivers.mysql.mysql_settings import Mysql, read_mysql
 from coord.agent.drivers.postgres.settings import Postgres, read_postgres
-from coord.config.reading import Table
+from coord.config.tables import Table
 from coord.errors import InvalidArgument
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.agent.process.procfs import may_work_in
-from coord.config.reading import Table
+from coord.config.tables import Table
 from coord.errors import StorageError
 
 ROOM: Final = 48 << 20

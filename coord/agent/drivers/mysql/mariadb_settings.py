@@ -9,7 +9,7 @@ from coord.agent.drivers.mysql.semisync_settings import (
     find_server,
     read_server_settings,
 )
-from coord.config.reading import Table
+from coord.config.tables import Table
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

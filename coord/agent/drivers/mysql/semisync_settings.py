@@ -9,7 +9,7 @@ from typing import Any
 
 from coord.agent.drivers.database import Database, read_database
 from coord.agent.drivers.mysql.options import is_on, parse, read_option_file
-from coord.config.reading import Table
+from coord.config.tables import Table
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,7 +12,7 @@ from coord.agent.drivers.database import Database, read_database
 from coord.agent.drivers.postgres.binaries import OLDEST, data_version, find_programs
 from coord.agent.drivers.postgres.conf_syntax import parse_option
 from coord.agent.drivers.postgres.parameters import MANAGED
-from coord.config.reading import Table
+from coord.config.tables import Table
 
 SSL_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
 """From weakest to strongest."""

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Final
 
 from coord.config.access import ANYBODY, Access, Role
-from coord.config.reading import Table
 from coord.config.schema import Client, Security
+from coord.config.tables import Table
 from coord.core.ids import NAME, NAME_RULE
 
 DIGEST: Final = re.compile(r"sha256:([0-9a-f]{64})")

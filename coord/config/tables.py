@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from enum import IntEnum
 from typing import Any, Final, TypeVar
 
-from coord.config.lines import Path, line_of
+from coord.config.locations import Path, line_of
 from coord.core.ids import NAME, NAME_RULE
 from coord.errors import Finding
 
