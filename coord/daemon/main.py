@@ -18,7 +18,7 @@ from typing import Any
 import click
 
 from coord.config.load import load
-from coord.daemon.collector import spare_pauses
+from coord.daemon.gc_tuning import spare_pauses
 from coord.daemon.local import LocalCluster
 from coord.daemon.logs import set_up
 from coord.daemon.wiring import coord_version, start_node

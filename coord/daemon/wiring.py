@@ -15,9 +15,9 @@ from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Group, Slot
 from coord.daemon.admission import Admission
-from coord.daemon.collector import loading
-from coord.daemon.neighbours import Neighbours
-from coord.daemon.papers import Papers
+from coord.daemon.credentials import Papers
+from coord.daemon.gc_tuning import loading
+from coord.daemon.peers import Neighbours
 from coord.daemon.quarantine import check_quarantine, quarantine
 from coord.daemon.telemetry import open_spans
 from coord.engine.raft.syncobj import SyncObjEngine

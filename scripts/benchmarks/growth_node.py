@@ -20,7 +20,7 @@ from coord.core.ids import GroupName, LogIndex, MemberId, NodeName, SessionId, S
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import UNHEARD
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
-from coord.daemon.collector import loading, spare_pauses
+from coord.daemon.gc_tuning import loading, spare_pauses
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.node.coordinator import Coordinator

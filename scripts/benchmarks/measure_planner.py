@@ -12,7 +12,7 @@ from coord.core.leases import LeaseClock
 from coord.core.planning.planner import Decision, Planner
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Settings, State
-from coord.daemon.collector import spare_pauses
+from coord.daemon.gc_tuning import spare_pauses
 
 GROUPS, MEMBERS = 1_000, 5
 LEASE_MS = 1_000

@@ -10,7 +10,7 @@ from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node
 from coord.core.state import State
 from coord.daemon.admission import Admission
-from coord.daemon.neighbours import Addresses, Neighbours
+from coord.daemon.peers import Addresses, Neighbours
 from coord.errors import ConfigError
 from coord.server.rpc.auth import Doorkeeper
 from coord.sim.disk import MemoryDisk

@@ -8,7 +8,7 @@ import pytest
 
 from coord.config import Config, load
 from coord.config.certs import create_authority, issue, renew
-from coord.daemon.papers import Links, Papers
+from coord.daemon.credentials import Links, Papers
 from coord.errors import Unauthenticated
 from coord.server.rpc.auth import Doorkeeper
 from coord.system import SystemClock
