@@ -35,7 +35,7 @@ from coord.server.serve import Server, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemChance, SystemClock, SystemDisk, resident_bytes
 from coord.web.app import HttpServer, start_http
-from coord.web.signing import Signing
+from coord.web.sessions import Signing
 
 log = logging.getLogger("coord.daemon")
 

@@ -13,13 +13,13 @@ from coord.node.port import Coordinator
 from coord.system import SystemClock
 from coord.web import assets
 from coord.web.admission import Admission
+from coord.web.auth import Admit, Knows, signed_in
 from coord.web.errors import error_middleware
-from coord.web.live import Live
-from coord.web.login import Admit, Knows, signed_in
+from coord.web.events import Live
 from coord.web.metrics import Metrics
 from coord.web.probes import Probes
 from coord.web.reads import Call, Reads, call_in_task
-from coord.web.signing import Signing
+from coord.web.sessions import Signing
 
 REQUEST_MAX: Final = 4096
 """Bytes of a request's body: an operator's wish has a few hundred."""

@@ -14,7 +14,7 @@ from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare
 from coord.node.port import Coordinator
 from coord.system import SystemClock
-from coord.web.names import QUERY_BYTES_MAX, Names
+from coord.web.dns_records import QUERY_BYTES_MAX, Names
 
 log = logging.getLogger(__name__)
 

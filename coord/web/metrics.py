@@ -32,7 +32,7 @@ from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr
 from coord.node.port import Coordinator
 from coord.web.building import BuildQueue
-from coord.web.standing import standing_of
+from coord.web.freshness import standing_of
 
 MEMBER: Final = ("group", "member")
 READ: Final[dict[str, tuple[str, tuple[str, ...]]]] = {

@@ -14,7 +14,7 @@ from coord.core.ids import NOBODY, GroupName, Handle, MemberId
 from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from coord.node.port import Coordinator
-from coord.web.standing import standing_of
+from coord.web.freshness import standing_of
 
 Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

@@ -7,7 +7,7 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.errors import TooMuch
 from coord.server.rpc import auth as access
-from coord.web import signing
+from coord.web import sessions as signing
 from tests.web.test_signing import Browser
 
 PROBES = {

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from coord.api.v1 import admin_pb2
-from coord.web import signing
+from coord.web import sessions as signing
 from tests.web.raw_client import MALFORMED_HTTP, connect, exchange, request
 from tests.web.test_signing import Browser
 

@@ -23,7 +23,7 @@ from coord.limits.scheduler import BURST_S
 from coord.system import SystemClock
 from coord.web import dns as dns_port
 from coord.web.dns import DnsServer, start_dns
-from coord.web.names import Names
+from coord.web.dns_records import Names
 from tests.web.fake_node import FakeNode
 from tests.web.raw_client import connect, read_to_end
 

@@ -12,7 +12,7 @@ from coord.api.v1 import types_pb2
 from coord.core.events import GroupChanged
 from coord.core.ids import GroupName
 from coord.errors import Unavailable
-from coord.web import live
+from coord.web import events as live
 from coord.wire.api import length
 
 PATIENCE_S = 20

@@ -3,7 +3,7 @@
 import json
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.web.picture import Picture
+from coord.web.dashboard_state import Picture
 from tests.web.fake_node import FakeNode
 
 

@@ -17,7 +17,7 @@ from coord.server.rpc.auth import Doorkeeper
 from coord.sim.chance import SimChance
 from coord.system import SystemClock
 from coord.web.app import start_http
-from coord.web.signing import Signing
+from coord.web.sessions import Signing
 from tests.web.fake_node import FakeApi, FakeNode
 
 PAUSE = {"group": "payments", "reason": "upgrade"}

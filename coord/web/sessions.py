@@ -29,7 +29,7 @@ from google.protobuf import json_format
 from coord.api.v1 import admin_pb2
 from coord.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from coord.ports import Chance, Clock
-from coord.web.login import certificate_of, token_in
+from coord.web.auth import certificate_of, token_in
 from coord.web.reads import call_in_task, message_response
 
 ACTIONS: Final = (

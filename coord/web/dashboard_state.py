@@ -12,7 +12,7 @@ from typing import Any, Final
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.node.port import Coordinator
 from coord.web.encoding import encode_json
-from coord.web.standing import standing_of
+from coord.web.freshness import standing_of
 from coord.wire.json import to_json_dict
 
 SLICE_MEMBERS: Final = 100

@@ -23,10 +23,10 @@ from coord.errors import CoordError, TooMuch, Unavailable
 from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
 from coord.web.admission import Admission
-from coord.web.picture import Picture
+from coord.web.dashboard_state import Picture
 from coord.web.reads import Call
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("coord.web.live")
 
 VIEWERS_MAX: Final = 64
 """Whole control rooms; each viewer holds one connection and up to one message. Viewers never

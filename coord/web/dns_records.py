@@ -30,8 +30,8 @@ from dns.rdatatype import AAAA, CNAME, SOA, SRV, A, RdataType
 from coord.core.ids import GroupName
 from coord.core.state import Group, Session, State
 from coord.node.port import Coordinator
+from coord.web.freshness import standing_of
 from coord.web.probes import owners_of, why_no_standby
-from coord.web.standing import standing_of
 
 ZONE: Final = dns.name.from_text("coord.internal.")
 """`internal` is set aside for names like these: the world's name servers will never have them."""
