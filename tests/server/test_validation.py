@@ -18,9 +18,9 @@ from coord.node.taken import check_taken
 from coord.server.admin import operations
 from coord.server.monitoring.probes import look_at
 from coord.server.rpc.validation import validate_request
-from coord.wire.appointments import appointment_told
 from coord.wire.commands import encode_command
 from coord.wire.json import to_json_dict
+from coord.wire.schedule import appointment_told
 from coord.wire.states import decode_state, encode_state
 from tests.server.requests import CALLS, PRIMARY, SLOT, method_of, populated, request_for, send
 

@@ -25,7 +25,7 @@ from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
 from coord.wire.api import audit_told, delays_told, length, transition_told
-from coord.wire.appointments import appointments_told
+from coord.wire.schedule import appointments_told
 from coord.wire.states import encode_state
 
 TOLD: Final = 100

@@ -15,7 +15,7 @@ from coord.server.admin.scheduler import Keeper
 from coord.server.admin.submit import Wishes
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
-from coord.wire.appointments import (
+from coord.wire.schedule import (
     appointment_from,
     appointment_told,
     appointments_told,
