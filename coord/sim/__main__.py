@@ -11,9 +11,9 @@ from itertools import count
 from pathlib import Path
 
 from coord.errors import ConfigError
-from coord.sim import mutants
 from coord.sim.campaign import Kind, Tally, run_all, shrink
-from coord.sim.simulation import Result
+from coord.sim.mutants import catalog as mutants
+from coord.sim.runner import Result
 from coord.system import SystemClock, process_cpu_s
 
 PROGRESS_S = 5

@@ -9,10 +9,10 @@ from threading import Event, Semaphore
 from traceback import format_exc
 
 from coord.config import load
-from coord.sim.chance import SimChance
-from coord.sim.faults import FAULTS
+from coord.sim.env.rng import SimChance
+from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import Options, of_config
-from coord.sim.simulation import Result, Simulation
+from coord.sim.runner import Result, Simulation
 from coord.system import process_cpu_s
 
 SHRINK_RUNS = 300

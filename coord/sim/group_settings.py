@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from coord.core.state import FailoverMode, ZonePreference
-from coord.sim.chance import SimChance
+from coord.sim.env.rng import SimChance
 from coord.sim.options import GroupPlan, Options
 
 SHARE = 0.35

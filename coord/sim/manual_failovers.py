@@ -6,7 +6,7 @@ from coord.core.ids import SlotIndex
 from coord.core.planning.requests import failover
 from coord.core.state import FailoverMode, Group
 from coord.errors import Rejected
-from coord.sim.trouble import Trouble
+from coord.sim.faults.context import Trouble
 
 
 def fill_vacant_slots(sim: Trouble) -> None:

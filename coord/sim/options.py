@@ -6,7 +6,7 @@ from coord.config.schema import Config
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import Failback, GroupSpec, Settings
 from coord.engine.settings import EngineSettings
-from coord.sim.chance import SimChance
+from coord.sim.env.rng import SimChance
 
 FREE_BYTES_MIN = 8_000
 """Simulated disks are small, and so is what must be left on them."""

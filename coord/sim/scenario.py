@@ -19,15 +19,15 @@ from coord.core.planning.requests import switchover
 from coord.core.state import GroupSpec, Settings, State
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.segments import PREFIX
-from coord.sim.disk import MemoryDisk
-from coord.sim.members import SimMember
-from coord.sim.newcomers import replace_node
-from coord.sim.nodes import SYNC_MS, SimNode
+from coord.sim.cluster.identity import HURT
+from coord.sim.cluster.member import SimMember
+from coord.sim.cluster.node import SYNC_MS, SimNode
+from coord.sim.env.clock import SECOND
+from coord.sim.env.disk import MemoryDisk
+from coord.sim.faults.membership import replace_node
+from coord.sim.faults.restore import restore
 from coord.sim.options import FREE_BYTES_MIN, GroupPlan, Options
-from coord.sim.papers import HURT
-from coord.sim.restores import restore
-from coord.sim.simulation import Simulation
-from coord.sim.world import SECOND
+from coord.sim.runner import Simulation
 from coord.store.v1.peer_pb2 import Envelope
 
 GROUP = GroupName("a")

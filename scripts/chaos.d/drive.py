@@ -18,7 +18,7 @@ from pathlib import Path
 from struct import Struct
 
 from coord.ports import Chance
-from coord.sim.disk import MemoryDisk
+from coord.sim.env.disk import MemoryDisk
 
 REQUEST = Struct("<IIQQ16x")
 """Length, operation, number, file."""

@@ -15,7 +15,7 @@ from contextlib import (
     suppress,
 )
 
-from coord.sim.chance import SimChance
+from coord.sim.env.rng import SimChance
 from network import Weather
 from town import Town, signalled
 

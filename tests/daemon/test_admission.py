@@ -9,7 +9,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import Node, founders
 from coord.daemon.admission import NAME, Admission
 from coord.errors import StorageError
-from coord.sim.disk import MemoryDisk
+from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 
 OTHERS = [NodeName("n2"), NodeName("n3")]

@@ -13,7 +13,7 @@ from coord.daemon.admission import Admission
 from coord.daemon.peers import Addresses, Neighbours
 from coord.errors import ConfigError
 from coord.server.rpc.auth import Doorkeeper
-from coord.sim.disk import MemoryDisk
+from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
 

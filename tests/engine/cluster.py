@@ -12,8 +12,8 @@ from coord.engine.port import EngineStatus, Image, RaftRole, Ready
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.errors import Conflict, Unavailable
-from coord.sim.chance import SimChance
-from coord.sim.disk import MemoryDisk, PowerLoss
+from coord.sim.env.disk import MemoryDisk, PowerLoss
+from coord.sim.env.rng import SimChance
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
 

@@ -6,8 +6,8 @@ from coord.core.ids import NodeName
 from coord.engine.port import RaftRole, Ready
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.sim.chance import SimChance
-from coord.sim.disk import MemoryDisk
+from coord.sim.env.disk import MemoryDisk
+from coord.sim.env.rng import SimChance
 from coord.store.v1 import peer_pb2
 
 

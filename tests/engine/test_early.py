@@ -5,7 +5,7 @@ from coord.core.nodes import Node
 from coord.engine.port import Ready
 from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
-from coord.sim.disk import PowerLoss
+from coord.sim.env.disk import PowerLoss
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster
 from tests.engine.lone import Lone

@@ -15,7 +15,7 @@ from coord.engine.raft.validation import (
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, StorageError
-from coord.sim.disk import MemoryDisk
+from coord.sim.env.disk import MemoryDisk
 from coord.store.v1.peer_pb2 import Append
 from coord.store.v1.peer_pb2 import LogEntry as Sent
 

@@ -7,7 +7,7 @@ from coord.core.ids import NodeName
 from coord.engine.storage.identity import Identity, open_identity
 from coord.engine.storage.journal import Journal
 from coord.errors import StorageError
-from coord.sim.disk import MemoryDisk, PowerLoss
+from coord.sim.env.disk import MemoryDisk, PowerLoss
 
 N1 = NodeName("n1")
 

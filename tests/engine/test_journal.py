@@ -6,7 +6,7 @@ import pytest
 from coord.engine.storage import journal as journal_module
 from coord.engine.storage.journal import Entry, Journal
 from coord.errors import BrokenInvariant, StorageError
-from coord.sim.disk import MemoryDisk, PowerLoss
+from coord.sim.env.disk import MemoryDisk, PowerLoss
 
 Content = tuple[list[Entry], int, str | None]
 

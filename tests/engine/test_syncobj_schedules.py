@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from coord.core.ids import NodeName
-from coord.sim.disk import PowerLoss
+from coord.sim.env.disk import PowerLoss
 from tests.engine.cluster import Cluster
 
 SEEDS = range(25)

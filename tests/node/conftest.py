@@ -17,7 +17,7 @@ from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.node.effects import Effects
 from coord.node.replica import Replica
-from coord.sim.disk import MemoryDisk
+from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state

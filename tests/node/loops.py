@@ -14,7 +14,7 @@ from coord.engine.settings import EngineSettings
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.server.serve import start_server
-from coord.sim.disk import MemoryDisk
+from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.system import SystemChance, SystemClock
 

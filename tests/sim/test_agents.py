@@ -3,10 +3,10 @@
 import pytest
 
 from coord.core.planning.requests import switchover
-from coord.sim.agents import SETUPS
+from coord.sim.cluster.agent import SETUPS
+from coord.sim.env.clock import MS
 from coord.sim.options import Options
-from coord.sim.simulation import Simulation
-from coord.sim.world import MS
+from coord.sim.runner import Simulation
 
 
 @pytest.fixture(params=SETUPS, ids=["plain", "hooks", "always", "always-hooks"])

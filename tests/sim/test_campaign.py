@@ -9,7 +9,7 @@ import pytest
 
 from coord.sim import __main__ as program
 from coord.sim.campaign import Kind, shrink
-from coord.sim.simulation import Result
+from coord.sim.runner import Result
 
 
 @dataclass(frozen=True, slots=True)

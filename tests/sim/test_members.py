@@ -1,7 +1,7 @@
 """A simulated member hears what the SDK would hear, in the same order."""
 
+from coord.sim.env.clock import MS
 from coord.sim.scenario import Scenario
-from coord.sim.world import MS
 
 
 def test_whoever_missed_the_first_answer_learns_its_roles_with_the_second() -> None:

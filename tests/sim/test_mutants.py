@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.sim.host_mutants import HOSTS
-from coord.sim.mutants import hunt, named, taken_out
-from coord.sim.simulation import Simulation
+from coord.sim.mutants.catalog import hunt, named, taken_out
+from coord.sim.mutants.host import HOSTS
+from coord.sim.runner import Simulation
 
 QUICK = (
     *(mutant.name for mutant in HOSTS),

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from coord.sim.chance import SimChance
-from coord.sim.faults import FAULTS
-from coord.sim.newcomers import newest_roster
+from coord.sim.env.rng import SimChance
+from coord.sim.faults.catalog import FAULTS
+from coord.sim.faults.membership import newest_roster
 from coord.sim.options import drawn
-from coord.sim.simulation import Simulation
+from coord.sim.runner import Simulation
 
 CHANGES = ("operator_replaces_a_node", "operator_removes_a_node")
 

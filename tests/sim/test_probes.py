@@ -8,8 +8,8 @@ from coord.core.planning.ranking import Probe
 from coord.core.planning.view import View
 from coord.core.state import State
 from coord.node.leader import Judge
-from coord.sim.chance import SimChance
-from coord.sim.simulation import Simulation
+from coord.sim.env.rng import SimChance
+from coord.sim.runner import Simulation
 
 
 def owners(seed: str) -> dict[tuple[str, int, int], str]:

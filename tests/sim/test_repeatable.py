@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 
-from coord.sim.simulation import Simulation
+from coord.sim.runner import Simulation
 
 SEED = "105"
 

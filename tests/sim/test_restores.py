@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from coord.sim.chance import SimChance
-from coord.sim.faults import FAULTS
+from coord.sim.env.rng import SimChance
+from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import drawn
-from coord.sim.simulation import Simulation
+from coord.sim.runner import Simulation
 
 
 def test_members_outlive_their_cluster_and_never_meet_a_second_primary() -> None:

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.sim.chance import SimChance
+from coord.sim.env.rng import SimChance
 from coord.sim.options import gentle
-from coord.sim.simulation import Simulation
+from coord.sim.runner import Simulation
 
 
 @pytest.mark.parametrize("seed", ["105", "109", "112", "126", "134"])

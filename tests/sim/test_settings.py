@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from coord.core.state import FailoverMode
-from coord.sim import judgements
-from coord.sim.mutants import hunt, named, taken_out
-from coord.sim.simulation import Simulation
+from coord.sim.cluster import checked_planner as judgements
+from coord.sim.mutants.catalog import hunt, named, taken_out
+from coord.sim.runner import Simulation
 
 SEEDS = [str(number) for number in range(1, 21)]
 

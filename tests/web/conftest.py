@@ -9,7 +9,7 @@ import pytest
 
 from coord.config.access import Access, Role, token_digest
 from coord.server.rpc.auth import Doorkeeper
-from coord.sim.chance import SimChance
+from coord.sim.env.rng import SimChance
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http
 from coord.web.sessions import Signing

@@ -14,7 +14,7 @@ from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import PermissionDenied, Unauthenticated
 from coord.server.rpc.auth import Doorkeeper
-from coord.sim.chance import SimChance
+from coord.sim.env.rng import SimChance
 from coord.system import SystemClock
 from coord.web.app import start_http
 from coord.web.sessions import Signing

@@ -1,0 +1,109 @@
+"""Checks every committed grant against the settings of its group and member.
+
+Nothing here calls the planner's eligibility rules. The checker keeps its own record of what the
+cluster might forget: when an owner expired, how far it had written, and which standbys it named.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+
+from coord.core.commands import SetHeirs, Transfer
+from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
+from coord.core.state import GRANT_RULES_LEVEL, Cause, Group, Session, Slot, State
+from coord.engine.port import Entry
+from coord.sim.env.clock import MS, World
+from coord.wire.commands import decode_command
+
+
+class GrantChecker:
+    def __init__(self, world: World, found: Callable[[str], None], *, wild_clocks: bool) -> None:
+        self.progress: dict[tuple[str, str], int] = {}
+        """The true progress by group and member. It never decreases."""
+        self.acknowledged: dict[tuple[str, int, int], int] = {}
+        """By group, slot and term: the owner's progress in its last acknowledged heartbeat."""
+        self.grants: Counter[str] = Counter()
+        self.regrants: Counter[str] = Counter()
+        """By group: grants to the session that had just been asked to release the slot."""
+        self.feature_level = 0
+        self._world, self._found, self._wild_clocks = world, found, wild_clocks
+        self._slots: dict[str, Sequence[Slot]] = {}
+        self._heirs: dict[str, Sequence[str]] = {}
+        self._expired_us: dict[tuple[str, int, int], int] = {}
+
+    def restored(self) -> None:
+        """The promotable standbys stay: a restore does not change who has the data."""
+        self._slots, self.acknowledged, self.feature_level = {}, {}, 0
+
+    def applied(self, entry: Entry, events: Sequence[Event], state: State) -> None:
+        """Called once for each committed entry, with the state after it."""
+        self.feature_level = state.feature_level
+        changed = {}
+        for event in events:
+            match event:
+                case Ended(session, Cause.EXPIRED, _):
+                    for index, slot in enumerate(self._slots.get(session.group, ())):
+                        if slot.owner == session.handle:
+                            self._expired_us[session.group, index, slot.term] = self._world.now_us
+                case SlotsChanged(name, _) | GroupChanged(name):
+                    changed[name] = state.groups.get(name)
+                case _:
+                    pass
+        for name, group in changed.items():
+            if group is not None:
+                self._check_group(entry, state, group)
+            self._slots[name] = group.slots if group else ()
+
+    def _check_group(self, entry: Entry, state: State, group: Group) -> None:
+        command = decode_command(entry.command)
+        if isinstance(command, SetHeirs) and command.heirs == group.heirs:
+            self._heirs[group.name] = command.heirs
+        grants = command.grants if isinstance(command, Transfer) else ()
+        forced = {grant.slot for grant in grants if grant.forced and grant.group == group.name}
+        previous = self._slots.get(group.name, ())
+        for index, slot in enumerate(group.slots):
+            before = previous[index] if index < len(previous) else Slot()
+            if not slot.owner or slot.term == before.term:
+                continue
+            self.grants[group.name] += 1
+            self.regrants[group.name] += bool(before.release and before.owner == slot.owner)
+            to = state.sessions[slot.owner]
+            problems = list(_hard_limits(state, group, to))
+            if index not in forced:
+                problems += _exclusions(state, to)
+                problems += self._succession(state, group, to, (group.name, index, before.term))
+            for problem in problems:
+                self._found(f"{group.name}/{index} was granted to {to.member} despite {problem}")
+
+    def _succession(
+        self, state: State, group: Group, to: Session, last: tuple[str, int, int]
+    ) -> Iterator[str]:
+        spec, heirs = group.spec, self._heirs.get(group.name)
+        # Without `data` the group is new, or its backup is older than the first list.
+        if group.data and heirs and to.member not in heirs:
+            yield f"heirs: only {', '.join(heirs)} have every commit"
+        lag = self.acknowledged.get(last, 0) - self.progress.get((group.name, to.member), 0)
+        if lag > spec.max_lag > 0:
+            yield f"max_lag = {spec.max_lag}: it is {lag} behind the last primary"
+        if last in self._expired_us and not self._wild_clocks:
+            waited_ms = (self._world.now_us - self._expired_us[last]) / MS
+            if waited_ms + 2 < spec.hold_ms * (1 - state.settings.drift_ppm / 1e6):
+                yield f"hold = {spec.hold_ms} ms: the owner expired {waited_ms:.0f} ms ago"
+
+
+def _hard_limits(state: State, group: Group, to: Session) -> Iterator[str]:
+    """What not even `failover --to` overrides."""
+    if to.refused:
+        yield "its refused session"
+    owned = sum(slot.owner == to.handle for slot in group.slots)
+    if owned > to.capacity > 0 and state.feature_level >= GRANT_RULES_LEVEL:
+        yield f"capacity = {to.capacity}: it now owns {owned}"
+
+
+def _exclusions(state: State, to: Session) -> Iterator[str]:
+    member = state.members[to.group][to.member]
+    if to.nofailover:
+        yield "nofailover"
+    if member.removing:
+        yield "its removal"
+    if member.drained or state.closed_places.keys() & {f"zone:{to.zone}", f"region:{to.region}"}:
+        yield "being drained"

@@ -1,0 +1,175 @@
+"""A member that is a program under the real agent, supervisor and guardian logic.
+
+The checkers judge it by when its program works as primary, not by what its agent believes.
+This file models `agent.parent` and `agent.keep`, which start and connect the real parts.
+"""
+
+from functools import cached_property
+from pathlib import Path
+from typing import Any, cast
+
+from coord.agent.config.member import Hooks, Identity, Program, Run, Settings
+from coord.agent.drivers.base import HookRole
+from coord.agent.member import Agent
+from coord.agent.process.deadline import POLL_MAX_MS
+from coord.agent.process.guardian_client import Processes
+from coord.client.shared_connection import Company
+from coord.sim.cluster.guardian import SimGuardian
+from coord.sim.cluster.member import HEALTH, SimMember
+from coord.sim.cluster.programs import DEMOTE, KILL_MAX_S, PROGRAM, PROMOTE, Programs
+from coord.sim.cluster.witness import resume_witness
+from coord.sim.env.clock import MS, SECOND
+from coord.sim.env.kernel import BIRTH
+from coord.sim.env.loop import current
+
+SETUPS: tuple[tuple[Run, tuple[str, ...], tuple[str, ...]], ...] = (
+    (Run.PRIMARY, (), ()),
+    (Run.PRIMARY, (PROMOTE,), (DEMOTE,)),
+    (Run.ALWAYS, (PROMOTE,), ()),
+    (Run.ALWAYS, (PROMOTE,), (DEMOTE,)),
+)
+"""When the program runs, on_promote and on_demote. Each host draws one."""
+RESTART_MAX_S = 1.0
+"""Until the next agent runs. Mostly it is much sooner."""
+
+
+class _Role(HookRole):
+    """Reports health and progress the way a database's role does."""
+
+    member: SimMember
+
+    async def progress(self) -> int | None:
+        report = self.member.report
+        self.trouble = "ill" if HEALTH[report.health] == "failed" else ""
+        return report.progress if report.progress >= 0 else None
+
+
+class SimAgent(SimMember):
+    """`crash` is a power loss. `freeze` stops only the agent, unless the machine is suspended."""
+
+    under_agent = True
+    guardian: SimGuardian | None = None
+    ignores_sigterm = False
+    setups = SETUPS
+    _until_ms = 0
+    _highest_term = 0
+    _unchecked_until_us = 0
+
+    @cached_property
+    def programs(self) -> Programs:
+        return Programs(self)
+
+    # ---- faults ----
+
+    def start(self) -> None:
+        if not (self.alive or self.retired):
+            self._parent = self.kernel.fork()
+            super().start()
+
+    def crash(self) -> None:
+        super().crash()
+        self.kernel.reboot()
+
+    def kill_agent(self) -> None:
+        """For the old agent, a reload is the same."""
+        self._loop.kill()
+
+    def freeze(self, *, machine: bool) -> None:
+        super().freeze(machine=machine)
+        self._begun = {}
+
+    def thaw(self) -> None:
+        if self.clock.suspended:
+            # The program resumes with its host and runs until the guardian next reads the clock.
+            # Only fencing by term covers that time.
+            span_us = self.clock.true_span_us(POLL_MAX_MS * self.pace * MS + KILL_MAX_S * SECOND)
+            self._unchecked_until_us = self.world.now_us + span_us + MS
+            self.world.at(self._unchecked_until_us, self.check_program)
+        super().thaw()
+
+    # ---- for the checkers ----
+
+    def claims(self) -> dict[int, int]:
+        if self.clock.suspended or self.world.now_us < self._unchecked_until_us:
+            return {}
+        return self.programs.terms()
+
+    def believes_until_us(self) -> int:
+        return self.clock.true_us_at_member_ms(self._until_ms)
+
+    def check_program(self) -> None:
+        """The program may have begun to work as primary."""
+        self.watcher.claim_changed(self)
+        for slot, term in self.claims().items():
+            if term == self._highest_term:
+                self.watcher.wrote(self, slot, term)  # Restarted in place.
+            else:
+                self._highest_term = term
+                self.watcher.promoted(self, slot, term)
+
+    def _check_claims(self) -> None:
+        until_ms = self.keeper.authority.until_ms
+        if until_ms and until_ms != self._until_ms:
+            self._until_ms = until_ms
+            self.watcher.claim_changed(self)
+
+    # ---- the agent ----
+
+    def _start_process(self) -> None:
+        super()._start_process()
+        self._loop.on_exit.append(self._agent_exited)
+
+    def _agent_exited(self) -> None:
+        self._forget_process()
+        if self.alive and not self.left:
+            delay_s = RESTART_MAX_S * self.pace * self.chance.fraction() ** 4
+            self._parent.call_later(delay_s, self._start_process)
+
+    def _send_report(self) -> None:
+        """The agent asks its role."""
+
+    async def _connect(self) -> Any:
+        if self.guardian is None or not self.guardian.process.alive:
+            self.guardian = SimGuardian(self, self._parent)
+        return self.guardian.connect()
+
+    async def _main(self) -> None:
+        settings = self._settings()
+        witness = resume_witness(self.chance, self.reporter)
+        self.kernel.witness = current(), witness
+        processes = Processes(self.clock, self._connect, self.kernel.kill)
+        held = await processes.open()
+        self.kernel.read("settings")  # A role may read its files here.
+        holders = {current().pid: BIRTH, processes.guardian: BIRTH}
+        secret = held.epitaph["ward"]["secret"] if held else ""
+        own = witness.guard(self.group, self.name, holders, secret)
+        processes.set_epitaph({"ward": {"secret": own.secret}})
+        role = _Role(settings.program, settings.hooks, processes)
+        role.member = self
+        company = cast(Company, self)  # The agent only calls `member`.
+        agent = Agent(settings, role, processes, held, company=company, clock=self.clock)
+        await agent.run(self._stop)
+        witness.forget(own)
+        processes.set_epitaph(None)
+        processes.bequeath(None)
+        processes.close()
+
+    def _settings(self) -> Settings:
+        chance = self.chance.child("settings")
+        run, on_promote, on_demote = chance.one_of(self.setups)
+        timeout_ms = int(chance.one_of([100, 1000, 5000]) * self.pace)
+        return Settings(
+            member=Identity(
+                group=self.group,
+                id=self.name,
+                zone=self.zone,
+                region=self.region,
+                priority=self.priority,
+                nofailover=self.nofailover,
+            ),
+            program=Program(command=(PROGRAM,), run=run, stop_timeout_ms=timeout_ms),
+            checks=(),
+            hooks=Hooks(on_promote=on_promote, on_demote=on_demote, timeout_ms=2 * timeout_ms),
+            state=Path(),
+            socket=Path(),
+        )

@@ -1,0 +1,237 @@
+"""Members: the real SDK in a simulated process that crashes, freezes, and loses its node."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+from coord.client.aio import Member
+from coord.client.records import Tenure
+from coord.client.session import Authority, LeaseKeeper
+from coord.core.ids import GroupName, MemberId
+from coord.core.planning.ranking import Report
+from coord.errors import CoordError
+from coord.sim.cluster.node import SimNode
+from coord.sim.cluster.streams import SimNodes
+from coord.sim.cluster.watched import MemberWatcher
+from coord.sim.cluster.witness import SimReporter, resume_witness
+from coord.sim.env.clock import MachineClock, World
+from coord.sim.env.kernel import SimKernel
+from coord.sim.env.loop import Killed, current
+from coord.sim.env.network import Network
+from coord.sim.env.rng import SimChance
+
+OPEN_RETRY_S = 0.45
+OPEN_TIMEOUT_MS = 30_000
+DEMOTE_LATE_MS = 3
+"""Timers are rounded to milliseconds."""
+ZONES = ("east", "west")
+HEALTH = ("healthy", "degraded", "failed")
+
+
+class SimMember:
+    """One service that uses `coord.Member`, over all its restarts."""
+
+    under_agent = False
+
+    def __init__(
+        self,
+        name: str,
+        group: GroupName,
+        world: World,
+        network: Network,
+        clock: MachineClock,
+        chance: SimChance,
+        nodes: Sequence[SimNode],
+        watcher: MemberWatcher,
+        pace: float,
+        host: str,
+    ) -> None:
+        """`host`: the machine's name."""
+        self.name = name
+        self.host = host
+        self.group = group
+        self.clock = clock
+        self.world = world
+        self.network = network
+        self.chance = chance
+        self.watcher = watcher
+        self.pace = pace
+        self.alive = False
+        self.retired = False  # Nobody starts it any more.
+        self.frozen = False
+        self.left = False
+        """It was asked to leave its group."""
+        self.stop_ms = 1.0
+        """How long its work takes to stop."""
+        self.keeps_token = chance.happens(0.7)
+        """Has a state file with its last session's resume token."""
+        self.priority = chance.weighted([0, 1], [2, 1])
+        self.zone = chance.child("zone").one_of(ZONES)
+        self.region = ""
+        self.capacity = 0
+        self.nofailover = False
+        self.witnessed = False
+        """An agent on its host reports the end of its process."""
+        self.reporter = SimReporter(host, group, MemberId(name), world, network, nodes)
+        self.kernel = SimKernel(host, world, clock, lambda why: watcher.found(f"{self.key}: {why}"))
+        self.keeper = LeaseKeeper()
+        self._nodes = nodes
+        self._report = Report()
+        self._begun: dict[int, int] = {}
+        """Writes that had been checked, and not sent, when the process froze: slot -> term."""
+        self._life = 0
+        self._seen: Authority | None = None
+        self._thawed_ms = 0
+        self._member: Member | None = None
+        self._stop = asyncio.Event()
+        self._loop = self._agent = self.kernel.fork()
+        self._loop.kill()
+
+    @property
+    def key(self) -> str:
+        return f"{self.group}/{self.name}"
+
+    @property
+    def report(self) -> Report:
+        """Health and progress, sent with its heartbeats."""
+        return self._report
+
+    @report.setter
+    def report(self, report: Report) -> None:
+        self._report = report
+        self._loop.call_soon(self._send_report)
+
+    # ---- the process ----
+
+    def start(self) -> None:
+        if not (self.alive or self.retired):
+            self.kernel.thaw()
+            if self.witnessed and not self._agent.alive:
+                self._start_witness()
+            self.alive, self.frozen, self.left = True, False, False
+            self._start_process()
+
+    def crash(self) -> None:
+        self.alive = self.frozen = False
+        self._loop.kill()
+        self._forget_process()
+
+    def kill_agent(self) -> None:
+        """Replaces the agent that is its witness."""
+        self._agent.kill()
+        self._start_witness()
+
+    def freeze(self, *, machine: bool) -> None:
+        if self.alive and not self.frozen:
+            self.frozen = True
+            self._loop.freeze()
+            self._begun = self.claims()
+            if machine:
+                self.clock.suspend()
+
+    def thaw(self) -> None:
+        self.kernel.thaw()
+        if self.frozen:
+            self.frozen = False
+            self._thawed_ms = self.clock.member_ms()
+            for slot, term in self._begun.items():
+                self.watcher.wrote(self, slot, term)
+
+    def leave(self) -> None:
+        if self.alive and not self.frozen:
+            self.left = True
+            self._loop.call_soon(self._stop.set)
+
+    def _start_witness(self) -> None:
+        async def main() -> None:
+            self.kernel.witness = current(), resume_witness(self.chance, self.reporter)
+
+        self._agent = self.kernel.fork()
+        self._agent.spawn(main())
+
+    def _start_process(self) -> None:
+        self._life += 1
+        self._stop = asyncio.Event()
+        self._loop = self.kernel.fork()
+        self._loop.on_idle = self._check_claims
+        self._loop.spawn(self._main())
+
+    def _forget_process(self) -> None:
+        self._member = None
+        self.keeper = LeaseKeeper()  # What it believed died with it.
+
+    # ---- what it believes ----
+
+    def claims(self) -> dict[int, int]:
+        """Slots of which it would truthfully call itself primary at this instant."""
+        authority = self.keeper.authority
+        return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
+
+    def believes_until_us(self) -> int:
+        """The true time at which it stops believing, if nothing comes."""
+        return self.clock.true_us_at_member_ms(self.keeper.authority.until_ms)
+
+    def _check_claims(self) -> None:
+        if self.keeper.authority is not self._seen:
+            self._seen = self.keeper.authority
+            self.watcher.claim_changed(self)
+
+    # ---- the service ----
+
+    def member(self, group: str, member: str, **options: Any) -> Member:
+        """As `Company.member`, on the simulated network."""
+        options |= {"witness": "simulated", "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.pace)}
+        made = Member(
+            group,
+            member,
+            endpoints=["simulated:1"],
+            clock=self.clock,
+            chance=self.chance,
+            **options,
+        )
+        made.nodes = lambda: SimNodes(self, self._nodes)
+        made._wish.incarnation = f"{self.host} life {self._life}"
+        self._member, self.keeper = made, options["keeper"]
+        self._send_report()
+        return made
+
+    def _send_report(self) -> None:
+        if self._member is not None:
+            report = self._report
+            progress = report.progress if report.progress >= 0 else None
+            self._member.report(HEALTH[report.health], report.detail, progress)
+
+    async def _main(self) -> None:
+        while not self._stop.is_set():
+            try:
+                async with self.member(
+                    self.group,
+                    self.name,
+                    zone=self.zone,
+                    region=self.region,
+                    priority=self.priority,
+                    capacity=self.capacity,
+                    nofailover=self.nofailover,
+                    on_promote=self._promoted,
+                    on_demote=self._demoted,
+                    state_file="simulated" if self.keeps_token else None,
+                    keeper=LeaseKeeper(),
+                ):
+                    await self._stop.wait()
+            except CoordError:
+                await asyncio.sleep(OPEN_RETRY_S * self.pace)
+
+    def _promoted(self, tenure: Tenure) -> None:
+        self.watcher.promoted(self, tenure.slot, tenure.term)
+
+    def _demoted(self, tenure: Tenure) -> "asyncio.Future[None]":
+        if not current().alive:
+            raise Killed
+        now_ms = self.clock.member_ms()
+        late_ms = now_ms - self.keeper.authority.until_ms
+        if late_ms > DEMOTE_LATE_MS and now_ms - self._thawed_ms > self.keeper.lease_ms:
+            self.watcher.found(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
+        stopped: asyncio.Future[None] = self._loop.create_future()
+        delay_s = self.stop_ms / 1000 * self.chance.between(0.5, 1.5)
+        self._loop.call_later(delay_s, lambda: None if stopped.done() else stopped.set_result(None))
+        return stopped

@@ -1,0 +1,140 @@
+"""The node's end of a session stream: a model of `server.members` and `server.sessions`.
+
+Requests are parsed and responses are built by the server's own functions.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import cast
+
+from coord.api.v1 import member_pb2
+from coord.core.commands import Ending, Open, Release, Transfer
+from coord.core.ids import NOBODY, SessionId, SlotIndex, Term
+from coord.core.state import Cause, Opening, Outcome, Session
+from coord.errors import CoordError, SessionLost, named
+from coord.node.port import Coordinator, MemberStream
+from coord.server.member.decode import report_of, taken_of
+from coord.server.member.outbox import opened
+from coord.server.member.roles import Roles, release
+from coord.server.member.sessions import _same_process
+from coord.sim.cluster.node import SimNode
+from coord.sim.cluster.watched import MemberWatcher
+from coord.sim.env.rng import SimChance
+from coord.wire.api import SESSION_ID_BYTES, opening_from
+
+Response = member_pb2.SessionResponse
+
+
+class SessionHandler(MemberStream):
+    def __init__(
+        self,
+        node: SimNode,
+        chance: SimChance,
+        watcher: MemberWatcher,
+        send: Callable[[Response], None],
+    ) -> None:
+        self._node = node
+        self._chance = chance
+        self._watcher = watcher
+        self._send = send
+        self._roles = Roles(cast(Coordinator, node.replica))  # It reads only `state`.
+        self._expected: set[SessionId] = set()
+        self._received: dict[SessionId, int] = {}
+        """The newest heartbeat that came over this stream. Later ones are not acknowledged here."""
+
+    # ---- requests ----
+
+    def handle(self, request: member_pb2.SessionRequest) -> None:
+        handles = self._node.replica.state.handles
+        match request.WhichOneof("kind"):
+            case "beats":
+                for beat in request.beats.beats:
+                    self._beat(beat)
+            case "open":
+                self._open(request.open)
+            case "released" if handle := handles.get(SessionId(request.released.session_id)):
+                releases = tuple(
+                    Release(handle=handle, slot=SlotIndex(one.slot), term=Term(one.term))
+                    for one in request.released.slot_terms
+                )
+                self._submit(Transfer(releases=releases))
+            case "close" if handle := handles.get(SessionId(request.close.session_id)):
+                self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
+
+    def _beat(self, beat: member_pb2.Beat) -> None:
+        session, state = SessionId(beat.session_id), self._node.replica.state
+        self._node.waiters.attach(state, session, self)
+        if session not in self._received and session in state.handles:
+            for asked in self._roles.asked_of(state.sessions[state.handles[session]]):
+                self._send(Response(release_requested=asked))
+        self._received[session] = beat.sequence
+        self._node.replica.beat(session, beat.sequence, report_of(beat), taken_of(beat))
+
+    def _submit(self, command: Transfer) -> None:
+        request_id = f"member/{self._chance.token(12).hex()}"
+        self._node.ask(request_id, replace(command, request_id=request_id), lambda _: None)
+
+    def _open(self, request: member_pb2.Open) -> None:
+        opening = opening_from(request, SessionId(self._chance.token(SESSION_ID_BYTES)))
+        request_id = f"open/{opening.group}/{opening.member}/{request.request_id}"
+
+        def answer(result: Outcome | CoordError) -> None:
+            error = self._begin(opening, result) if isinstance(result, Outcome) else result
+            if error is not None:
+                failed = member_pb2.OpenFailed(
+                    reason=error.reason, message=error.message, request_id=request.request_id
+                )
+                self._send(Response(open_failed=failed))
+
+        self._node.ask(request_id, Open(request_id=request_id, opening=opening), answer)
+
+    def _begin(self, opening: Opening, outcome: Outcome) -> CoordError | None:
+        if outcome.error:
+            return named(outcome.error, outcome.message)
+        state = self._node.replica.state
+        found: Opening | Session | None = state.sessions.get(outcome.handle)
+        if outcome.handle == NOBODY:
+            known = state.members.get(opening.group, {}).get(opening.member)
+            both = known.queued if known else None, state.session_of(opening.group, opening.member)
+            found = next((one for one in both if one and _same_process(one, opening)), None)
+        if found is None:
+            return SessionLost("the session of this request has ended")
+        self._expected.add(found.id)
+        if isinstance(found, Session):
+            self.opened(found)
+        self._node.waiters.attach(state, found.id, self)
+        return None
+
+    # ---- responses ----
+
+    def opened(self, session: Session) -> None:
+        if session.id in self._expected:
+            self._expected.remove(session.id)
+            self._send(Response(opened=opened(session, 0)))
+        self._send(Response(roles=self._roles.of(session)))
+
+    def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
+        for session, sequence in acks:
+            self._watcher.acked(session, sequence)
+            if sequence <= self._received.get(session, -1):
+                response = Response()
+                response.acks.acks.add(session_id=session, sequence=sequence)
+                self._send(response)
+
+    def roles_changed(self, session: Session, index: int) -> None:
+        self._send(Response(roles=self._roles.of(session)))
+
+    def release_asked(
+        self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
+    ) -> None:
+        self._send(Response(release_requested=release(session, slot, term, timeout_ms, reason)))
+
+    def closed(self, session: SessionId, cause: str, reason: str) -> None:
+        closed = member_pb2.Closed(session_id=session, cause=cause, reason=reason)
+        self._send(Response(closed=closed))
+
+    def drill_asked(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
+        raise AssertionError("simulated members are not drillable")
+
+    def redirected(self, endpoints: Sequence[str]) -> None:
+        self._send(Response(redirect=member_pb2.Redirect(endpoints=endpoints)))

@@ -1,0 +1,131 @@
+"""Replaces gRPC below the real client: a session stream over the simulated network."""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from coord.api.v1 import member_pb2
+from coord.client.stream import Nodes, OnEnd, OnMessage, SessionStream
+from coord.errors import Unavailable
+from coord.sim.cluster.node import SimNode
+from coord.sim.cluster.session_handler import SessionHandler
+from coord.sim.env.clock import MS
+from coord.sim.env.loop import current
+
+if TYPE_CHECKING:
+    from coord.sim.cluster.member import SimMember
+
+RETRANSMIT_MS = 200
+"""Doubles with each try, as in TCP."""
+RETRANSMITS = 4
+"""Then the connection fails: after about six seconds, as with the client's keepalive."""
+
+
+class SimNodes(Nodes):
+    def __init__(self, member: "SimMember", nodes: Sequence[SimNode]) -> None:
+        self._member = member
+        self._by_name: dict[str, SimNode] = {node.name: node for node in nodes}
+        super().__init__(
+            list(self._by_name), tls=None, token=None, clock=member.clock, chance=member.chance
+        )
+
+    def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
+        return SimStream(self._member, self._by_name[endpoint], on_message, on_end)
+
+
+class _Pipe:
+    """One direction of a connection: messages arrive in order, or the connection fails."""
+
+    def __init__(self, member: "SimMember", start: str, end: str, fail: Callable[[], None]) -> None:
+        self._member = member
+        self._deliver = partial(member.network.deliver, start, end)
+        self._fail = fail
+        self._pending: deque[tuple[int, Callable[[], Any]]] = deque()
+        self._sent = 0
+        self._tries = 0
+        self._waiting = False
+
+    def send(self, call: Callable[[], Any]) -> None:
+        self._sent += 1
+        self._pending.append((self._sent, call))
+        if not self._waiting:
+            self._transmit()
+
+    def _transmit(self) -> None:
+        self._waiting = False
+        self._deliver(partial(self._arrive, self._sent), self._lost)
+
+    def _arrive(self, number: int) -> None:
+        self._tries = 0
+        while self._pending and self._pending[0][0] <= number:
+            self._pending.popleft()[1]()
+
+    def _lost(self) -> None:
+        if not self._waiting:
+            self._waiting = True
+            wait_us = (RETRANSMIT_MS << self._tries) * MS * self._member.pace
+            then = self._transmit if self._tries < RETRANSMITS else self._fail
+            self._tries += 1
+            self._member.world.after(wait_us, then)
+
+
+class SimStream(SessionStream):
+    """What was sent may still arrive after the sender has closed the stream or died."""
+
+    def __init__(
+        self, member: "SimMember", node: SimNode, on_message: OnMessage, on_end: OnEnd
+    ) -> None:
+        self.endpoint = node.name
+        self._on_message = on_message
+        self._on_end = on_end
+        self._loop = current()
+        self._node = node
+        self._open = True
+        self._up = _Pipe(member, member.host, node.name, self._fail)
+        self._down = _Pipe(member, node.name, member.host, self._fail)
+        self._handler: SessionHandler | None = None
+        if node.alive:
+            self._handler = SessionHandler(node, member.chance, member.watcher, self._respond)
+            member.network.on_death(node.name, self._reset)
+        else:
+            self._reset()
+
+    def put(self, request: member_pb2.SessionRequest) -> None:
+        if self._open and self._loop.alive:
+            self._up.send(partial(self._arrive, request))
+
+    @property
+    def behind(self) -> bool:
+        return False
+
+    def close(self) -> None:
+        self._open = False
+
+    async def ended(self) -> None:
+        pass
+
+    def _arrive(self, request: member_pb2.SessionRequest) -> None:
+        if (handler := self._handler) is not None:
+            self._node.do(lambda _: handler.handle(request))
+
+    def _respond(self, response: member_pb2.SessionResponse) -> None:
+        if self._open and self._loop.alive:
+            self._down.send(partial(self._loop.call_soon, self._receive, response))
+
+    def _receive(self, response: member_pb2.SessionResponse) -> None:
+        if self._open:
+            self._on_message(self, response)
+
+    def _reset(self) -> None:
+        self._handler = None
+        if self._open and self._loop.alive:
+            self._down.send(self._fail)
+
+    def _fail(self) -> None:
+        self._loop.call_soon(self._end)
+
+    def _end(self) -> None:
+        if self._open:
+            self._open = False
+            self._on_end(self, Unavailable(f"the connection to {self.endpoint} failed"))

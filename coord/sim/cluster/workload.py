@@ -1,0 +1,105 @@
+"""Replicated services: primaries write, standbys follow or lag, and members have limits."""
+
+from collections import defaultdict, deque
+from dataclasses import replace
+
+from coord.core.commands import SetHeirs
+from coord.core.ids import MemberId, SlotIndex, Term
+from coord.core.planning.ranking import DEGRADED, HEALTHY
+from coord.core.state import GRANT_RULES_LEVEL
+from coord.sim.cluster.member import SimMember
+from coord.sim.env.clock import SECOND
+from coord.sim.env.rng import SimChance
+from coord.sim.faults.context import Trouble
+from coord.sim.options import GroupPlan
+
+STEP_S = 0.5
+SAMPLES_KEPT = 20
+"""More steps than the longest drawn lease has."""
+
+
+class Workload:
+    def __init__(self, sim: Trouble, chance: SimChance) -> None:
+        self._sim, self._chance = sim, chance
+        self._checker = sim.checkers.grants
+        self._running = False
+        self._lagging: set[str] = set()
+        self._samples: defaultdict[tuple[str, int, int], deque[tuple[int, int]]] = defaultdict(
+            lambda: deque(maxlen=SAMPLES_KEPT)
+        )
+        """By group, slot and term: the owner's clock and progress at each step."""
+
+    def start(self) -> None:
+        """Call before the members start. The first of each group can own every slot."""
+        for plan in self._sim.options.groups:
+            for member in self.members(plan)[1:]:
+                member.nofailover = self._chance.happens(0.15)
+                member.capacity = self._chance.one_of([0, 1, 2])
+        self._running = True
+        self._step()
+
+    def stop(self) -> None:
+        """Writes end and every standby catches up."""
+        self._running = False
+        for plan in self._sim.options.groups:
+            for member in self.members(plan):
+                self.advance(member, self.head(plan))
+
+    def members(self, plan: GroupPlan) -> list[SimMember]:
+        return [member for member in self._sim.members if member.group == plan.name]
+
+    def head(self, plan: GroupPlan) -> int:
+        return max(self._progress(member) for member in self.members(plan))
+
+    def advance(self, member: SimMember, progress: int) -> None:
+        progress = max(progress, self._progress(member))
+        self._checker.progress[member.group, member.name] = progress
+        if member.report.progress != progress:
+            member.report = replace(member.report, progress=progress)
+
+    def _progress(self, member: SimMember) -> int:
+        return self._checker.progress.get((member.group, member.name), 0)
+
+    def _step(self) -> None:
+        if not self._running:
+            return
+        for plan in self._sim.options.groups:
+            head = self.head(plan)
+            for member in self.members(plan):
+                if self._chance.happens(0.05):
+                    self._lagging ^= {member.host}
+                if member.report.health == DEGRADED and self._chance.happens(0.1):
+                    member.report = replace(member.report, health=HEALTHY)
+                if member.claims() and not member.frozen:
+                    self._write(plan, member, head)
+                else:
+                    self.advance(member, 0 if member.host in self._lagging else head)
+        self._sim.world.after(STEP_S * self._sim.options.pace * SECOND, self._step)
+
+    def _write(self, plan: GroupPlan, member: SimMember, head: int) -> None:
+        self.advance(member, head + self._chance.whole(0, 10))
+        if self._chance.happens(0.02):
+            member.report = replace(member.report, health=DEGRADED)
+        if plan.synchronous and self._chance.happens(0.3):
+            self._name_heirs(plan, member)
+        if self._checker.feature_level < GRANT_RULES_LEVEL:
+            return  # Progress is not replicated yet.
+        # The lease proves that a heartbeat sent at this time or later was acknowledged.
+        sent_ms = member.keeper.authority.until_ms - member.keeper.lease_ms
+        for slot, term in member.claims().items():
+            samples = self._samples[plan.name, slot, term]
+            while samples and samples[0][0] < sent_ms:
+                self._checker.acknowledged[plan.name, slot, term] = samples.popleft()[1]
+            samples.append((member.clock.member_ms(), member.report.progress))
+
+    def _name_heirs(self, plan: GroupPlan, primary: SimMember) -> None:
+        in_sync = [m.name for m in self.members(plan) if m.host not in self._lagging]
+        command = SetHeirs(
+            request_id=self._sim.request("heirs"),
+            group=plan.name,
+            slot=SlotIndex(0),
+            term=Term(primary.claims()[0]),
+            data="database",
+            heirs=tuple(map(MemberId, dict.fromkeys([primary.name, *in_sync]))),
+        )
+        self._chance.one_of(self._sim.nodes).ask(command.request_id, command, lambda _: None)

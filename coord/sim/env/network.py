@@ -1,0 +1,208 @@
+"""Paths between machines, and the nodes' links over them.
+
+A path can be blocked in one direction. A link behaves like a TCP connection: what is sent arrives
+in order or never; both ends learn of its end, at once if the other process died, after a second if
+it fell silent; it is made again when the path is free.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from coord.core.ids import NodeName
+from coord.sim.env.clock import MS, SECOND, World
+from coord.sim.env.echoes import Echoes
+from coord.sim.env.rng import SimChance
+from coord.store.v1 import peer_pb2
+
+NOTICED_US = SECOND
+"""Until a silent connection is given up, by keepalive."""
+
+
+class Host(Protocol):
+    """A process at one end of a link."""
+
+    name: NodeName
+
+    @property
+    def alive(self) -> bool: ...
+
+    @property
+    def running(self) -> bool:
+        """Alive and not frozen."""
+        ...
+
+    def hello(self) -> peer_pb2.Hello: ...
+
+    def welcomes(self, hello: peer_pb2.Hello) -> bool:
+        """Whether it wants a link with whoever says this."""
+        ...
+
+    def hear(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None: ...
+
+    def link_up(self, peer: NodeName) -> None: ...
+
+    def link_down(self, peer: NodeName) -> None: ...
+
+
+class Network:
+    def __init__(self, world: World, chance: SimChance, delay_ms: float, jitter_ms: float) -> None:
+        self.delay_ms, self.jitter_ms = delay_ms, jitter_ms
+        self._world = world
+        self._chance = chance
+        self._blocked: dict[tuple[str, str], int] = {}
+        """How many faults block this direction."""
+        self._hosts: dict[NodeName, Host] = {}
+        self._links: dict[tuple[NodeName, NodeName], int] = {}
+        """Pairs that are connected now, with the connection's number."""
+        self._linked_us: dict[tuple[NodeName, NodeName], int] = {}
+        """Since when, also for those that are over."""
+        self._turned_away: set[tuple[NodeName, NodeName]] = set()
+        """They try again."""
+        self._connections = 0
+        self._reviewed_us = -1
+        self.unruly = 0.0
+        """This share of the nodes' messages comes late, out of turn or twice: TCP does not do it,
+        and whoever builds on something else should know that nothing breaks."""
+        self.echoes: Echoes | None = None
+        self._arrived_us: dict[tuple[str, str], int] = {}
+        self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
+
+    def free(self, start: str, end: str) -> bool:
+        return (start, end) not in self._blocked
+
+    def block(self, start: str, end: str) -> None:
+        self._blocked[start, end] = self._blocked.get((start, end), 0) + 1
+        self.review()
+
+    def unblock(self, start: str, end: str) -> None:
+        left = self._blocked.get((start, end), 0) - 1
+        if left > 0:
+            self._blocked[start, end] = left
+        else:
+            self._blocked.pop((start, end), None)
+        self.review()
+
+    def heal(self) -> None:
+        self._blocked.clear()
+        self.review()
+
+    def deliver(
+        self,
+        start: str,
+        end: str,
+        call: Callable[[], None],
+        lost: Callable[[], None] = lambda: None,
+    ) -> None:
+        """One message along a path: later, in order, or (when the path is blocked by then) never;
+        then `lost` is called."""
+        delay_us = (self.delay_ms + self._chance.fraction() * self.jitter_ms) * MS
+        arrives_us = max(
+            self._world.now_us + int(delay_us), self._arrived_us.get((start, end), 0) + 1
+        )
+        self._arrived_us[start, end] = arrives_us
+        if self.free(start, end):
+            self._world.at(arrives_us, lambda: call() if self.free(start, end) else lost())
+        else:
+            lost()
+
+    # ---- the nodes' links ----
+
+    def add(self, host: Host) -> None:
+        self._hosts[host.name] = host
+
+    def send(self, start: NodeName, end: NodeName, envelope: peer_pb2.Envelope) -> None:
+        pair = (start, end) if start < end else (end, start)
+        number = self._links.get(pair)
+        if number is None:
+            return
+
+        def arrive() -> None:
+            if self._links.get(pair) == number:
+                self._hosts[end].hear(start, envelope)
+
+        if self.echoes is not None:
+            again = self.echoes.old_answer(start, end, envelope)
+            if again is not None:
+                self.deliver(end, start, lambda: self._hosts[start].hear(end, again))
+        if self.unruly and self._chance.happens(self.unruly):
+            late_us = (self.delay_ms + self.jitter_ms) * MS * 100 * self._chance.fraction() ** 3
+            self._world.after(late_us, lambda: arrive() if self.free(start, end) else None)
+            if self._chance.happens(0.5):
+                return
+        self.deliver(start, end, arrive)
+
+    def linked_us(self, one: NodeName, other: NodeName) -> int:
+        """Since when two nodes have had their present link; the end of time if they have none."""
+        pair = (one, other) if one < other else (other, one)
+        return self._linked_us[pair] if pair in self._links else 1 << 62
+
+    def review(self) -> None:
+        """Something changed: links end or begin, as soon as somebody notices."""
+        if self._reviewed_us == self._world.now_us:
+            return
+        self._reviewed_us = self._world.now_us
+        self._world.after(MS, self._look)
+        self._world.after(NOTICED_US, lambda: self._look(patient=False))
+
+    def _look(self, *, patient: bool = True) -> None:
+        names = sorted(self._hosts)
+        for place, first in enumerate(names):
+            for second in names[place + 1 :]:
+                self._look_at((first, second), patient)
+
+    def _look_at(self, pair: tuple[NodeName, NodeName], patient: bool) -> None:
+        first, second = (self._hosts[name] for name in pair)
+        fine = first.running and second.running and self.free(*pair) and self.free(pair[1], pair[0])
+        dead = not (first.alive and second.alive)
+        if pair in self._links:
+            if dead or (not fine and not patient):
+                self.cut(pair)
+        elif fine:
+            self._connections += 1
+            number = self._connections
+
+            def connect() -> None:
+                ok = first.running and second.running and pair not in self._links
+                if not (ok and self.free(*pair) and self.free(pair[1], pair[0])):
+                    return
+                if first.welcomes(second.hello()) and second.welcomes(first.hello()):
+                    self._links[pair] = number
+                    self._linked_us[pair] = self._world.now_us
+                    first.link_up(second.name)
+                    second.link_up(first.name)
+                elif pair not in self._turned_away:
+                    self._turned_away.add(pair)
+                    self._world.after(NOTICED_US, again)
+
+            def again() -> None:
+                self._turned_away.discard(pair)
+                self._look_at(pair, patient=True)
+
+            self._world.after(self._chance.between(2, 150) * MS, connect)
+
+    def on_death(self, name: NodeName, reset: Callable[[], None]) -> None:
+        """Calls `reset` when the node's present process ends: for clients' connections."""
+        self._on_death.setdefault(name, []).append(reset)
+
+    def died(self, name: NodeName) -> None:
+        """A process has ended, and its links with it, however soon it is started again."""
+        for reset in self._on_death.pop(name, ()):
+            reset()
+        for pair in [pair for pair in self._links if name in pair]:
+            del self._links[pair]
+            other = self._hosts[pair[pair[0] == name]]
+            self._world.after(MS, partial(self._lose, other, name))
+        self.review()
+
+    def _lose(self, host: Host, peer: NodeName) -> None:
+        if host.alive:
+            host.link_down(peer)
+
+    def cut(self, pair: tuple[NodeName, NodeName]) -> None:
+        """Ends a link: what is on its way is lost."""
+        if self._links.pop(pair, None) is not None:
+            for name, other in (pair, pair[::-1]):
+                if self._hosts[name].alive:
+                    self._hosts[name].link_down(other)
+            self.review()

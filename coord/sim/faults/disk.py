@@ -1,0 +1,157 @@
+"""Disks that come back with other contents: bits flipped, emptied, or as they were some time ago.
+
+A node must notice, and not take part; then operators replace it. If it did take part, it would have
+forgotten what it promised, and a majority could decide twice.
+
+No Raft can notice everything. If a disk is rolled back and the leader dies in the same moment,
+nobody is left who knows what that node had acknowledged. So a machine that is restored meets its
+leader first, and is thrown away if there is none.
+"""
+
+from coord.core.nodes import Node
+from coord.core.state import State
+from coord.engine.raft.validation import LogEntry
+from coord.engine.storage.journal import Journal
+from coord.engine.storage.segments import PREFIX
+from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.errors import StorageError
+from coord.sim.cluster.identity import DOUBTED, HURT
+from coord.sim.cluster.node import SimNode
+from coord.sim.env.clock import MS
+from coord.sim.env.disk import MemoryDisk
+from coord.sim.faults.context import Fault, Trouble
+from coord.sim.faults.membership import candidate, is_whole, look_after, replace_node
+
+LOOKS = 60
+"""So often it is looked whether a restored node has met its leader."""
+
+Memory = tuple[list[LogEntry], int, str | None, Snapshot | None]
+
+
+def remembered(disk: MemoryDisk) -> Memory:
+    """What a node that starts with this disk believes: log, term, vote and snapshot. Raises
+    StorageError if it refuses to."""
+    copy = disk.copy()
+    journal = Journal(copy)
+    journal.open()
+    vote = journal.getVotedForNodeId()
+    return journal[:], journal.getCurrentTerm(), vote, SnapshotStore(copy).load()
+
+
+def disk_rots(sim: Trouble) -> str:
+    node = candidate(sim)
+    if node is None or not node.running:
+        return ""
+    node.crash(power=False)
+    before = remembered(node.disk)
+    name = sim.chance.one_of([name for name in node.disk.names() if not name.endswith(".new")])
+    end = _old_bytes(node.disk, name)
+    if not end:
+        sim.later(0.1, 4, node.start)
+        return ""
+    node.disk.flip(name, sim.chance.whole(0, end - 1), 1 << sim.chance.whole(0, 7))
+    try:
+        if remembered(node.disk) != before:
+            sim.checkers.found(f"{node.name} believes a damaged disk: a bit of {name} was flipped")
+    except StorageError:
+        pass
+    node.gone = HURT
+    look_after(sim)
+    return f"a bit of {node.name}'s {name} is flipped"
+
+
+def _old_bytes(disk: MemoryDisk, name: str) -> int:
+    """Damage to a journal's last frame looks like a write during which the power went, until a
+    second later: bits that old disks lose are older."""
+    newest = max(found for found in disk.names() if found.startswith(PREFIX))
+    data = disk.read(name)
+    return data.rfind(b"\x89cJ\n") if name == newest else len(data)
+
+
+def disk_is_emptied(sim: Trouble) -> str:
+    """Somebody exchanges a disk, and starts the node as if nothing had happened."""
+    node = candidate(sim)
+    if node is None or not node.running:
+        return ""
+    listed = node.replica.state.roster.node(node.name) or Node(name=node.name)
+    mine = node.papers.incarnation
+    met = any(other.papers.known(listed) == mine for other in sim.nodes if other is not node)
+    node.crash(power=False)
+    node.empty_disk()
+    node.papers.forget()
+    node.gone = HURT
+    sim.later(0.1, 4, lambda: _greet(sim, node, met=met))
+    return f"{node.name} comes back with an empty disk"
+
+
+def _greet(sim: Trouble, node: SimNode, *, met: bool) -> None:
+    """It asks the others to let it in, as a new node does when a cluster is founded. Then somebody
+    notices that it is refused. If it had `met` nobody yet, it has promised nothing, and is new."""
+    look_after(sim)
+    if node.gone != HURT or node.alive:
+        return
+    node.start()
+    for other in sim.nodes:
+        free = sim.network.free(node.name, other.name) and sim.network.free(other.name, node.name)
+        if other is node or not (other.running and free):
+            continue
+        accepted = other.welcomes(node.papers.hello())
+        if accepted and node.papers.objection(other.hello(), State()) is None:
+            node.papers.admission.met(other.name)
+    node.start()
+    if met and node.alive and not node.papers.admission.joins:
+        sim.checkers.found(f"{node.name} takes part, though its disk was emptied")
+
+
+def disk_is_rolled_back(sim: Trouble) -> str:
+    node = candidate(sim)
+    if node is None or not node.running:
+        return ""
+    papers, copy = node.papers, node.disk.copy()
+
+    def restore() -> None:
+        leader = sim.judge
+        fine = leader is not None and leader is not node and leader.running and is_whole(sim)
+        if fine and node.papers is papers and leader is not None:
+            _restore(sim, node, copy, leader)
+
+    sim.later(0.5, 10, restore)
+    return f"a snapshot is taken of {node.name}'s machine"
+
+
+def _restore(sim: Trouble, node: SimNode, copy: MemoryDisk, leader: SimNode) -> None:
+    papers = node.papers
+    acked = max(p.match_index for p in leader.engine.status().peers if p.name == node.name)
+    forgot = remembered(copy)[0][-1][1] < acked
+    node.crash(power=False)
+    node.disk = copy
+    node.gone = DOUBTED
+    raft_term = leader.engine.leadership().raft_term
+    others = [other.name for other in sim.nodes if other not in (node, leader)]
+    pairs = [pair for other in others for pair in ((node.name, other), (other, node.name))]
+    for pair in pairs:
+        sim.network.block(*pair)
+    node.start()
+
+    def look(left: int) -> None:
+        led = leader.engine.leadership()
+        leads = leader.alive and led.leads and led.raft_term == raft_term
+        met = node.alive and node.engine.leadership().leader == leader.name
+        if leads and node.alive and not met and left:
+            sim.world.after(20 * MS * sim.options.pace, lambda: look(left - 1))
+            return
+        for pair in pairs:
+            sim.network.unblock(*pair)
+        if node.papers is not papers:
+            return  # Everything was lost meanwhile, and is new.
+        if met and leads:
+            node.gone = -1
+            if forgot:
+                sim.checkers.found(f"{node.name} goes on with a disk that was rolled back")
+        else:
+            replace_node(sim, node)
+
+    look(LOOKS)
+
+
+DAMAGES: dict[Fault, float] = {disk_rots: 1, disk_is_emptied: 1, disk_is_rolled_back: 1}

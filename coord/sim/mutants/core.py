@@ -1,0 +1,253 @@
+"""Safeguards of the replicated rules taken out: each function changes some of coord so that one
+sentence no longer holds.
+
+`mutants` has the sentences, and runs the hunt for each.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from itertools import count
+from typing import Any
+
+from coord.core.commands import (
+    AskRelease,
+    DeleteGroup,
+    KeepAppointment,
+    Open,
+    RemoveMember,
+    Transfer,
+)
+from coord.core.fsm import admin as operators
+from coord.core.fsm import machine, transfers
+from coord.core.fsm import transaction as working
+from coord.core.ids import NOBODY
+from coord.core.planning import moves, planner
+from coord.core.planning import ranking as succession
+from coord.core.state import Cause, Group, State
+from coord.engine.storage import identity
+from coord.node import replica
+from coord.sim.cluster import identity as papers
+from coord.sim.faults import restore as restores
+from coord.sim.mutants import node as node_mutations
+from coord.sim.mutants.patches import Patches
+
+# ---- the rules ----
+
+
+def expiry_unchecked(patches: Patches) -> None:
+    """A leader that has caught up knows every acknowledged heartbeat before it judges. The
+    compare-and-set is for all others, so here leaders do not wait until they have."""
+    node_mutations.judges_at_once(patches)
+
+    def transfer(work: Any, command: Transfer) -> Any:
+        renewed = work.state.renewed
+        endings = tuple(
+            replace(ending, renewed_index=renewed.get(ending.handle, (0, 0))[0])
+            for ending in command.endings
+        )
+        return transfers.transfer(work, replace(command, endings=endings))
+
+    patches.put(machine, "_STEPS", machine._STEPS | {Transfer: transfer})
+
+
+def grants_unchecked(patches: Patches) -> None:
+    def transfer(work: Any, command: Transfer) -> Any:
+        for grant in command.grants:
+            slot = work.slot(grant.group, grant.slot)
+            if slot is not None and slot.owner != NOBODY:
+                work.put_slot(grant.group, grant.slot, replace(slot, owner=NOBODY))
+        grants = tuple(
+            replace(grant, judged_term=slot.term, judged_owner=slot.owner)
+            for grant in command.grants
+            if (slot := work.slot(grant.group, grant.slot)) is not None
+        )
+        return transfers.transfer(work, replace(command, grants=grants))
+
+    patches.put(machine, "_STEPS", machine._STEPS | {Transfer: transfer})
+
+
+def terms_begin_anew(patches: Patches) -> None:
+    def forget(original: Callable[..., Any], self: Any, group: Any) -> None:
+        original(self, group)
+        self.state.highest_term = 0
+
+    patches.around(working.Working, "forget_group", forget)
+
+
+def name_is_free_at_once(patches: Patches) -> None:
+    """Deleting a group does not wait for those who work in it."""
+
+    def delete(work: Any, command: DeleteGroup) -> Any:
+        for session in [s for s in work.state.sessions.values() if s.group == command.name]:
+            work.end(session, Cause.REMOVED)
+        return operators.delete_group(work, command)
+
+    patches.put(machine, "_STEPS", machine._STEPS | {DeleteGroup: delete})
+
+
+def removed_at_once(patches: Patches) -> None:
+    """Whoever is removed has no session any more, whether it knows or not."""
+
+    def remove(work: Any, command: RemoveMember) -> Any:
+        session = work.state.session_of(command.group, command.member)
+        if session is not None:
+            work.end(session, Cause.REMOVED)
+        return operators.remove_member(work, command)
+
+    patches.put(machine, "_STEPS", machine._STEPS | {RemoveMember: remove})
+
+
+def terms_come_back(patches: Patches) -> None:
+    """Whoever had a slot last gets it back under the term that it had."""
+
+    def grant(
+        original: Callable[..., Any], self: Any, group: Any, slot: Any, session: Any, **more: Any
+    ) -> Any:
+        before = self.slot(group, slot)
+        term = original(self, group, slot, session, **more)
+        if before.last_member != session.member:
+            return term
+        self.put_slot(group, slot, replace(self.slot(group, slot), term=before.term))
+        return before.term
+
+    patches.around(working.Working, "grant", grant)
+
+
+def _last_one_wins(patches: Patches, wins: Callable[[Any, Any], bool]) -> None:
+    def open_session(work: Any, command: Open) -> Any:
+        opening = command.opening
+        live = work.state.session_of(opening.group, opening.member)
+        is_other = live is not None and live.incarnation != opening.incarnation
+        if is_other and opening.id not in work.state.handles and wins(live, opening):
+            work.end(live, Cause.REMOVED)
+        return transfers.open_session(work, command)
+
+    patches.put(machine, "_STEPS", machine._STEPS | {Open: open_session})
+
+
+def second_one_wins(patches: Patches) -> None:
+    _last_one_wins(patches, lambda live, opening: opening.resume != live.id)
+
+
+def token_ends_the_old(patches: Patches) -> None:
+    _last_one_wins(patches, lambda live, opening: opening.resume == live.id)
+
+
+def handles_come_again(patches: Patches) -> None:
+    def end(original: Callable[..., Any], self: Any, session: Any, cause: Cause) -> None:
+        if session.handle == self.state.last_handle:
+            self.state.last_handle -= 1
+        original(self, session, cause)
+
+    patches.around(working.Working, "end", end)
+
+
+def requests_run_twice(patches: Patches) -> None:
+    def once(original: Callable[..., Any], state: State, index: Any, command: Any) -> Any:
+        state.requests.pop(getattr(command, "request_id", ""), None)
+        return original(state, index, command)
+
+    patches.around(machine, "_once", once)
+
+
+def apply_reads_a_clock(patches: Patches) -> None:
+    """Each node notes its own time."""
+    readings = count(1)
+
+    def grant(original: Callable[..., Any], self: Any, *args: Any, **more: Any) -> Any:
+        self.at_ms = next(readings)
+        return original(self, *args, **more)
+
+    patches.around(working.Working, "grant", grant)
+
+
+def asking_is_enough(patches: Patches) -> None:
+    """Whoever is asked to release a slot counts as having done so."""
+
+    def ask(work: Any, command: AskRelease) -> Any:
+        outcome = transfers.ask_release(work, command)
+        for asked in command.asked:
+            slot = work.slot(asked.group, asked.slot)
+            if slot is not None and slot.release is not None:
+                work.vacate(asked.group, asked.slot, command.cause)
+        return outcome
+
+    patches.put(machine, "_STEPS", machine._STEPS | {AskRelease: ask})
+
+
+def drained_are_eligible(patches: Patches) -> None:
+    """Neither the leader nor the entry itself asks whether somebody is drained."""
+
+    def blind(original: Callable[..., Any], state: State, *args: Any, **named: Any) -> Any:
+        members = {
+            group: {name: replace(member, drained="") for name, member in known.items()}
+            for group, known in state.members.items()
+        }
+        seen = state.copy()
+        seen.members, seen.closed_places = dict(members), {}
+        return original(seen, *args, **named)
+
+    patches.around(transfers, "replicated_objection", blind)
+    patches.around(succession, "objection_to", blind)
+
+
+def begun_by_everybody(patches: Patches) -> None:
+    """A leader begins what is due, whoever else may have."""
+
+    def keep(work: Any, command: KeepAppointment) -> Any:
+        known = work.state.appointments.get(command.id)
+        if known is not None and not command.outcome:
+            work.state.appointments[known.id] = replace(known, begun_ms=0, due_ms=command.due_ms)
+        return operators.keep_appointment(work, command)
+
+    patches.put(machine, "_STEPS", machine._STEPS | {KeepAppointment: keep})
+
+
+# ---- who gets what ----
+
+
+def one_slot_an_entry(patches: Patches) -> None:
+    def choose(original: Callable[..., Any], *args: Any, **named: Any) -> Any:
+        choice = original(*args, **named)
+        return replace(choice, grants=choice.grants[:1])
+
+    patches.around(planner, "choose", choose)
+
+
+def all_at_once(patches: Patches) -> None:
+    def rebalance(original: Callable[..., Any], view: Any, group: Group) -> Any:
+        return original(view, replace(group, spec=replace(group.spec, max_moves=0)))
+
+    patches.around(moves, "_rebalance", rebalance)
+
+
+# ---- a new cluster from a backup ----
+
+
+def _restored(patches: Patches, change: Callable[[State], None]) -> None:
+    def restored(original: Callable[..., Any], *args: Any) -> Any:
+        new = original(*args)
+        change(new)
+        return new
+
+    patches.around(restores, "restored", restored)
+
+
+def restored_at_once(patches: Patches) -> None:
+    _restored(patches, lambda new: setattr(new, "quiet_ms", 0))
+
+
+def restored_terms_recur(patches: Patches) -> None:
+    _restored(patches, lambda new: setattr(new, "settings", replace(new.settings, epoch=0)))
+
+
+def lost_cluster_joins(patches: Patches) -> None:
+    """A data directory is used whatever cluster it is of."""
+
+    def open_identity(original: Callable[..., Any], disk: Any, *args: Any, **named: Any) -> Any:
+        if identity.NAME in disk.names():
+            named["cluster_id"] = identity._decode(disk.read(identity.NAME)).cluster_id
+        return original(disk, *args, **named)
+
+    patches.around(papers, "open_identity", open_identity)
+    patches.put(replica, "check_agreed", lambda *_: None)

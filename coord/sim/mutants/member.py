@@ -1,0 +1,156 @@
+"""Safeguards of the member taken out: what it believes, and when it stops."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from coord.client import session as keeper
+from coord.client.session import LeaseKeeper
+from coord.core import leases
+from coord.sim.cluster.member import SimMember
+from coord.sim.cluster.witness import SimReporter
+from coord.sim.env.clock import MS, SECOND, MachineClock
+from coord.sim.mutants.patches import Patches
+
+
+def from_ack(patches: Patches) -> None:
+    def acked(
+        original: Callable[..., Any], self: LeaseKeeper, now: int, session: bytes, sequence: int
+    ) -> Any:
+        sent = self._sent.get(sequence)
+        if sent is not None:
+            self._sent[sequence] = replace(sent, at_ms=now)
+        return original(self, now, session, sequence)
+
+    patches.around(LeaseKeeper, "acked", acked)
+
+
+def from_opening(patches: Patches) -> None:
+    def opened(
+        original: Callable[..., Any], self: LeaseKeeper, now: int, session: bytes, **named: int
+    ) -> Any:
+        actions = original(self, now, session, **named)
+        if self.session == session and self._deadline is None:
+            self._deadline = now + named["lease_ms"]
+            self.authority = replace(self.authority, until_ms=self._deadline)
+        return actions
+
+    patches.around(LeaseKeeper, "opened", opened)
+
+
+def no_margins(patches: Patches) -> None:
+    patches.put(keeper, "holder_deadline_ms", lambda sent_ms, ttl_ms, _: sent_ms + ttl_ms)
+    patches.put(leases, "judge_wait_ms", lambda ttl_ms, _: ttl_ms)
+
+
+def late_ack_revives(patches: Patches) -> None:
+    def settle(original: Callable[..., Any], self: LeaseKeeper, now: int) -> Any:
+        real, self.authority = self.authority, replace(self.authority, until_ms=now + 1)
+        actions = original(self, now)
+        self.authority = replace(self.authority, until_ms=real.until_ms)
+        return actions
+
+    patches.around(LeaseKeeper, "_settle", settle)
+
+
+def taken_up_again(patches: Patches) -> None:
+    def roles(original: Callable[..., Any], self: LeaseKeeper, *args: Any) -> Any:
+        self._given_up.clear()
+        return original(self, *args)
+
+    patches.around(LeaseKeeper, "roles", roles)
+
+
+def released_before_stopped(patches: Patches) -> None:
+    def asked(
+        original: Callable[..., Any],
+        self: LeaseKeeper,
+        now: int,
+        session: bytes,
+        slot: int,
+        term: int,
+        *rest: Any,
+    ) -> Any:
+        if session == self.session and self.authority.terms.get(slot) == term:
+            return self._release(slot, term)
+        return original(self, now, session, slot, term, *rest)
+
+    patches.around(LeaseKeeper, "release_requested", asked)
+
+
+def old_news(patches: Patches) -> None:
+    def roles(original: Callable[..., Any], self: LeaseKeeper, *args: Any) -> Any:
+        self._index = -1
+        return original(self, *args)
+
+    patches.around(LeaseKeeper, "roles", roles)
+
+
+def lost_link_is_death(patches: Patches) -> None:
+    """The witness believes whoever is not heard any more to be dead."""
+
+    def lost(original: Callable[..., Any], self: SimMember, **named: bool) -> None:
+        original(self, **named)
+        if self._loop.witness_id:
+            self.reporter.ended(self._loop.witness_id)
+
+    patches.around(SimMember, "freeze", lost)
+
+
+def from_grant(patches: Patches) -> None:
+    """Whoever is told of a slot takes it that its lease runs from then on."""
+
+    def roles(original: Callable[..., Any], self: LeaseKeeper, now: int, *args: Any) -> Any:
+        if args[0] == self.session and args[2]:
+            self._deadline = max(self._deadline or 0, now + self.lease_ms)
+            self.authority = replace(self.authority, until_ms=self._deadline)
+        return original(self, now, *args)
+
+    patches.around(LeaseKeeper, "roles", roles)
+
+
+def forgotten_beats_count(patches: Patches) -> None:
+    """An acknowledgement of something that it does not remember counts from its arrival."""
+
+    def acked(
+        original: Callable[..., Any], self: LeaseKeeper, now: int, session: bytes, sequence: int
+    ) -> Any:
+        if session == self.session and sequence not in self._sent and self._deadline:
+            self._deadline = max(self._deadline, now + self.lease_ms)
+            self.authority = replace(self.authority, until_ms=self._deadline)
+        return original(self, now, session, sequence)
+
+    patches.around(LeaseKeeper, "acked", acked)
+
+
+def sequences_repeat(patches: Patches) -> None:
+    def beat(original: Callable[..., Any], self: LeaseKeeper, *args: Any, **named: Any) -> Any:
+        self._sequence = 0
+        return original(self, *args, **named)
+
+    patches.around(LeaseKeeper, "_beat", beat)
+
+
+def sleeps_with_its_machine(patches: Patches) -> None:
+    """A member's clock stands still while its machine is suspended."""
+    patches.put(MachineClock, "member_ms", lambda self: self._raw_us() // MS)
+
+
+def any_process_will_do(patches: Patches) -> None:
+    """What a witness reports, perhaps late, ends whatever session the member has by then."""
+
+    def tell(original: Callable[..., Any], self: SimReporter, _: str) -> None:
+        sessions = [
+            session
+            for node in self._nodes
+            if node.alive
+            and (session := node.replica.state.session_of(self._group, self._member)) is not None
+        ]
+        original(self, sessions[0].witness if sessions else "")
+
+    def ended(original: Callable[..., Any], self: SimReporter, process: str) -> None:
+        original(self, process)
+        self._world.after(5 * SECOND, lambda: self._tell(process))
+
+    patches.around(SimReporter, "_tell", tell)
+    patches.around(SimReporter, "ended", ended)

@@ -1,0 +1,196 @@
+"""Safeguards of the nodes taken out: how they judge, what they acknowledge, what they answer."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from coord.core import leases
+from coord.core.events import GroupChanged
+from coord.core.ids import MonoMs
+from coord.core.leases import LeaseClock
+from coord.engine.port import Leadership
+from coord.engine.raft.stepper import Stepper
+from coord.errors import CoordError
+from coord.node.heartbeats import Gathering
+from coord.node.leader import Judge, Phase
+from coord.node.pending import Errands, no_majority
+from coord.node.replica import Replica
+from coord.node.waiters import Waiters
+from coord.sim.cluster.node import SimNode
+from coord.sim.mutants.patches import Patches
+
+FIRST_MS = 50
+"""A lease clock begins at 0 when its node starts."""
+
+
+# ---- the judge ----
+
+
+def no_patience_after_restart(patches: Patches) -> None:
+    """What a node finds on its disk counts as heard long ago."""
+
+    def long_ago(held_ms: int) -> int:
+        return -(1 << 40) if held_ms < FIRST_MS else held_ms
+
+    def opened(original: Callable[..., Any], self: LeaseClock, *args: Any) -> None:
+        handle, index, held_ms, ttl_ms, drift_ppm = args
+        original(self, handle, index, long_ago(held_ms), ttl_ms, drift_ppm)
+
+    def renewed(original: Callable[..., Any], self: LeaseClock, *args: Any) -> None:
+        handles, index, held_ms = args
+        original(self, handles, index, long_ago(held_ms))
+
+    patches.around(LeaseClock, "opened", opened)
+    patches.around(LeaseClock, "renewed", renewed)
+
+
+def old_after_a_snapshot(patches: Patches) -> None:
+    """A node that was sent a snapshot counts leases as if it had heard nobody for long."""
+
+    def load(original: Callable[..., Any], self: Replica, image: Any) -> None:
+        original(self, image)
+        if self.leases.now_ms > FIRST_MS:
+            for handle, session in self.state.sessions.items():
+                index, _ = self.state.renewed[handle]
+                self.leases.opened(
+                    handle, index, MonoMs(-(1 << 40)), session.ttl_ms, session.drift_ppm
+                )
+
+    patches.around(Replica, "_load", load)
+
+
+def held_since_the_last_look(patches: Patches) -> None:
+    """An entry counts as held since this node last looked at its clock, not since it came."""
+
+    def step(original: Callable[..., Any], self: Replica) -> Any:
+        before_ms = self.leases.now_ms
+        ready = original(self)
+        for index, raft_term in ready.held:
+            self._held[index] = (raft_term, before_ms)
+        return ready
+
+    patches.around(Replica, "step", step)
+
+
+def judges_at_once(patches: Patches) -> None:
+    def follow(
+        original: Callable[..., Any], self: Judge, found: Leadership, state: Any, now_ms: int
+    ) -> Any:
+        asked = original(self, found, state, now_ms)
+        if self.phase not in (Phase.FOLLOWING, Phase.JUDGING) and state.settings.cluster_id:
+            self.phase = Phase.JUDGING
+            self.planner.start(self.view(state))
+        return asked
+
+    patches.around(Judge, "follow", follow)
+
+
+def catches_up(patches: Patches) -> None:
+    patches.put(leases, "stall_step_ms", lambda _: 1 << 60)
+
+
+def lease_changes_midlife(patches: Patches) -> None:
+    """A group's new lease counts for sessions that stand, as far as nodes are concerned."""
+
+    def applied(original: Callable[..., Any], self: Replica, entry: Any) -> Any:
+        events = original(self, entry)
+        for event in events:
+            group = self.state.groups.get(event.group) if isinstance(event, GroupChanged) else None
+            for session in self.state.sessions.values():
+                if group is not None and session.group == group.name:
+                    held_ms = self.leases.now_ms - self.leases.silent_ms(session.handle)
+                    index, _ = self.state.renewed[session.handle]
+                    self.leases.ended(session.handle)
+                    self.leases.opened(
+                        session.handle, index, MonoMs(held_ms), group.spec.lease_ms, 10_000
+                    )
+        return events
+
+    patches.around(Replica, "_apply", applied)
+
+
+# ---- what nodes tell ----
+
+
+def ack_of_what_waits(patches: Patches) -> None:
+    """Names the newest heartbeat that has come, not the one that was applied."""
+    newest: dict[int, int] = {}
+
+    def add(original: Callable[..., Any], self: Gathering, *args: Any) -> None:
+        newest[args[0]] = args[1]
+        original(self, *args)
+
+    def acknowledge(original: Callable[..., Any], self: Waiters, state: Any, renewed: Any) -> None:
+        sequences = tuple(
+            newest.get(handle, sequence)
+            for handle, sequence in zip(renewed.handles, renewed.sequences, strict=True)
+        )
+        original(self, state, replace(renewed, sequences=sequences))
+
+    patches.around(Gathering, "add", add)
+    patches.around(Waiters, "_acknowledge", acknowledge)
+
+
+def whole_batch_acked(patches: Patches) -> None:
+    """Whoever is in an entry is acknowledged, whether it found the session alive or not."""
+    newest: dict[int, int] = {}
+
+    def add(original: Callable[..., Any], self: Gathering, *args: Any) -> None:
+        newest[args[0]] = args[1]
+        original(self, *args)
+
+    def acknowledge(original: Callable[..., Any], self: Waiters, state: Any, renewed: Any) -> None:
+        late = tuple(newest.get(handle, 0) for handle in renewed.unheeded)
+        handles, sequences = renewed.handles + renewed.unheeded, renewed.sequences + late
+        original(self, state, replace(renewed, handles=handles, sequences=sequences, unheeded=()))
+
+    patches.around(Gathering, "add", add)
+    patches.around(Waiters, "_acknowledge", acknowledge)
+
+
+def unknown_is_closed(patches: Patches) -> None:
+    """A node that does not know a session says so, without asking anybody."""
+
+    def beat(original: Callable[..., Any], self: Replica, session: Any, *args: Any) -> None:
+        if session in self.state.handles:
+            original(self, session, *args)
+        else:
+            self._strangers.append(session)
+
+    patches.around(Replica, "beat", beat)
+
+
+def told_before_synced(patches: Patches) -> None:
+    """The disk is written when there is time: before the next step."""
+
+    def step(original: Callable[..., Any], self: Stepper) -> Any:
+        if self._must_sync:
+            self.sync()
+        ready = original(self)
+        ready.must_sync = False
+        return ready
+
+    patches.around(Stepper, "step", step)
+
+
+def reads_at_once(patches: Patches) -> None:
+    def read(_: Callable[..., Any], self: SimNode, token: int, newest: int) -> None:
+        if self.running:
+            self._reads[token] = newest
+            self._passed([token])
+
+    patches.around(SimNode, "read", read)
+
+
+def no_leader_means_unchanged(patches: Patches) -> None:
+    """A timeout claims that nothing was changed whenever the node knows no leader."""
+
+    def give_up(original: Callable[..., CoordError], self: Replica, request_id: str) -> CoordError:
+        error = original(self, request_id)
+        return error if self._leader else no_majority(self.name)
+
+    patches.around(Replica, "give_up", give_up)
+
+
+def retry_forgets_earlier_attempt(patches: Patches) -> None:
+    patches.put(Errands, "_abandon", Errands.forget)

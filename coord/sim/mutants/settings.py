@@ -1,0 +1,177 @@
+"""Mutants in which a group or member setting is ignored on some path to a grant."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from coord.core.fsm import restore as restoring
+from coord.core.fsm import transfers
+from coord.core.ids import GroupName
+from coord.core.planning import assignment as choice
+from coord.core.planning import moves, planner
+from coord.core.planning import ranking as succession
+from coord.core.planning.view import View
+from coord.core.progress import OwnerProgress
+from coord.core.state import Failback, FailoverMode, Group, GroupSpec, Session, State
+from coord.sim.mutants.base import Mutant
+from coord.sim.mutants.patches import Patches
+from coord.sim.options import GroupPlan
+
+Original = Callable[..., Any]
+DEATHS = ("kill_member", "isolate_member", "kill_primary_and_leader")
+
+
+def _group(*, synchronous: bool = False, **settings: Any) -> GroupPlan:
+    spec = GroupSpec(lease_ms=1000, release_timeout_ms=2000, **settings)
+    return GroupPlan(name=GroupName("a"), spec=spec, members=3, synchronous=synchronous)
+
+
+def _ignoring(module: object, name: str, **settings: Any) -> Callable[[Patches], None]:
+    """The function sees these settings instead of the group's."""
+
+    def call(original: Original, *arguments: Any, **named: Any) -> Any:
+        changed = [
+            replace(one, spec=replace(one.spec, **settings)) if isinstance(one, Group) else one
+            for one in arguments
+        ]
+        return original(*changed, **named)
+
+    return lambda patches: patches.around(module, name, call)
+
+
+def _forget_dead_primary(patches: Patches) -> None:
+    def furthest(view: View, group: Group) -> int:
+        return max((one.report.progress for one in view.candidates(group)), default=-1)
+
+    patches.put(View, "furthest", furthest)
+
+
+def _do_not_replicate_progress(patches: Patches) -> None:
+    patches.around(OwnerProgress, "take", lambda original, *arguments: original(*arguments)[:0])
+
+
+def _ignore_capacity(patches: Patches) -> None:
+    """Spreading and rebalancing still respect it; named targets do not."""
+    for module in (choice, transfers):
+        patches.put(module, "at_capacity", lambda *_: False)
+
+
+def _demote_for_lagging_standby(patches: Patches) -> None:
+    _ignoring(moves, "_standbys", max_lag=0)(patches)
+    patches.put(moves, "_backoff_ms", lambda *_: 0)
+
+
+def _trust_restored_heirs(patches: Patches) -> None:
+    def objection(original: Original, view: View, group: Group) -> Any:
+        return original(view, replace(group, heirs=(), data=""))
+
+    patches.put(restoring, "_without_stale_facts", lambda group: group)
+    patches.around(choice, "restore_objection", objection)
+
+
+def _ignore_nofailover(patches: Patches) -> None:
+    def objection(original: Original, state: State, to: Session, *more: Any, **named: Any) -> Any:
+        return original(state, replace(to, nofailover=False), *more, **named)
+
+    for module in (succession, transfers):
+        patches.around(module, "replicated_objection", objection)
+
+
+def _mutant(
+    name: str,
+    without: str,
+    change: Callable[[Patches], None],
+    group: GroupPlan,
+    faults: tuple[str, ...] = DEATHS,
+    lasting: float = 0.5,
+) -> Mutant:
+    return Mutant(
+        name=name,
+        without=without,
+        change=change,
+        group=group,
+        faults=faults,
+        pace=1,
+        lasting=lasting,
+    )
+
+
+SETTINGS = (
+    _mutant(
+        "max-lag-forgotten",
+        "max_lag is measured against the primary, also after its death",
+        _forget_dead_primary,
+        _group(max_lag=10),
+    ),
+    _mutant(
+        "progress-not-replicated",
+        "a new leader knows how far a dead primary had written",
+        _do_not_replicate_progress,
+        _group(max_lag=10),
+    ),
+    _mutant(
+        "switchover-ignores-capacity",
+        "a switchover respects its target's capacity",
+        _ignore_capacity,
+        _group(slots=6),
+        ("operator_moves_a_slot",),
+    ),
+    _mutant(
+        "endless-handover",
+        "no primary is demoted for a successor that will be refused",
+        _demote_for_lagging_standby,
+        _group(max_lag=10),
+        ("member_falls_ill",),
+    ),
+    _mutant(
+        "restored-heirs-trusted",
+        "a backup's list of promotable standbys is not trusted",
+        _trust_restored_heirs,
+        _group(synchronous=True),
+        ("all_is_lost_but_a_backup", "operator_moves_a_slot"),
+        lasting=3,
+    ),
+    _mutant(
+        "hold-ignored",
+        "a successor waits for the hold time after an expiry",
+        _ignoring(planner, "must_hold", hold_ms=0),
+        _group(hold_ms=1000),
+    ),
+    _mutant(
+        "failback-hold-ignored",
+        "a failback waits until its target has been fit for failback_hold",
+        _ignoring(moves, "_failback", failback_hold_ms=0),
+        _group(failback=Failback.WHEN_HEALTHY),
+    ),
+    _mutant(
+        "manual-ignored",
+        "only an operator fails a manual group over",
+        _ignoring(choice, "why_not", failover=FailoverMode.AUTOMATIC),
+        _group(failover=FailoverMode.MANUAL),
+    ),
+    _mutant(
+        "max-failovers-ignored",
+        "automatic failovers stop at max_failovers",
+        _ignoring(choice, "why_not", max_failovers=0),
+        _group(max_failovers=1),
+    ),
+    _mutant(
+        "pause-ignored",
+        "a paused group does not fail over",
+        lambda patches: patches.put(choice, "paused", lambda *_: False),
+        _group(),
+        ("operator_pauses", "member_leaves"),
+    ),
+    _mutant(
+        "nofailover-ignored",
+        "a nofailover member is not promoted",
+        _ignore_nofailover,
+        _group(),
+    ),
+    _mutant(
+        "by-progress-ignored",
+        "the standby with the most progress comes first",
+        _ignoring(choice, "rank", by_progress=False),
+        _group(by_progress=True),
+    ),
+)

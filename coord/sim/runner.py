@@ -1,0 +1,265 @@
+"""One run: options from the seed, a while of faults, then peace, in which everything must
+settle."""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
+
+from coord.core.ids import GroupName
+from coord.node.leader import Phase
+from coord.sim.checks.safety import Checkers
+from coord.sim.checks.stability import check_stability
+from coord.sim.cluster.agent import SimAgent
+from coord.sim.cluster.bindings import bound
+from coord.sim.cluster.member import SimMember
+from coord.sim.cluster.node import SimNode
+from coord.sim.cluster.workload import Workload
+from coord.sim.env.clock import MS, SECOND, MachineClock, World
+from coord.sim.env.echoes import Echoes
+from coord.sim.env.network import Network
+from coord.sim.env.rng import SimChance
+from coord.sim.faults.admin import tidy_up
+from coord.sim.faults.catalog import FAULTS
+from coord.sim.group_settings import sometimes_restricted
+from coord.sim.manual_failovers import fill_vacant_slots
+from coord.sim.options import Options, drawn
+from coord.sim.recovery import disorder, make_peace, quiet_ms
+
+FIRST_FAULT_S = 2
+WILD_PPM = 250_000
+"""A clock that gains or loses a quarter of each second is broken, and nobody may die of it."""
+LOOK_EVERY_MS = 500
+"""In peace, order must be found at two such looks in a row."""
+
+
+@dataclass(slots=True)
+class Result:
+    seed: str
+    faults: int = 0
+    virtual_s: float = 0
+    violations: list[str] = field(default_factory=list)
+    """Something happened that never may."""
+    unsettled: list[str] = field(default_factory=list)
+    """Nothing wrong was said, but peace did not bring order."""
+    settled_s: float = 0
+    """How long peace took to bring it."""
+    calm: bool = False
+    cpu_s: float = 0
+
+    @property
+    def failed(self) -> bool:
+        return bool(self.violations or self.unsettled)
+
+
+@dataclass(frozen=True, slots=True)
+class Planned:
+    """A fault: when, which kind. Its number names it, also when others are left out."""
+
+    number: int
+    at_us: int
+    kind: str
+
+
+class Simulation:
+    """Implements `trouble.Trouble`."""
+
+    def __init__(
+        self,
+        seed: str,
+        options: Options | None = None,
+        *,
+        only: Collection[int] | None = None,
+        trace: Callable[[str], None] | None = None,
+    ) -> None:
+        """`only`: of all faults that the seed plans, just these happen."""
+        root = SimChance(seed)
+        self.options = options or sometimes_restricted(
+            drawn(root.child("options"), tuple(FAULTS)), root.child("settings")
+        )
+        self.seed = seed
+        self.world = World()
+        self.world.environment = lambda: bound(self.options.pace)
+        self.chance = root.child("start")
+        self.machines: dict[str, MachineClock] = {}
+        self.planned = [fault for fault in self._plan(root) if only is None or fault.number in only]
+        self.faults = 0
+        """Those that did something."""
+        self._requests = 0
+        self._trace = trace
+        self._root = root
+        self.network = Network(
+            self.world, root.child("network"), self.options.delay_ms, self.options.jitter_ms
+        )
+        self.network.unruly = self.options.unruly
+        self.network.echoes = Echoes() if self.options.echoes else None
+        self.members: list[SimMember] = []
+        self.checkers = Checkers(
+            self.world, self.members, self.options.gentle, self.options.wild_clocks
+        )
+        if trace is not None:
+            self.checkers.tell = self.trace
+        self.nodes = [
+            SimNode(
+                name,
+                self.world,
+                self.network,
+                self._machine(name),
+                root.child(name),
+                self.options,
+                self.checkers,
+            )
+            for name in self.options.nodes + self.options.spares
+        ]
+        for plan in self.options.groups:
+            for number in range(plan.members):
+                self.add_member(f"{plan.name}{number + 1}", plan.name)
+        self._workload = Workload(self, root.child("workload")) if self.options.workload else None
+
+    def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:
+        """On a machine of its own."""
+        host = host or name
+        one_slot = any(plan.name == group and plan.spec.slots == 1 for plan in self.options.groups)
+        agent = one_slot and self._root.child(f"agent of {name}").happens(self.options.agents)
+        member = (SimAgent if agent else SimMember)(
+            name,
+            group,
+            self.world,
+            self.network,
+            self._machine(host),
+            self._root.child(host),
+            self.nodes,
+            self.checkers,
+            self.options.pace,
+            host,
+        )
+        witnessed = self._root.child(f"witness of {host}").happens(self.options.witnessed)
+        member.witnessed = witnessed and not agent
+        self.members.append(member)
+        return member
+
+    def _plan(self, root: SimChance) -> list[Planned]:
+        chance, options = root.child("faults"), self.options
+        kinds = options.faults or tuple(FAULTS)
+        weights = [FAULTS[kind][1] for kind in kinds]
+        planned: list[Planned] = []
+        at_s = FIRST_FAULT_S * options.pace
+        while at_s < options.duration_s:
+            kind = chance.weighted(kinds, weights)
+            planned.append(Planned(len(planned) + 1, int(at_s * SECOND), kind))
+            at_s += options.fault_every_s * chance.between(0, 2)
+        return planned
+
+    def _machine(self, name: str) -> MachineClock:
+        """Rates differ by less than the allowed drift between any two machines, or by far more."""
+        chance = self._root.child(f"clock of {name}")
+        half_ppm = self.options.settings.drift_ppm * 49 // 100
+        if self.options.wild_clocks:
+            half_ppm = WILD_PPM
+        clock = MachineClock(
+            self.world,
+            rate_ppm=chance.whole(-half_ppm, half_ppm),
+            started_us=chance.whole(0, 10**12),
+            wall_offset_ms=chance.whole(-(10**7), 10**7),
+        )
+        self.machines[name] = clock
+        return clock
+
+    # ---- the run ----
+
+    def begin(self) -> None:
+        """Starts everybody."""
+        if self._workload:
+            self._workload.start()
+        for node in self.nodes:
+            node.start()
+        for member in self.members:
+            self.world.after(self.chance.between(0, 2) * SECOND, member.start)
+
+    def run(self, until_s: float | None = None) -> Result:
+        """All of it, or only the beginning."""
+        self.trace(f"seed {self.seed}: {self.options}")
+        self.begin()
+        for fault in self.planned:
+            self.world.at(fault.at_us, lambda fault=fault: self._happen(fault))  # type: ignore[misc]
+        self._read()
+        findings = self.checkers.findings
+        end_s = min(until_s or 1e9, self.options.duration_s)
+        self.world.run_until(int(end_s * SECOND), findings)
+        result = Result(seed=self.seed, calm=self.options.calm)
+        if not findings and until_s is None:
+            result.unsettled = self._find_peace(findings)
+            result.settled_s = self.world.now_us / SECOND - self.options.duration_s
+            if self._workload and not (findings or result.unsettled or self.options.wild_clocks):
+                self.trace("stability check")
+                check_stability(self, self._workload, self._root.child("stability"))
+        result.virtual_s = self.world.now_us / SECOND
+        result.faults = self.faults
+        result.violations = findings
+        if result.violations:
+            result.unsettled = []
+        for finding in result.violations + result.unsettled:
+            self.trace(f"WRONG: {finding}")
+        self.world.close()
+        return result
+
+    def _happen(self, fault: Planned) -> None:
+        self.chance = self._root.child(f"fault {fault.number}")
+        told = FAULTS[fault.kind][0](self)
+        if told:
+            self.faults += 1
+            self.trace(f"[{fault.number}] {told}")
+
+    def _find_peace(self, findings: Sequence[str]) -> list[str]:
+        """Everything is mended, and soon all must be in order."""
+        self.trace("peace")
+        if self._workload:
+            self._workload.stop()
+        make_peace(self)
+        end_us = self.world.now_us + quiet_ms(self) * MS
+        wrong = last = ["nothing was looked at"]
+        while not findings and self.world.now_us < end_us and (wrong or last):
+            tidy_up(self)
+            fill_vacant_slots(self)
+            self.world.run_until(
+                self.world.now_us + int(LOOK_EVERY_MS * MS * self.options.pace), findings
+            )
+            last, wrong = wrong, disorder(self)
+        return wrong or last
+
+    def _read(self) -> None:
+        """Somebody wants to know how things are, and to be sure."""
+        chance = self._root.child(f"read {self.world.now_us}")
+        node = chance.one_of(self.nodes)
+        node.read(1 << 62 | self.world.now_us, self.checkers.newest)
+        self.world.after(chance.between(0.2, 4) * self.options.pace * SECOND, self._read)
+
+    # ---- for faults ----
+
+    def leader(self) -> SimNode | None:
+        """Whoever leads by the newest Raft term."""
+        leaders = [node for node in self.nodes if node.alive and node.engine.leadership().leads]
+        return max(leaders, key=lambda node: node.engine.leadership().raft_term, default=None)
+
+    @property
+    def judge(self) -> SimNode | None:
+        """The leader, if it is ready to decide."""
+        leader = self.leader()
+        return leader if leader and leader.replica.judge.phase is Phase.JUDGING else None
+
+    def request(self, what: str) -> str:
+        self._requests += 1
+        return f"{what} {self._requests}"
+
+    def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
+        chance = self.chance
+        # Short troubles are as dangerous as long ones, and more of them fit into a run.
+        delay_s = (low_s + (high_s - low_s) * chance.fraction() ** 2) * self.options.lasting
+
+        def now() -> None:
+            self.chance = chance
+            call()
+
+        self.world.after(delay_s * SECOND, now)
+
+    def trace(self, line: str) -> None:
+        if self._trace is not None:
+            self._trace(f"{self.world.now_us / SECOND:10.3f}  {line}")
