@@ -29,7 +29,7 @@ class Clock(Protocol):
         ...
 
 
-class Chance(Protocol):
+class RandomSource(Protocol):
     """Randomness, so that a simulated run can be repeated."""
 
     def fraction(self) -> float:

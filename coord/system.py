@@ -133,8 +133,8 @@ def sleep(seconds: float) -> None:
     time.sleep(seconds)
 
 
-class SystemChance:
-    """See `ports.Chance`."""
+class SystemRandomSource:
+    """See `ports.RandomSource`."""
 
     def fraction(self) -> float:
         return random.random()

@@ -15,10 +15,10 @@ import coord
 from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
 
-HOUSE = Path(__file__).parent.parent
-PAGE = HOUSE / "docs/features.md"
+ROOT = Path(__file__).parent.parent
+PAGE = ROOT / "docs/features.md"
 SETTINGS = '[[group]]\nname = "payments"\nlease = "4s"\n'
-PATIENCE_S = 120
+TIMEOUT_S = 120
 OPERATOR = r"[\w.-]+@[\w.-]+( \([^)]*\))?"
 
 
@@ -32,7 +32,7 @@ def features() -> list[tuple[str, str, str]]:
 def test_every_feature_has_a_test_that_exists() -> None:
     for feature, _, proof in features():
         file, _, name = proof.partition("::")
-        assert re.search(rf"def {name}\(", (HOUSE / file).read_text()), f"{feature}: no {proof}"
+        assert re.search(rf"def {name}\(", (ROOT / file).read_text()), f"{feature}: no {proof}"
 
 
 def test_every_line_of_the_tables_is_read_by_these_tests() -> None:
@@ -81,7 +81,7 @@ async def typed(commands: list[str], endpoints: list[str]) -> list[str]:
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
     )
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         told, _ = await process.communicate("\n".join(commands).encode())
     return [json.loads(line) for line in told.splitlines()]
 

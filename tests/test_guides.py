@@ -16,8 +16,8 @@ import pytest
 
 from coord.daemon.local import LocalCluster
 
-HOUSE = Path(__file__).parent.parent
-PATIENCE_S = 100
+ROOT = Path(__file__).parent.parent
+TIMEOUT_S = 100
 
 SYSTEMCTL = f"""#!/bin/bash
 unit=${{!#}} node=${{unit#coordd@}} node=${{node%.service}}
@@ -38,7 +38,7 @@ SUDO = """#!/bin/bash
 [[ $1 == -u ]] && shift 2
 case $1 in
   deploy/setup-debian)
-    told=$("$HOUSE/$1" --dry-run "${@:2}")
+    told=$("$CHECKOUT/$1" --dry-run "${@:2}")
     echo "$told"
     eval "$(grep "^systemctl restart" <<<"$told")" ;;
   *) exec "$@" ;;
@@ -62,12 +62,12 @@ class Reader:
             **{name: value for name, value in os.environ.items() if not name.startswith("COORD_")},
             "PATH": f"{programs}:{own}:{os.environ['PATH']}",
             "ROOT": str(root),
-            "HOUSE": str(HOUSE),
+            "CHECKOUT": str(ROOT),
         }
 
     def follow(self, guide: str, *, until: str = "", since: str = "") -> str:
         """Saves the guide's files and types its commands; returns what they print."""
-        text = (HOUSE / "docs" / guide).read_text()
+        text = (ROOT / "docs" / guide).read_text()
         text = text[text.index(since) :]
         text = text[: text.index(until)] if until else text
         for name, content in re.findall(r"^```toml\n# (\S+)\n(.*?)^```", text, re.M | re.S):
@@ -84,7 +84,7 @@ class Reader:
             env=self.environment,
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
         )
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
@@ -137,7 +137,7 @@ def test_the_audit_log_is_read_as_told(running: Reader) -> None:
 
 def test_nodes_come_and_go_as_told(running: Reader) -> None:
     first_free = int(running.environment["COORD_ENDPOINTS"].rpartition(":")[2]) + 2
-    guide = (HOUSE / "docs/nodes.md").read_text()
+    guide = (ROOT / "docs/nodes.md").read_text()
     for number in range(3):
         guide = guide.replace(f"10.0.0.4:7{number}01", f"127.0.0.1:{first_free + number}")
     commands = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)

@@ -23,7 +23,7 @@ from coord.errors import ConfigError
 from coord.server.serve import start_server
 from coord.store.v1 import peer_pb2
 from tests.engine.linked import N1, N2, Node, book
-from tests.server.one_node import Chance, OneNode
+from tests.server.one_node import OneNode, RandomSource
 
 SAMPLE = (Path(__file__).parent.parent / "cluster.toml").read_text()
 EXAMPLES = int(os.environ.get("NONSENSE", "50"))
@@ -157,7 +157,7 @@ class Asker:
         node = OneNode()
         node.create("payments")
         self.server = await start_server(
-            node, address="127.0.0.1:0", clock=node.clock, chance=Chance()
+            node, address="127.0.0.1:0", clock=node.clock, rng=RandomSource()
         )
         self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{self.server.port}")
 

@@ -13,8 +13,8 @@ import yaml
 
 from coord.config import load
 
-HOUSE = Path(__file__).parent.parent
-DEPLOY = HOUSE / "deploy"
+ROOT = Path(__file__).parent.parent
+DEPLOY = ROOT / "deploy"
 UNITS = ["coordd@.service", "coord-agent@.service"]
 PROGRAMS = ("coordd", "coordctl", "coord-agent")
 EXPOSURE_MAX = {"coordd@.service": 15, "coord-agent@.service": 45}
@@ -32,7 +32,7 @@ def run(*command: str | Path, **settings: object) -> str:
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with wheel and sdist."""
     folder = tmp_path_factory.mktemp("dist")
-    run(sys.executable, "-m", "hatchling", "build", "--directory", folder, cwd=HOUSE)
+    run(sys.executable, "-m", "hatchling", "build", "--directory", folder, cwd=ROOT)
     return folder
 
 
@@ -90,7 +90,7 @@ def test_the_setup_script_tells_what_it_would_do_and_does_nothing(tmp_path: Path
     certs = tmp_path / "certs"
     certs.mkdir()
     command = [DEPLOY / "setup-debian", "--dry-run", "--node", "n2", "--certs", certs]
-    command += ["--config", HOUSE / "cluster.toml"]
+    command += ["--config", ROOT / "cluster.toml"]
     refused = subprocess.run(command, capture_output=True, text=True)
     assert refused.returncode == 2
     assert "coordctl certs issue n2" in refused.stderr
@@ -128,4 +128,4 @@ def test_the_container_files_fit_together() -> None:
     assert {step[0] for step in steps} <= set(known)
     for step in steps:
         if step[0] == "COPY" and not step[1].startswith("--from"):
-            assert all((HOUSE / source).exists() for source in step[1:-1])
+            assert all((ROOT / source).exists() for source in step[1:-1])

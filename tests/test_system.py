@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.errors import StorageError
-from coord.system import SystemChance, SystemClock, SystemDisk
+from coord.system import SystemClock, SystemDisk, SystemRandomSource
 
 MS = 1_000_000
 
@@ -80,10 +80,10 @@ def test_the_real_clocks_never_step_back_in_any_thread() -> None:
 
 
 def test_tokens_differ_and_fractions_stay_below_one() -> None:
-    chance = SystemChance()
-    assert len(chance.token(16)) == 16
-    assert chance.token(16) != chance.token(16)
-    assert all(0 <= chance.fraction() < 1 for _ in range(100))
+    rng = SystemRandomSource()
+    assert len(rng.token(16)) == 16
+    assert rng.token(16) != rng.token(16)
+    assert all(0 <= rng.fraction() < 1 for _ in range(100))
 
 
 def test_a_file_is_what_was_appended_truncated_and_renamed(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ from coord.errors import (
 log = logging.getLogger("coord.agent.desk")
 
 QUESTION_MAX = 4096
-PATIENCE_S = 2.0
+TIMEOUT_S = 2.0
 """For a question to be complete. Whoever asks has it ready."""
 ASKERS_MAX = 256
 """At once. Each takes a millisecond."""
@@ -78,7 +78,7 @@ class Desk:
             return
         self._askers += 1
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 question = json.loads(await reader.readline())
             answer = self._answer(question, *_asker(writer.get_extra_info("socket")))
             if question["ask"] == "entrust":

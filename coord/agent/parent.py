@@ -421,7 +421,7 @@ class Parent:
     def _patience_ms(self) -> int | None:
         if any(guard.killed for guard in self._guards.values()):
             return LOOK_AGAIN_MS
-        waits = self._watchdog.patience_ms()
+        waits = self._watchdog.timeout_ms()
         for guard in self._guards.values():
             if guard.backstop is not None:
                 waits.append(guard.backstop.timeout_ms(steady_ns()) or 0)

@@ -30,7 +30,7 @@ from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import Company
 from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
-from coord.system import SystemChance, SystemClock, birth_of
+from coord.system import SystemClock, SystemRandomSource, birth_of
 
 if TYPE_CHECKING:
     from coord.agent.http_server import HttpServer
@@ -176,8 +176,8 @@ async def keep(plan: Plan, stop: asyncio.Event, parent: ParentLink, lock: int | 
     CoordError."""
     ended: set[str] = set()
     if lock is None:
-        patience_ms = max((one.program.stop_timeout_ms for one in plan.members), default=0)
-        lock = await take(plan.state, patience_ms + LEFTOVER_MS, os.getppid())
+        timeout_ms = max((one.program.stop_timeout_ms for one in plan.members), default=0)
+        lock = await take(plan.state, timeout_ms + LEFTOVER_MS, os.getppid())
         parent.keep(lock)
         local = {f"{ward.group}/{ward.member}" for ward in wards.read(plan.state)}
         for one in plan.members:
@@ -190,7 +190,7 @@ async def keep(plan: Plan, stop: asyncio.Event, parent: ParentLink, lock: int | 
         reporter.warm_up()
         telling = asyncio.create_task(_tell_of_others(parent, reporter))
         ending.callback(telling.cancel)
-        witness = Witness(plan.state, SystemChance(), reporter.tell)
+        witness = Witness(plan.state, SystemRandomSource(), reporter.tell)
         ending.callback(witness.close)
         witness.resume(ended)
         keeper = Keeper(plan, parent, witness)

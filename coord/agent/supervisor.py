@@ -312,11 +312,11 @@ class Supervisor:
 
     def _settle(self, now: int) -> list[Action]:
         actions: list[Action] = []
-        patience_ms = self.rules.start_timeout_ms
+        timeout_ms = self.rules.start_timeout_ms
         late = self._there and now >= self._start_deadline_ms()
         if self.phase == Phase.STARTING and late:
             missing = ", ".join(self._awaited())
-            why = f"the program was not ready within {patience_ms} ms (checks: {missing})"
+            why = f"the program was not ready within {timeout_ms} ms (checks: {missing})"
             actions += [*self._failed(now, why), *self._stop(why)]
         # Each step does one thing; more of them than there are things would be a defect.
         for _ in range(16):

@@ -22,7 +22,7 @@ from coord.cli.output import errors as failures
 from coord.cli.output.render import WIDTH, harmless
 from coord.config.tables import duration_ms
 from coord.errors import CoordError
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 from coord.wire.json import to_json_dict
 
 Told = TypeVar("Told", bound=Message)
@@ -279,7 +279,7 @@ def changes(verb: Callable[..., Any]) -> Callable[..., Any]:
     )
     @functools.wraps(verb)
     def with_change(*args: Any, request_id: str | None, dry_run: bool, **more: Any) -> Any:
-        change = Change(request_id or SystemChance().token(12).hex(), dry_run)
+        change = Change(request_id or SystemRandomSource().token(12).hex(), dry_run)
         return verb(*args, change=change, **more)
 
     return with_change

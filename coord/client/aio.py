@@ -19,8 +19,8 @@ from coord.client.stream import Nodes
 from coord.client.witness import VARIABLE, entrust, register
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
-from coord.ports import Chance, Clock
-from coord.system import SystemChance, SystemClock
+from coord.ports import Clock, RandomSource
+from coord.system import SystemClock, SystemRandomSource
 from coord.wire.replication import encode_replication
 
 __all__ = ["Client", "Member"]
@@ -73,7 +73,7 @@ class Member:
         tls: Tls | None = None,
         token: str | None = None,
         clock: Clock | None = None,
-        chance: Chance | None = None,
+        rng: RandomSource | None = None,
         keeper: LeaseKeeper | None = None,
     ) -> None:
         """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated).
@@ -94,7 +94,7 @@ class Member:
         self._tls = tls
         self._token = token
         self._clock = clock or SystemClock()
-        self._chance = chance or SystemChance()
+        self._rng = rng or SystemRandomSource()
         self._witness = witness or os.environ.get(VARIABLE, "")
         self._report = member_pb2.Beat(health=HEALTH["healthy"])
         self._keeper = keeper
@@ -122,7 +122,7 @@ class Member:
             tls=self._tls,
             token=self._token,
             clock=self._clock,
-            chance=self._chance,
+            rng=self._rng,
         )
 
     def is_primary(self, slot: int = 0) -> bool:
@@ -223,7 +223,7 @@ class Member:
         if self._witness:
             self._wish.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
-        self._joining = Joining(self._wish, self._chance, self._state_file)
+        self._joining = Joining(self._wish, self._rng, self._state_file)
         await self._joining.load()
         self._driver = Driver(
             self._wish,

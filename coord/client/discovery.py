@@ -13,8 +13,8 @@ from coord.client.channel import OPTIONS, Tls, endpoints_or_default, error_of
 from coord.client.records import Change, MemberStatus, Primary, change_of, member_status, primary_of
 from coord.client.stream import Nodes
 from coord.errors import CoordError, TooMuch, Unavailable
-from coord.ports import Chance, Clock
-from coord.system import SystemChance, SystemClock
+from coord.ports import Clock, RandomSource
+from coord.system import SystemClock, SystemRandomSource
 
 TRY_MS = 2_000
 """How long one node may think before another is asked: an election or two."""
@@ -44,7 +44,7 @@ class Client:
         tls: Tls | None = None,
         token: str | None = None,
         clock: Clock | None = None,
-        chance: Chance | None = None,
+        rng: RandomSource | None = None,
     ) -> None:
         """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated)."""
         self._timeout_ms = timeout_ms
@@ -54,7 +54,7 @@ class Client:
             tls=tls,
             token=token,
             clock=self._clock,
-            chance=chance or SystemChance(),
+            rng=rng or SystemRandomSource(),
             options=OPTIONS,
         )
 

@@ -165,10 +165,10 @@ class Driver:
     def hurry(self) -> None:
         self._do(self._keeper.hurry(self._now()))
 
-    async def until(self, reached: Callable[[], bool], patience_ms: int | None = None) -> bool:
+    async def until(self, reached: Callable[[], bool], timeout_ms: int | None = None) -> bool:
         """Waits for a state; False if it did not come in time."""
         try:
-            async with asyncio.timeout(None if patience_ms is None else patience_ms / 1000):
+            async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
                 while not reached():
                     await self._news.wait()
         except TimeoutError:
@@ -377,10 +377,10 @@ class Driver:
 
     def _wish_again(self) -> None:
         self._streams.send(self._joining.message())
-        patience_ms = OPEN_PATIENCE_MS << min(self._hops, PATIENCE_DOUBLES)
+        timeout_ms = OPEN_PATIENCE_MS << min(self._hops, PATIENCE_DOUBLES)
         if self._joining.resuming:
-            patience_ms = max(patience_ms, RESUME_PATIENCE_MS)
-        self._arm_patience(patience_ms, self._lose_patience)
+            timeout_ms = max(timeout_ms, RESUME_PATIENCE_MS)
+        self._arm_patience(timeout_ms, self._lose_patience)
 
     def _lose_patience(self) -> None:
         if self._joining.wanted:

@@ -10,7 +10,7 @@ come back by and by when it works again; else the last ones to restart would hav
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
-from coord.ports import Chance
+from coord.ports import RandomSource
 
 BACKOFF_MS = (100, 300, 500)
 """Waits after the first, second and every further failure in a row of the same node. Short, because
@@ -33,13 +33,13 @@ class _Node:
 class Endpoints:
     """The cluster's nodes as one client sees them, best first."""
 
-    def __init__(self, endpoints: Sequence[str], chance: Chance) -> None:
+    def __init__(self, endpoints: Sequence[str], rng: RandomSource) -> None:
         if not endpoints:
             raise ValueError("no endpoints: name at least one node as host:port")
-        self._chance = chance
+        self._rng = rng
         rest, self._nodes = list(endpoints), dict[str, _Node]()
         while rest:
-            self._nodes[rest.pop(int(chance.fraction() * len(rest)))] = _Node()
+            self._nodes[rest.pop(int(rng.fraction() * len(rest)))] = _Node()
         self._home = next(iter(self._nodes))
         self._home_ms: int | None = None
         """When to try it again."""
@@ -60,7 +60,7 @@ class Endpoints:
         if name == self._home or self._home not in self._nodes:
             self._home_ms = None
         elif self._home_ms is None:
-            self._home_ms = now + int(HOME_MS * (1 + self._chance.fraction()))
+            self._home_ms = now + int(HOME_MS * (1 + self._rng.fraction()))
         elif now >= self._home_ms:
             self._home_ms = None
             return None if self._wait(self._home, now) else self._home
@@ -74,7 +74,7 @@ class Endpoints:
         node = self._to_the_end(name)
         step = BACKOFF_MS[min(node.failures, len(BACKOFF_MS) - 1)]
         node.failures += 1
-        node.not_before_ms = now + int(step * (0.5 + self._chance.fraction()))
+        node.not_before_ms = now + int(step * (0.5 + self._rng.fraction()))
 
     def redirected(self, name: str, to: Sequence[str], now: int) -> None:
         """`name` is leaving, and says where to go."""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from coord.api.v1 import member_pb2
 from coord.logqueue import sdk_logger
-from coord.ports import Chance
+from coord.ports import RandomSource
 
 log = sdk_logger("coord.client.joining")
 
@@ -19,12 +19,12 @@ class Joining:
     """The wish for a session: repeated under one request id until it is answered."""
 
     def __init__(
-        self, wish: member_pb2.Open, chance: Chance, state_file: str | Path | None = None
+        self, wish: member_pb2.Open, rng: RandomSource, state_file: str | Path | None = None
     ) -> None:
         """`state_file` keeps the resume token over restarts. Whoever reads it can speak for the
         member, so it is readable by its owner only."""
         self._wish = wish
-        self._chance = chance
+        self._rng = rng
         self._file = None if state_file is None else Path(state_file)
         self._saving: asyncio.Task[None] | None = None
         self.wanted = False
@@ -41,7 +41,7 @@ class Joining:
 
     def begin(self) -> None:
         """A new wish: a new request id."""
-        self._wish.request_id = self._chance.token(16).hex()
+        self._wish.request_id = self._rng.token(16).hex()
         self.wanted = True
 
     def message(self) -> member_pb2.SessionRequest:

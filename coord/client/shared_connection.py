@@ -15,8 +15,8 @@ from coord.client.aio import Member
 from coord.client.channel import Tls, endpoints_or_default
 from coord.client.stream import Nodes, OnEnd, OnMessage, SessionStream
 from coord.errors import CoordError, Rejected, TooMuch
-from coord.ports import Chance, Clock
-from coord.system import SystemChance, SystemClock
+from coord.ports import Clock, RandomSource
+from coord.system import SystemClock, SystemRandomSource
 
 UNSENT_MAX: Final = 20_000
 """Messages: all members may join, or let go of many slots, at once."""
@@ -50,14 +50,14 @@ class Company:
         tls: Tls | None = None,
         token: str | None = None,
         clock: Clock | None = None,
-        chance: Chance | None = None,
+        rng: RandomSource | None = None,
     ) -> None:
         """As for a `Member`."""
         self._said: dict[str, Any] = {
             "tls": tls,
             "token": token,
             "clock": clock or SystemClock(),
-            "chance": chance or SystemChance(),
+            "rng": rng or SystemRandomSource(),
         }
         self._endpoints = endpoints_or_default(endpoints)
         self._lines: dict[str, _Line] = {}

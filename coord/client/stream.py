@@ -17,7 +17,7 @@ from coord.client.channel import MEMBER_OPTIONS, Tls, dial, error_of, metadata_f
 from coord.client.endpoints import Endpoints
 from coord.errors import CoordError
 from coord.logqueue import sdk_logger
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 
 log = sdk_logger(__name__)
 
@@ -46,11 +46,11 @@ class Nodes:
         tls: Tls | None,
         token: str | None,
         clock: Clock,
-        chance: Chance,
+        rng: RandomSource,
         options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
     ) -> None:
         """`options`: gRPC's, for each connection."""
-        self.endpoints = Endpoints(endpoints, chance)
+        self.endpoints = Endpoints(endpoints, rng)
         self.metadata = metadata_for(token)
         self.clock = clock
         self._tls = tls

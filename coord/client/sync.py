@@ -19,7 +19,7 @@ from coord.client.records import Change, MemberStatus, Primary, Tenure
 from coord.client.session import LeaseKeeper
 from coord.core.replication import Replication
 from coord.errors import Unavailable
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 
 Result = TypeVar("Result")
 
@@ -46,7 +46,7 @@ class MemberOptions(TypedDict, total=False):
     tls: Tls | None
     token: str | None
     clock: Clock | None
-    chance: Chance | None
+    rng: RandomSource | None
     keeper: LeaseKeeper | None
 
 
@@ -57,7 +57,7 @@ class ClientOptions(TypedDict, total=False):
     tls: Tls | None
     token: str | None
     clock: Clock | None
-    chance: Chance | None
+    rng: RandomSource | None
 
 
 class Member:

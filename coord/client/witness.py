@@ -20,7 +20,7 @@ log = sdk_logger("coord.client")
 
 VARIABLE = "COORD_WITNESS"
 """The agent's socket, for members that do not name it themselves."""
-PATIENCE_S = 0.5
+TIMEOUT_S = 0.5
 """A local question takes a millisecond. An agent that is stuck must not hold up a service."""
 ANSWER_MAX = 1 << 16
 
@@ -28,7 +28,7 @@ ANSWER_MAX = 1 << 16
 async def ask(socket: str, question: str, **facts: object) -> dict[str, Any]:
     """The agent's answer. Raises what it refuses with; Unavailable if there is none."""
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_unix_connection(socket, limit=ANSWER_MAX)
             try:
                 writer.write(json.dumps({"ask": question, **facts}).encode() + b"\n")

@@ -20,7 +20,7 @@ import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.errors import Unavailable
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 START_S = 30.0
 """Until a cluster just started must be of one mind. It takes 1-2 s; on a busy machine far more."""
@@ -293,7 +293,7 @@ def _reserve_ports() -> tuple[socket.socket, int]:
     """Finds a block of free ports. It is this process's until the socket is closed: the socket sits
     on the block's first port, which tells everybody else who looks for a block."""
     blocks = (LAST_PORT - FIRST_PORT) // BLOCK
-    start = int(SystemChance().fraction() * blocks)
+    start = int(SystemRandomSource().fraction() * blocks)
     for number in range(blocks):
         first = FIRST_PORT + (start + number) % blocks * BLOCK
         guard = socket.socket()

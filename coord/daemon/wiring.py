@@ -33,7 +33,7 @@ from coord.server.monitoring.ack_latency import Acks
 from coord.server.rpc.auth import Doorkeeper
 from coord.server.serve import Server, start_server
 from coord.store.v1 import peer_pb2
-from coord.system import SystemChance, SystemClock, SystemDisk, resident_bytes
+from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
 from coord.web.app import HttpServer, start_http
 from coord.web.sessions import Signing
 
@@ -87,7 +87,7 @@ async def start_node(
     `Node.reload`. Raises ConfigError or StorageError for everything that an operator has to mend.
     """
     own = config.node(name)
-    clock, chance = SystemClock(), SystemChance()
+    clock, rng = SystemClock(), SystemRandomSource()
     doorkeeper = _doorkeeper(config, clock)
     papers = Papers(config, name, doorkeeper, read)
     async with AsyncExitStack() as parts:
@@ -95,18 +95,16 @@ async def start_node(
         parts.callback(disk.close)
         check_quarantine(disk)
         identity = open_identity(
-            disk, chance, cluster_id=config.cluster.id, node=own.name, create=True
+            disk, rng, cluster_id=config.cluster.id, node=own.name, create=True
         )
         others = [node.name for node in config.nodes if node.name != name]
         admission = Admission(disk, others, first_start=first_start, joins=joins)
         neighbours = Neighbours(config, own.name, admission, doorkeeper, identity.incarnation)
         links = _Links()
-        coordinator, replica, engine = _coordinator(config, clock, chance, disk, links, neighbours)
+        coordinator, replica, engine = _coordinator(config, clock, rng, disk, links, neighbours)
         removed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        await _connect(config, coordinator, chance, links, neighbours, papers, parts, removed)
-        server, http = await _open_ports(
-            config, coordinator, clock, chance, doorkeeper, papers, parts
-        )
+        await _connect(config, coordinator, rng, links, neighbours, papers, parts, removed)
+        server, http = await _open_ports(config, coordinator, clock, rng, doorkeeper, papers, parts)
         links.acks = server.acks
         watching = asyncio.get_running_loop().create_task(papers.watch())
         parts.callback(watching.cancel)
@@ -141,7 +139,7 @@ async def _open_ports(
     config: Config,
     coordinator: Coordinator,
     clock: SystemClock,
-    chance: SystemChance,
+    rng: SystemRandomSource,
     doorkeeper: Doorkeeper,
     papers: Papers,
     parts: AsyncExitStack,
@@ -155,7 +153,7 @@ async def _open_ports(
         coordinator,
         address=own.api,
         clock=clock,
-        chance=chance,
+        rng=rng,
         credentials=papers.api_credentials(),
         connections_max=limits.api,
         heartbeat_ms=config.timing.heartbeat_ms,
@@ -172,9 +170,7 @@ async def _open_ports(
         knows=doorkeeper.look if config.security.pages is not Pages.OPEN else None,
         admit=doorkeeper.admit,
         connections_max=limits.http,
-        signing=Signing(
-            doorkeeper, server.calls.ask, clock, chance, host=own.http.rpartition(":")[0]
-        ),
+        signing=Signing(doorkeeper, server.calls.ask, clock, rng, host=own.http.rpartition(":")[0]),
     )
     parts.push_async_callback(http.close)
     server.discovery.on_stale_term = http.metrics.stale_term
@@ -225,7 +221,7 @@ class _Links:
 def _coordinator(
     config: Config,
     clock: SystemClock,
-    chance: SystemChance,
+    rng: SystemRandomSource,
     disk: SystemDisk,
     links: _Links,
     neighbours: Neighbours,
@@ -236,7 +232,7 @@ def _coordinator(
         name=name,
         peers=[node.name for node in founders.nodes],
         clock=clock,
-        chance=chance,
+        rng=rng,
         disk=disk,
         settings=EngineSettings(
             election_min_ms=config.timing.election_min_ms,
@@ -260,7 +256,7 @@ def _coordinator(
         replica=replica,
         engine=engine,
         links=links,
-        chance=chance,
+        rng=rng,
         founders=neighbours.founders,
         describe=_describer(config, neighbours, clock, disk, links),
     )
@@ -298,7 +294,7 @@ def _describer(
 async def _connect(
     config: Config,
     coordinator: Coordinator,
-    chance: SystemChance,
+    rng: SystemRandomSource,
     links: _Links,
     neighbours: Neighbours,
     papers: Papers,
@@ -321,7 +317,7 @@ async def _connect(
         addresses={node.name: node.peer for node in config.nodes},
         listen=config.node(name).peer,
         hello=neighbours.hello,
-        chance=chance,
+        rng=rng,
         on_message=coordinator.receive,
         on_connected=connected,
         on_disconnected=coordinator.disconnected,

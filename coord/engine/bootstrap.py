@@ -13,7 +13,7 @@ from coord.engine.storage.identity import Identity, write_identity
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
-from coord.ports import Chance, Disk
+from coord.ports import Disk, RandomSource
 
 ORIGIN = "origin"
 """Holds the digest of the state that the directory began with."""
@@ -23,7 +23,7 @@ FIRST_TERM = 1
 
 
 def seed(
-    disk: Disk, chance: Chance, *, cluster_id: str, node: NodeName, index: LogIndex, state: bytes
+    disk: Disk, rng: RandomSource, *, cluster_id: str, node: NodeName, index: LogIndex, state: bytes
 ) -> None:
     """Makes an empty directory the node's, with the state after entry `index`.
 
@@ -46,7 +46,7 @@ def seed(
         journal.setCurrentTerm(FIRST_TERM, None)
         begin_at(journal, snapshot)
         journal.sync()
-        write_identity(disk, Identity(cluster_id, node, chance.token(16)))
+        write_identity(disk, Identity(cluster_id, node, rng.token(16)))
     except OSError as error:
         raise StorageError(f"the data directory cannot be written: {error}", node=node) from error
 

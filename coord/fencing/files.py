@@ -18,7 +18,7 @@ from typing import Final, Protocol
 from coord.errors import CoordError, InvalidArgument, Unavailable
 from coord.fencing.shared import sync_directory
 from coord.fencing.terms import TERM_DIGITS, require_term, stale
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 TRIES_MAX: Final = 100
@@ -45,7 +45,7 @@ class FileGuard:
         exists = target.exists()
         if exists and not (target.is_file() or target.is_dir()):
             raise InvalidArgument(f"{target} is a device, pipe or socket; name a regular file")
-        fresh = _beside(target, f"new-{term}-{int.from_bytes(SystemChance().token(6))}")
+        fresh = _beside(target, f"new-{term}-{int.from_bytes(SystemRandomSource().token(6))}")
         descriptor = os.open(fresh, CREATE, 0o600 if exists else 0o666)
         try:
             with open(descriptor, "wb") as file:

@@ -25,7 +25,7 @@ TERM_MAX: Final = 2**64 - 1
 SQL_TERM_MAX: Final = 2**63 - 1
 POLL_S: Final = 0.001
 POLL_MAX_S: Final = 0.02
-PATIENCE_MS: Final = 10_000
+TIMEOUT_MS: Final = 10_000
 """How long a newer term waits for an older one's requests. They may hang; then an operator must
 look, because nobody can say whether they will still write."""
 
@@ -105,12 +105,12 @@ class Fences:
         self,
         group: str,
         slots: int = 1,
-        patience_ms: int = PATIENCE_MS,
+        timeout_ms: int = TIMEOUT_MS,
         *,
         directory: str | Path | None = None,
     ) -> None:
         self._fences = [Fence(f"{group}/{slot}") for slot in range(slots)]
-        self._timeout_s = patience_ms / 1000
+        self._timeout_s = timeout_ms / 1000
         self._file = open_terms(group, directory)
 
     @contextmanager

@@ -33,7 +33,7 @@ from coord.node.status import Reports, described
 from coord.node.steering import Steering
 from coord.node.taken import check_taken
 from coord.node.waiters import Waiters
-from coord.ports import Chance
+from coord.ports import RandomSource
 from coord.store.v1 import peer_pb2
 from coord.system import return_memory, started_threads
 from coord.wire.commands import encode_command
@@ -74,7 +74,7 @@ class Coordinator(Steering):
         replica: Replica,
         engine: Engine,
         links: Links,
-        chance: Chance,
+        rng: RandomSource,
         founders: Callable[[], Roster],
         describe: Callable[[], peer_pb2.NodeReport],
     ) -> None:
@@ -83,7 +83,7 @@ class Coordinator(Steering):
         self._replica = replica
         self._engine = engine
         self._links = links
-        self._chance = chance
+        self._rng = rng
         self._founders = founders
         self._describe = describe
         self._waiters = Waiters()
@@ -266,7 +266,7 @@ class Coordinator(Steering):
         return self._links.send(peer, peer_pb2.Envelope(talk=talk))
 
     def _token(self) -> int:
-        return BARRIER_BIT | int.from_bytes(self._chance.token(7), "big")
+        return BARRIER_BIT | int.from_bytes(self._rng.token(7), "big")
 
     # ---- what servers ask ----
 

@@ -13,9 +13,9 @@ from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.server.admin.queries import group_named
 from coord.server.rpc.cache import GroupCache
-from coord.server.rpc.dispatch import PATIENCE_MS, Call, Calls
+from coord.server.rpc.dispatch import TIMEOUT_MS, Call, Calls
 from coord.server.rpc.headers import Headers
-from coord.server.rpc.interceptor import Context, caller, patience_ms
+from coord.server.rpc.interceptor import Context, caller, handler_timeout_ms
 from coord.server.watch import Feed
 from coord.wire.api import slot_told
 
@@ -50,7 +50,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         self, request: discovery_pb2.ListMembersRequest, context: Context
     ) -> object:
         await self._confirm(request.consistency, context)
-        call = Call(actor=caller(context), patience_ms=patience_ms(context, PATIENCE_MS))
+        call = Call(actor=caller(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS))
         return await self._calls.answer("ListMembers", request, call)
 
     async def CheckTerm(
@@ -93,7 +93,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
     async def _confirm(self, consistency: int, context: Context) -> None:
         """Unless the caller is content with what this node knows: asks a majority first."""
         if consistency != discovery_pb2.CONSISTENCY_LOCAL:
-            await self._coordinator.confirm(timeout_ms=patience_ms(context, CONFIRM_MS))
+            await self._coordinator.confirm(timeout_ms=handler_timeout_ms(context, CONFIRM_MS))
 
 
 def check_slot(group: Group, slot: int) -> None:

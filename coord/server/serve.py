@@ -15,7 +15,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config.schema import Config
 from coord.limits.descriptors import API_MAX
 from coord.node.port import Coordinator
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 from coord.server.admin.drills import Drills
 from coord.server.admin.membership import Membership
 from coord.server.admin.operations import Operations
@@ -84,7 +84,7 @@ async def start_server(
     *,
     address: str,
     clock: Clock,
-    chance: Chance,
+    rng: RandomSource,
     credentials: grpc.ServerCredentials | None = None,
     connections_max: int = API_MAX,
     heartbeat_ms: int = 0,
@@ -105,12 +105,12 @@ async def start_server(
     doorkeeper = doorkeeper or Doorkeeper(clock, insecure=True)
     admission, groups = Admission(), GroupCache()
     renewals = Renewals(coordinator, admission.clock, heartbeat_ms)
-    gate = Gate(coordinator, chance, doorkeeper, admission, renewals, around)
+    gate = Gate(coordinator, rng, doorkeeper, admission, renewals, around)
     members = MemberService(
         coordinator,
         headers,
         clock=clock,
-        chance=chance,
+        rng=rng,
         heartbeat_ms=heartbeat_ms,
         waiting_max=waiting_max,
         acks=acks,
@@ -119,8 +119,8 @@ async def start_server(
     )
     recheck = Recheck(coordinator, clock, config) if config else None
     overview = Overview(coordinator, headers, clock, groups, recheck)
-    wishes, drills = Wishes(coordinator, clock, chance), Drills(coordinator, clock, chance)
-    keeper = Keeper(coordinator, drills, clock, chance)
+    wishes, drills = Wishes(coordinator, clock, rng), Drills(coordinator, clock, rng)
+    keeper = Keeper(coordinator, drills, clock, rng)
     operations = Operations(coordinator, headers, overview, wishes, drills, clock=clock)
     membership = Membership(coordinator, headers, wishes)
     agenda = Agenda(coordinator, headers, wishes, keeper, clock)

@@ -9,7 +9,7 @@ from threading import Event, Semaphore
 from traceback import format_exc
 
 from coord.config import load
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import Options, of_config
 from coord.sim.runner import Result, Simulation
@@ -29,7 +29,7 @@ class Kind:
     def options(self, seed: str) -> Options | None:
         if self.config is None:
             return None
-        return of_config(load(self.config), SimChance(f"{seed}/options"), tuple(FAULTS))
+        return of_config(load(self.config), SimRandomSource(f"{seed}/options"), tuple(FAULTS))
 
     def run(
         self,

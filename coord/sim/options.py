@@ -6,7 +6,7 @@ from coord.config.schema import Config
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import Failback, GroupSpec, Settings
 from coord.engine.settings import EngineSettings
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 
 FREE_BYTES_MIN = 8_000
 """Simulated disks are small, and so is what must be left on them."""
@@ -93,38 +93,38 @@ class Options:
         )
 
 
-def drawn(chance: SimChance, kinds: tuple[str, ...], pace: float = 0) -> Options:
+def drawn(rng: SimRandomSource, kinds: tuple[str, ...], pace: float = 0) -> Options:
     """Each run leaves some kinds of faults out: what is left can then do more harm together.
     `pace`: see `Options`; 0: any."""
-    some_pace = chance.weighted([0.5, 1.0, 5.0, 30.0], [1, 3, 1, 4])
-    tempo = chance.child("tempo")
+    some_pace = rng.weighted([0.5, 1.0, 5.0, 30.0], [1, 3, 1, 4])
+    tempo = rng.child("tempo")
     hours = tempo.happens(CALM) and not pace
     pace = pace or (120.0 if hours else some_pace)
     # Faults come one by one, or many at a time; the closer together, the shorter they are.
     low, high = (3, 100) if hours else tempo.weighted([(0.03, 0.3), (0.3, 3)], [12, 1])
-    fault_every_s = pace * low * (high / low) ** chance.fraction()
-    at_once = 0.5 * 12 ** chance.fraction()
+    fault_every_s = pace * low * (high / low) ** rng.fraction()
+    at_once = 0.5 * 12 ** rng.fraction()
     longest_s = pace * (tempo.between(150, 600) if hours else 90)
     groups = []
-    for number in range(chance.whole(1, 2)):
-        slots = chance.weighted([1, 4, 9], [4, 1, 1])
+    for number in range(rng.whole(1, 2)):
+        slots = rng.weighted([1, 4, 9], [4, 1, 1])
         spec = GroupSpec(
             slots=slots,
-            lease_ms=int(chance.whole(800, 5000) * pace),
-            release_timeout_ms=int(chance.whole(1000, 4000) * pace),
-            resume=chance.happens(0.3),
-            max_moves=chance.weighted([0, 1, 2], [3, 1, 1]),
-            hold_ms=int(chance.weighted([0, 300], [5, 1]) * pace),
-            failback=chance.weighted([Failback.NEVER, Failback.WHEN_HEALTHY], [3, 1]),
+            lease_ms=int(rng.whole(800, 5000) * pace),
+            release_timeout_ms=int(rng.whole(1000, 4000) * pace),
+            resume=rng.happens(0.3),
+            max_moves=rng.weighted([0, 1, 2], [3, 1, 1]),
+            hold_ms=int(rng.weighted([0, 300], [5, 1]) * pace),
+            failback=rng.weighted([Failback.NEVER, Failback.WHEN_HEALTHY], [3, 1]),
             failback_hold_ms=int(1000 * pace),
         )
         name = GroupName("ab"[number])
-        groups.append(GroupPlan(name=name, spec=spec, members=chance.whole(2, 4)))
-    if chance.happens(0.05) and not hours:
-        return gentle(pace, chance)
-    chosen = tuple(kind for kind in kinds if chance.happens(0.6))
-    nodes = names(chance.weighted([3, 5], [5, 1]) + 2)
-    oddities = chance.child("oddities")
+        groups.append(GroupPlan(name=name, spec=spec, members=rng.whole(2, 4)))
+    if rng.happens(0.05) and not hours:
+        return gentle(pace, rng)
+    chosen = tuple(kind for kind in kinds if rng.happens(0.6))
+    nodes = names(rng.weighted([3, 5], [5, 1]) + 2)
+    oddities = rng.child("oddities")
     return Options(
         nodes=nodes[:-2],
         spares=nodes[len(nodes) - 2 : len(nodes) - 2 + oddities.whole(0, 2)],
@@ -134,31 +134,31 @@ def drawn(chance: SimChance, kinds: tuple[str, ...], pace: float = 0) -> Options
         groups=tuple(groups),
         settings=Settings(
             cluster_id="sim",
-            drift_ppm=chance.one_of([10_000, 10_000, 1_000, 50_000]),
+            drift_ppm=rng.one_of([10_000, 10_000, 1_000, 50_000]),
             lease_max_ms=int(5000 * pace),
         ),
         engine=EngineSettings(
             election_min_ms=int(200 * pace),
             election_max_ms=int(400 * pace),
             append_period_ms=int(65 * pace),
-            tail_kept=chance.one_of([2, 30, 300]),
+            tail_kept=rng.one_of([2, 30, 300]),
             free_bytes_min=FREE_BYTES_MIN,
         ),
-        snapshot_every=chance.one_of([30, 100, 300]),
+        snapshot_every=rng.one_of([30, 100, 300]),
         pace=pace,
         calm=hours,
-        delay_ms=chance.between(0.1, 5),
-        jitter_ms=chance.between(0, 5),
-        duration_s=min(longest_s, max(20 * pace, fault_every_s * chance.between(100, 400))),
+        delay_ms=rng.between(0.1, 5),
+        jitter_ms=rng.between(0, 5),
+        duration_s=min(longest_s, max(20 * pace, fault_every_s * rng.between(100, 400))),
         fault_every_s=fault_every_s,
         lasting=min(pace * 1.5, at_once * fault_every_s / FAULT_S),
         faults=chosen,
-        agents=chance.child("agents").one_of([0, 0.5, 1, 1]),
-        witnessed=chance.child("witnesses").one_of([0, 0.5, 1]),
+        agents=rng.child("agents").one_of([0, 0.5, 1, 1]),
+        witnessed=rng.child("witnesses").one_of([0, 0.5, 1]),
     )
 
 
-def gentle(pace: float, chance: SimChance) -> Options:
+def gentle(pace: float, rng: SimRandomSource) -> Options:
     """Outages of a second at most, against a lease of six."""
     spec = GroupSpec(lease_ms=int(6000 * pace))
     return Options(
@@ -172,8 +172,8 @@ def gentle(pace: float, chance: SimChance) -> Options:
         ),
         pace=pace,
         lasting=0.08 * pace,
-        delay_ms=chance.between(0.1, 5),
-        jitter_ms=chance.between(0, 5),
+        delay_ms=rng.between(0.1, 5),
+        jitter_ms=rng.between(0, 5),
         duration_s=90 * pace,
         fault_every_s=4 * pace,
         faults=GENTLE_FAULTS,
@@ -181,13 +181,13 @@ def gentle(pace: float, chance: SimChance) -> Options:
     )
 
 
-def of_config(config: Config, chance: SimChance, kinds: tuple[str, ...]) -> Options:
+def of_config(config: Config, rng: SimRandomSource, kinds: tuple[str, ...]) -> Options:
     """Somebody's own nodes, groups and times; the accidents are drawn all the same."""
     timing = config.timing
     plans = tuple(
-        GroupPlan(name=name, spec=spec, members=chance.whole(2, 4)) for name, spec in config.groups
+        GroupPlan(name=name, spec=spec, members=rng.whole(2, 4)) for name, spec in config.groups
     )
-    workload = chance.child("workload").happens(0.5)
+    workload = rng.child("workload").happens(0.5)
     period_ms = min(50, timing.election_min_ms // 4)
     return Options(
         nodes=tuple(node.name for node in config.nodes),
@@ -201,12 +201,12 @@ def of_config(config: Config, chance: SimChance, kinds: tuple[str, ...]) -> Opti
             tail_kept=30,
             free_bytes_min=FREE_BYTES_MIN,
         ),
-        delay_ms=chance.between(0.1, timing.assumed.round_trip_ms),
-        jitter_ms=chance.between(0, timing.assumed.round_trip_ms),
+        delay_ms=rng.between(0.1, timing.assumed.round_trip_ms),
+        jitter_ms=rng.between(0, timing.assumed.round_trip_ms),
         agents=0 if workload else 0.5,
-        duration_s=chance.between(30, 120),
-        fault_every_s=chance.between(0.1, 2),
-        faults=tuple(kind for kind in kinds if chance.happens(0.6)),
+        duration_s=rng.between(30, 120),
+        fault_every_s=rng.between(0.1, 2),
+        faults=tuple(kind for kind in kinds if rng.happens(0.6)),
     )
 
 

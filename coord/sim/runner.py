@@ -16,7 +16,7 @@ from coord.sim.cluster.workload import Workload
 from coord.sim.env.clock import MS, SECOND, MachineClock, World
 from coord.sim.env.echoes import Echoes
 from coord.sim.env.network import Network
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.admin import tidy_up
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.group_settings import sometimes_restricted
@@ -71,14 +71,14 @@ class Simulation:
         trace: Callable[[str], None] | None = None,
     ) -> None:
         """`only`: of all faults that the seed plans, just these happen."""
-        root = SimChance(seed)
+        root = SimRandomSource(seed)
         self.options = options or sometimes_restricted(
             drawn(root.child("options"), tuple(FAULTS)), root.child("settings")
         )
         self.seed = seed
         self.world = World()
         self.world.environment = lambda: bound(self.options.pace)
-        self.chance = root.child("start")
+        self.rng = root.child("start")
         self.machines: dict[str, MachineClock] = {}
         self.planned = [fault for fault in self._plan(root) if only is None or fault.number in only]
         self.faults = 0
@@ -136,29 +136,29 @@ class Simulation:
         self.members.append(member)
         return member
 
-    def _plan(self, root: SimChance) -> list[Planned]:
-        chance, options = root.child("faults"), self.options
+    def _plan(self, root: SimRandomSource) -> list[Planned]:
+        rng, options = root.child("faults"), self.options
         kinds = options.faults or tuple(FAULTS)
         weights = [FAULTS[kind][1] for kind in kinds]
         planned: list[Planned] = []
         at_s = FIRST_FAULT_S * options.pace
         while at_s < options.duration_s:
-            kind = chance.weighted(kinds, weights)
+            kind = rng.weighted(kinds, weights)
             planned.append(Planned(len(planned) + 1, int(at_s * SECOND), kind))
-            at_s += options.fault_every_s * chance.between(0, 2)
+            at_s += options.fault_every_s * rng.between(0, 2)
         return planned
 
     def _machine(self, name: str) -> MachineClock:
         """Rates differ by less than the allowed drift between any two machines, or by far more."""
-        chance = self._root.child(f"clock of {name}")
+        rng = self._root.child(f"clock of {name}")
         half_ppm = self.options.settings.drift_ppm * 49 // 100
         if self.options.wild_clocks:
             half_ppm = WILD_PPM
         clock = MachineClock(
             self.world,
-            rate_ppm=chance.whole(-half_ppm, half_ppm),
-            started_us=chance.whole(0, 10**12),
-            wall_offset_ms=chance.whole(-(10**7), 10**7),
+            rate_ppm=rng.whole(-half_ppm, half_ppm),
+            started_us=rng.whole(0, 10**12),
+            wall_offset_ms=rng.whole(-(10**7), 10**7),
         )
         self.machines[name] = clock
         return clock
@@ -172,7 +172,7 @@ class Simulation:
         for node in self.nodes:
             node.start()
         for member in self.members:
-            self.world.after(self.chance.between(0, 2) * SECOND, member.start)
+            self.world.after(self.rng.between(0, 2) * SECOND, member.start)
 
     def run(self, until_s: float | None = None) -> Result:
         """All of it, or only the beginning."""
@@ -202,7 +202,7 @@ class Simulation:
         return result
 
     def _happen(self, fault: Planned) -> None:
-        self.chance = self._root.child(f"fault {fault.number}")
+        self.rng = self._root.child(f"fault {fault.number}")
         told = FAULTS[fault.kind][0](self)
         if told:
             self.faults += 1
@@ -227,10 +227,10 @@ class Simulation:
 
     def _read(self) -> None:
         """Somebody wants to know how things are, and to be sure."""
-        chance = self._root.child(f"read {self.world.now_us}")
-        node = chance.one_of(self.nodes)
+        rng = self._root.child(f"read {self.world.now_us}")
+        node = rng.one_of(self.nodes)
         node.read(1 << 62 | self.world.now_us, self.checkers.newest)
-        self.world.after(chance.between(0.2, 4) * self.options.pace * SECOND, self._read)
+        self.world.after(rng.between(0.2, 4) * self.options.pace * SECOND, self._read)
 
     # ---- for faults ----
 
@@ -250,12 +250,12 @@ class Simulation:
         return f"{what} {self._requests}"
 
     def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
-        chance = self.chance
+        rng = self.rng
         # Short troubles are as dangerous as long ones, and more of them fit into a run.
-        delay_s = (low_s + (high_s - low_s) * chance.fraction() ** 2) * self.options.lasting
+        delay_s = (low_s + (high_s - low_s) * rng.fraction() ** 2) * self.options.lasting
 
         def now() -> None:
-            self.chance = chance
+            self.rng = rng
             call()
 
         self.world.after(delay_s * SECOND, now)

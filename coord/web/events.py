@@ -39,7 +39,7 @@ REST_PER_WORK: Final = 10
 """A picture that took 50 ms (hundreds of groups) is followed by a rest of half a second: watching
 must not cost the node its heartbeats."""
 REST_MAX_S: Final = 2.0
-PATIENCE_S: Final = 3.0
+TIMEOUT_S: Final = 3.0
 """For the node's own API; a page that waits longer for an answer should say so."""
 SILENCE_S: Final = 5.0
 """Proxies cut connections on which nothing comes."""
@@ -150,14 +150,14 @@ class Live:
         name = self._coordinator.name
         moved, self._moved = self._moved, False
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 status = await self._call("GetStatus", b"")
                 transitions = await self._newest_transitions() if moved else None
             await self._picture.draw(
                 self._coordinator, admin_pb2.GetStatusResponse.FromString(status), transitions
             )
         except TimeoutError:
-            trouble = f"{name} gave no answer within {PATIENCE_S:.0f} s"
+            trouble = f"{name} gave no answer within {TIMEOUT_S:.0f} s"
         except CoordError as error:
             trouble = error.message
         except Exception:
@@ -174,9 +174,9 @@ class Live:
         return admin_pb2.ListTransitionsResponse.FromString(answer)
 
 
-async def _settled(event: asyncio.Event, patience_s: float) -> bool:
+async def _settled(event: asyncio.Event, timeout_s: float) -> bool:
     try:
-        async with asyncio.timeout(patience_s):
+        async with asyncio.timeout(timeout_s):
             return await event.wait()
     except TimeoutError:
         return False

@@ -28,7 +28,7 @@ from google.protobuf import json_format
 
 from coord.api.v1 import admin_pb2
 from coord.errors import InvalidArgument, PermissionDenied, Unauthenticated
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 from coord.web.auth import certificate_of, token_in
 from coord.web.reads import call_in_task, message_response
 
@@ -82,12 +82,12 @@ class _Session(NamedTuple):
 
 
 class Signing:
-    def __init__(self, doors: Doors, act: Act, clock: Clock, chance: Chance, host: str) -> None:
+    def __init__(self, doors: Doors, act: Act, clock: Clock, rng: RandomSource, host: str) -> None:
         """`host`: under which this node is configured to be reached."""
         self._doors = doors
         self._act = act
         self._clock = clock
-        self._chance = chance
+        self._rng = rng
         self._host = host
         self._sessions: dict[str, _Session] = {}
         """By cookie, oldest first."""
@@ -126,7 +126,7 @@ class Signing:
         if not known().identity:
             self._check_address(request)
         self._make_room()
-        key = self._chance.token(32).hex()
+        key = self._rng.token(32).hex()
         self._sessions[key] = _Session(self._clock.engine_s() + SESSION_S, known().identity, known)
         response = self._told(known())
         response.set_cookie(

@@ -21,7 +21,7 @@ from coord.errors import Unavailable
 
 HERE = Path(__file__).parent
 SETTINGS = '[[group]]\nname = "ticker"\nlease = "10s"\n'
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 """For what takes a second on an idle machine."""
 
 
@@ -48,7 +48,7 @@ class Pair:
     async def until(self, name: str, reached: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
         """What `coord-agent status` says there, once it is as wanted."""
         socket = str(self._cluster.folder / name / "state" / "agent.sock")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 try:
                     if reached(state := await ask(socket, "status")):

@@ -21,7 +21,7 @@ LEASE_MS = 1000
 SETTINGS = f'[[group]]\nname = "payments"\nlease = "{LEASE_MS}ms"\n'
 GATEWAYS = ("gateway-1", "gateway-2", "gateway-3")
 HERE = Path(__file__).parent
-PATIENCE_S = 30.0
+TIMEOUT_S = 30.0
 """For anything that takes a second or two on an idle machine."""
 SILENT_NS = 200_000_000
 """A claim not brought up to date for so long is over, or its gateway hangs."""
@@ -83,7 +83,7 @@ class Stage:
         """Every customer finishes the payment at hand."""
         if self._customers and self._listening:
             self._customers.terminate()
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await self._listening
 
     async def kill_gateway(self, name: str) -> None:
@@ -118,7 +118,7 @@ class Stage:
 
     async def reign(self, after_term: int = 0) -> Reign:
         """Waits until there is a primary, under a term later than this one."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 if found := self.primary(after_term):
                     return found
@@ -127,7 +127,7 @@ class Stage:
     async def complete(self) -> None:
         """Waits until all nodes agree, and all gateways are there: a primary and its standbys."""
         await self.cluster.ready()
-        async with asyncio.timeout(PATIENCE_S), coord.Client(self.cluster.endpoints) as client:
+        async with asyncio.timeout(TIMEOUT_S), coord.Client(self.cluster.endpoints) as client:
             while True:
                 members = await client.members("payments")
                 if sorted(one.role for one in members) == ["primary", "standby", "standby"]:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import psycopg
 
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 """For the first payment after a failure, on a busy machine."""
 TRY_S = 3.0
 """For one payment. In a failover the answer never comes."""
@@ -54,7 +54,7 @@ class Payer:
 
     async def paid_after(self, at_s: float) -> float:
         """When the first payment was acknowledged that was begun after this time."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 later = [one.done_s for one in self.payments if one.begun_s > at_s]
                 if later:

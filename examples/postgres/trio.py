@@ -26,7 +26,7 @@ from coord.errors import Unavailable
 
 GROUP = "orders"
 MEMBERS = ("db-1", "db-2", "db-3")
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 """For anything that takes seconds on an idle machine."""
 POLL_S = 0.02
 MEMORY = "/dev/shm"
@@ -54,9 +54,9 @@ state = "state"
 Found = TypeVar("Found")
 
 
-async def until(look: Callable[[], Awaitable[Found]], patience_s: float = PATIENCE_S) -> Found:
+async def until(look: Callable[[], Awaitable[Found]], timeout_s: float = TIMEOUT_S) -> Found:
     """What `look` finds, once it is something."""
-    async with asyncio.timeout(patience_s):
+    async with asyncio.timeout(timeout_s):
         while True:
             if found := await look():
                 return found

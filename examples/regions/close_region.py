@@ -22,7 +22,7 @@ from coord.errors import CoordError
 SERVICES = ("search", "profiles", "playback")
 EAST, WEST = "east", "west"
 SETTINGS = "".join(f'[[group]]\nname = "{service}"\nlease = "3s"\n' for service in SERVICES)
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 """For what takes a second or two on an idle machine."""
 ASK_S = 1.0
 PAUSE_S = 0.005
@@ -41,7 +41,7 @@ class Customer:
         self.asking = asyncio.create_task(self._ask_on())
 
     async def served_from(self, region: str) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while self.region != region:  # noqa: ASYNC110 -- another task does it
                 await asyncio.sleep(PAUSE_S)
 
@@ -119,7 +119,7 @@ async def run() -> dict[str, object]:
 async def there(client: coord.Client, region: str) -> None:
     """Waits until every service has a member in the region."""
     left = set(SERVICES)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while left:
             for service in sorted(left):
                 if any(one.member == region for one in await client.members(service)):

@@ -19,7 +19,7 @@ from coord.daemon.local import LocalCluster, spawn
 HERE = Path(__file__).parent
 UNIT = HERE.parents[1] / "deploy/systemd/coord-agent@.service"
 SETTINGS = '[[group]]\nname = "reports"\nlease = "3s"\n'
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 """For what takes a few seconds on an idle machine."""
 
 
@@ -73,7 +73,7 @@ class Reports:
     async def written_by(self, count: int) -> float:
         """Waits until so many have written, and returns how long that took."""
         began_s = time.monotonic()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while len(self.writers()) < count:  # noqa: ASYNC110 -- other processes do it
                 await asyncio.sleep(0.01)
         return time.monotonic() - began_s

@@ -19,7 +19,7 @@ from jobs import GROUP, SLOTS, Jobs
 
 SETTINGS = f'[[group]]\nname = "{GROUP}"\nslots = {SLOTS}\nlease = "1s"\n'
 JOBS, ACCOUNTS, AT_ONCE = 300, 40, 20
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 """For what takes some seconds on an idle machine."""
 
 
@@ -45,7 +45,7 @@ class Pool:
 
     async def all_slots_owned(self, client: coord.Client, by: set[str]) -> None:
         """Waits until exactly these workers own all slots between them."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 members = [one for one in await client.members(GROUP) if one.slots]
                 owned = sum(len(one.slots) for one in members)
@@ -69,7 +69,7 @@ class Pool:
             await asyncio.gather(*(self.submit(client, number) for number in some))
 
     async def done(self) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while len(self.jobs.runs()[0]) < JOBS:  # noqa: ASYNC110 -- other processes do it
                 await asyncio.sleep(0.05)
 

@@ -12,7 +12,7 @@ from coord.errors import Unavailable
 from telling import LEASE_S
 
 MEMBERS = 1000
-PATIENCE_S = 180.0
+TIMEOUT_S = 180.0
 LOAD_PATIENCE_S = 60.0
 """It takes fifteen seconds."""
 
@@ -43,7 +43,7 @@ async def measure_crowd(cluster: LocalCluster, program: Sequence[str], seconds: 
 
     listening = asyncio.create_task(listen(crowd.stdout))
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while count["acks"] < 2 * MEMBERS:  # noqa: ASYNC110 -- told by another process
                 await asyncio.sleep(0.1)
         await asyncio.sleep(LEASE_S)

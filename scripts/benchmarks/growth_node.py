@@ -26,7 +26,7 @@ from coord.engine.settings import EngineSettings
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.store.v1 import peer_pb2
-from coord.system import SystemChance, SystemClock, SystemDisk, resident_bytes
+from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
 
 MEMBERS = 10
 """Of each group."""
@@ -38,7 +38,7 @@ BEATS_PAUSE_S = 0.005
 PULSE_S = 0.002
 FAILOVERS = 100
 NEVER = 1 << 60
-PATIENCE_S = 300
+TIMEOUT_S = 300
 
 
 class Nobody:
@@ -52,14 +52,14 @@ class Filled:
     """A node, and what fills it."""
 
     def __init__(self, folder: Path) -> None:
-        clock, chance = SystemClock(), SystemChance()
+        clock, rng = SystemClock(), SystemRandomSource()
         self.folder = folder
         name = NodeName("n1")
         engine = SyncObjEngine(
             name=name,
             peers=[],
             clock=clock,
-            chance=chance,
+            rng=rng,
             disk=SystemDisk(folder),
             settings=EngineSettings(),
         )
@@ -69,7 +69,7 @@ class Filled:
             replica=self.replica,
             engine=engine,
             links=Nobody(),
-            chance=chance,
+            rng=rng,
             founders=Roster,
             describe=peer_pb2.NodeReport,
         )
@@ -178,7 +178,7 @@ async def side_by_side(calls: Iterable[Coroutine[Any, Any, object]]) -> None:
 
 
 async def until(true: Callable[[], bool]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not true():  # noqa: ASYNC110 -- told by threads
             await asyncio.sleep(0.01)
 

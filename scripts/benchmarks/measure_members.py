@@ -25,7 +25,7 @@ LEASE_MS = 3000
 STREAMS_EACH = 5000
 """Connections of one process of members: it may not have more files open than others."""
 JOINING_PER_S = 200
-PATIENCE_S = 30.0
+TIMEOUT_S = 30.0
 """For the last ones to join. Who has not by then counts as lost."""
 PARTS = 3
 """Of the time, each measured by itself: so there is a spread."""
@@ -106,7 +106,7 @@ async def _watch(cluster: LocalCluster, plan: Plan, name: str) -> dict[str, obje
         program = "crowd_streams.py" if name == COORD else f"crowd_streams_{name}.py"
         seen, samples = await start_crowd(cluster, plan, program, ending), Samples(name)
         with suppress(TimeoutError):
-            async with asyncio.timeout(PATIENCE_S + plan.members / JOINING_PER_S):
+            async with asyncio.timeout(TIMEOUT_S + plan.members / JOINING_PER_S):
                 while seen.held.total() + seen.lost.total() < plan.members:  # noqa: ASYNC110
                     await asyncio.sleep(0.1)
         await asyncio.sleep(plan.lease_ms / 1000)

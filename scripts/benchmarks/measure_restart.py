@@ -15,7 +15,7 @@ from typing import Any
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
-from troupe import GROUP, PATIENCE_S, three_nodes
+from troupe import GROUP, TIMEOUT_S, three_nodes
 
 LEASE_MS = 10_000
 SETTINGS = """
@@ -102,7 +102,7 @@ async def _kill(place: str, whom: str) -> tuple[float, float]:
 
 
 async def _until(place: str, reached: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             try:
                 if reached(state := await ask(place, "status")):

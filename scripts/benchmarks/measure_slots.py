@@ -9,7 +9,7 @@ import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, member_pb2, member_pb2_grpc
 from crowd import OPTIONS
-from troupe import GROUP, PATIENCE_S, three_nodes
+from troupe import GROUP, TIMEOUT_S, three_nodes
 
 SLOTS, MEMBERS = 10_000, 100
 LEASE_MS = 3000
@@ -56,7 +56,7 @@ class Owner:
 
 async def settled(owners: list[Owner], slots: int) -> None:
     """Returns when every slot has an owner that knows of it."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while sum(len(owner.owned) for owner in owners) != slots:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
@@ -71,7 +71,7 @@ async def measure(quick: bool) -> dict[str, float]:
         async with grpc.aio.insecure_channel(cluster.endpoints[0]) as channel:
             admin = admin_pb2_grpc.AdminServiceStub(channel)
             await settled(owners, 1)
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while True:
                     group = (await admin.GetGroup(admin_pb2.GetGroupRequest(name=GROUP))).group
                     if sum(member.state == "live" for member in group.members) == MEMBERS:

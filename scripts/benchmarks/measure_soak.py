@@ -28,7 +28,7 @@ EVERY_S = 10.0
 HELD_S = (0.5, 3.0)
 """Shorter than a lease: no primary may lose its role by a node's trouble."""
 SAMPLE_S = 5.0
-PATIENCE_S = 600.0
+TIMEOUT_S = 600.0
 """Until everybody has joined: a minute on an idle machine."""
 SNAPSHOT_EVERY = 1_000
 """Entries: about a minute and a half's. Else the log would grow for an hour."""
@@ -112,7 +112,7 @@ async def soak(
 
     assert crowd.stdout is not None
     listening = asyncio.create_task(listen(crowd.stdout))
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while seen.get("here", 0) < members:
             print(f"{seen.get('here', 0)} members have joined", file=sys.stderr, flush=True)
             await asyncio.sleep(SAMPLE_S)

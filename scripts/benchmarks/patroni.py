@@ -31,7 +31,7 @@ ITS_OWN = ROOT / ".venv/peers/patroni"
 MEMBERS = ("db-1", "db-2", "db-3")
 PASSWORD = "only-for-this-measurement"
 SETTINGS = {"ttl": 20, "loop_wait": 10, "retry_timeout": 5}
-PATIENCE_S = 180.0
+TIMEOUT_S = 180.0
 
 
 def install() -> None:
@@ -131,7 +131,7 @@ class PatroniTrio:
 
     async def complete(self) -> str:
         """The primary, once two standbys stream from it."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 for name in MEMBERS:
                     if self.processes[name].returncode:

@@ -18,7 +18,7 @@ from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 
 GROUP = "bench"
-PATIENCE_S = 45.0
+TIMEOUT_S = 45.0
 """For what takes a second or two on an idle machine. Sentinel alone looks at a replica that came
 back only every ten seconds."""
 POLL_S = 0.005
@@ -94,12 +94,12 @@ class Troupe:
     async def patience(self, for_what: str) -> AsyncIterator[None]:
         """Whoever waits too long learns what for, and what the members had to say."""
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 yield
         except TimeoutError:
             told = "; ".join(f"{name} {actor.told}" for name, actor in self.actors.items())
             who = f"{type(self.cluster).__name__}, {for_what}"
-            raise Unavailable(f"{who}: not within {PATIENCE_S:g} s ({told})") from None
+            raise Unavailable(f"{who}: not within {TIMEOUT_S:g} s ({told})") from None
 
     async def primary(self, after_ns: int = 0) -> tuple[Actor, Change]:
         """Waits for a living member that was promoted after this instant, and returns its word."""
@@ -162,7 +162,7 @@ async def witness(cluster: LocalCluster) -> AsyncIterator[str]:
         log=cluster.folder / "agent.log",
         endpoints=cluster.endpoints,
     )
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             with suppress(Unavailable):
                 await ask(socket, "status")

@@ -22,9 +22,7 @@ STALLED_MS = LEASE_S * 1500
 
 
 @asynccontextmanager
-async def killed(
-    process: str, town: Town, victim: str, chance: random.Random
-) -> AsyncIterator[None]:
+async def killed(process: str, town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """The service manager stays out of it meanwhile: the other processes have to cope."""
     pids = await town.agents[victim].processes()
     with town.no_restart(victim):
@@ -33,9 +31,7 @@ async def killed(
 
 
 @asynccontextmanager
-async def frozen(
-    process: str, town: Town, victim: str, chance: random.Random
-) -> AsyncIterator[None]:
+async def frozen(process: str, town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     pids = await town.agents[victim].processes()
     send_signal([pids[process]], signal.SIGSTOP)
     try:
@@ -45,7 +41,7 @@ async def frozen(
 
 
 @asynccontextmanager
-async def rebooted(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def rebooted(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     with town.no_restart(victim):
         await town.agents[victim].kill()
         town.agents[victim].change_boot_id()
@@ -53,13 +49,13 @@ async def rebooted(town: Town, victim: str, chance: random.Random) -> AsyncItera
 
 
 @asynccontextmanager
-async def reloaded(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def reloaded(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     await town.agents[victim].reload()
     yield
 
 
 @asynccontextmanager
-async def cloned(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def cloned(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """A new standby starts from a copy of the victim's state directory."""
     original, clone = town.agents[victim], town.agents[CLONE]
     await asyncio.to_thread(_copy_state, original.state, clone.state)
@@ -82,7 +78,7 @@ def _copy_state(source: Path, target: Path) -> None:
 
 @asynccontextmanager
 async def disk_delayed(
-    delay_ms: int, town: Town, victim: str, chance: random.Random
+    delay_ms: int, town: Town, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
     drive = town.drives[victim]
     drive.rename_ms = drive.disk.sync_ms = delay_ms
@@ -115,9 +111,7 @@ def _first_free_descriptor(pid: int) -> int:
 
 
 @asynccontextmanager
-async def limited(
-    limit: int, town: Town, victim: str, chance: random.Random
-) -> AsyncIterator[None]:
+async def limited(limit: int, town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """Parent, agent and guardian get no more of a resource. The program is not affected."""
     host = town.agents[victim]
     with _exhausted(host, limit, list((await host.processes()).values())):
@@ -125,7 +119,7 @@ async def limited(
 
 
 @asynccontextmanager
-async def without_processes(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def without_processes(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """No fork and no new thread. Uses a cgroup because RLIMIT_NPROC does not apply to root."""
     limit = town.agents[victim].process_limit
     assert limit is not None
@@ -137,12 +131,12 @@ async def without_processes(town: Town, victim: str, chance: random.Random) -> A
 
 
 @asynccontextmanager
-async def cut_until_failover(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def cut_until_failover(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """The cut lasts until another host's program runs, which is when an overlap would show.
 
     The service manager waits too, because its cleanup would hide a failure to fence."""
     with town.no_restart(victim):
-        async with cut_off(town, victim, chance):
+        async with cut_off(town, victim, rng):
             await town.programs.primary(other_than=victim)
             await asyncio.sleep(LEASE_S / 6)
     yield
@@ -150,9 +144,9 @@ async def cut_until_failover(town: Town, victim: str, chance: random.Random) -> 
 
 @asynccontextmanager
 async def combined(
-    first: Fault, second: Fault, town: Town, victim: str, chance: random.Random
+    first: Fault, second: Fault, town: Town, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
-    async with first(town, victim, chance), second(town, victim, chance):
+    async with first(town, victim, rng), second(town, victim, rng):
         yield
 
 

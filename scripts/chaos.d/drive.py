@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from struct import Struct
 
-from coord.ports import Chance
+from coord.ports import RandomSource
 from coord.sim.env.disk import MemoryDisk
 
 REQUEST = Struct("<IIQQ16x")
@@ -62,10 +62,10 @@ class Drive:
 
     # ---- faults ----
 
-    def lose_power(self, chance: Chance) -> None:
+    def lose_power(self, rng: RandomSource) -> None:
         """What was not synced is as chance wants it. Nobody may have a file open."""
         with self._turn:
-            self.disk.crash(chance)
+            self.disk.crash(rng)
 
     def fill(self) -> None:
         with self._turn:

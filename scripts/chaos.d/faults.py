@@ -15,7 +15,7 @@ from contextlib import (
     suppress,
 )
 
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from network import Weather
 from town import Town, signalled
 
@@ -34,14 +34,14 @@ STEPS_S = (-86_400, -30, 30, 86_400)
 
 
 @asynccontextmanager
-async def killed(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def killed(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     await town.stop(victim)
     yield
     town.let_start(victim)
 
 
 @asynccontextmanager
-async def frozen(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def frozen(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     process = town.process(victim)
     if process:
         signalled(process, signal.SIGSTOP)
@@ -67,9 +67,7 @@ def limited(town: Town, victim: str, what: int, most: int) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def without_descriptors(
-    town: Town, victim: str, chance: random.Random
-) -> AsyncIterator[None]:
+async def without_descriptors(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """It can open no file and accept no connection."""
     pid = town.pid(victim)
     with limited(town, victim, resource.RLIMIT_NOFILE, len(os.listdir(f"/proc/{pid}/fd"))):
@@ -77,14 +75,14 @@ async def without_descriptors(
 
 
 @asynccontextmanager
-async def without_memory(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def without_memory(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """It gets hardly more than it has, and is refused then, wherever it asks. So that a node does
     ask, a crowd comes to it."""
-    most = data_bytes(town.pid(victim)) + chance.randrange(1 << 20)
+    most = data_bytes(town.pid(victim)) + rng.randrange(1 << 20)
     async with AsyncExitStack() as ending:
         ending.enter_context(limited(town, victim, resource.RLIMIT_DATA, most))
         if victim in town.nodes:
-            await ending.enter_async_context(flooded(town, victim, chance))
+            await ending.enter_async_context(flooded(town, victim, rng))
         yield
     if victim not in town.nodes:
         # The gateway's web server is Python's own. It hangs for ever after a thread that could not
@@ -100,9 +98,9 @@ def data_bytes(pid: int) -> int:
 
 
 @asynccontextmanager
-async def clock_stepped(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def clock_stepped(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """Its wall clock; back again in the end."""
-    town.step_clock(victim, chance.choice(STEPS_S))
+    town.step_clock(victim, rng.choice(STEPS_S))
     yield
     town.step_clock(victim, 0)
 
@@ -111,36 +109,36 @@ async def clock_stepped(town: Town, victim: str, chance: random.Random) -> Async
 
 
 @asynccontextmanager
-async def cut_off(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def cut_off(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     others = town.others(victim)
     with town.unheard([victim], others), town.unheard(others, [victim]):
         yield
 
 
 @asynccontextmanager
-async def deaf(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def deaf(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """It is heard, and hears nobody."""
     with town.unheard(town.others(victim), [victim]):
         yield
 
 
 @asynccontextmanager
-async def mute(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def mute(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """It hears everybody, and is not heard."""
     with town.unheard([victim], town.others(victim)):
         yield
 
 
 @asynccontextmanager
-async def estranged(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def estranged(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """It and one node do not reach each other; both reach everybody else."""
-    other = chance.choice([name for name in town.nodes if name != victim])
+    other = rng.choice([name for name in town.nodes if name != victim])
     with town.unheard([victim], [other]), town.unheard([other], [victim]):
         yield
 
 
 @asynccontextmanager
-async def badly_connected(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def badly_connected(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """Packets to and from it are late, and some are lost."""
     others = town.others(victim)
     with (
@@ -151,7 +149,7 @@ async def badly_connected(town: Town, victim: str, chance: random.Random) -> Asy
 
 
 @asynccontextmanager
-async def flooded(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def flooded(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """A crowd connects to all its ports, says nothing, leaves, and comes again."""
     node, host = town.cluster.nodes[victim], town.hosts[victim].address
     ports = [int(address.rpartition(":")[2]) for address in (node.peer, node.api, node.http)]
@@ -181,7 +179,7 @@ async def call(host: str, port: int) -> None:
 
 
 @asynccontextmanager
-async def log_blocked(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def log_blocked(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """Nothing reads its stdout and stderr. It has to take part all the same."""
     with town.logs[victim].blocked():
         yield
@@ -190,9 +188,9 @@ async def log_blocked(town: Town, victim: str, chance: random.Random) -> AsyncIt
 
 @asynccontextmanager
 async def log_blocked_and_cut_off(
-    town: Town, victim: str, chance: random.Random
+    town: Town, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
-    async with log_blocked(town, victim, chance), cut_off(town, victim, chance):
+    async with log_blocked(town, victim, rng), cut_off(town, victim, rng):
         yield
 
 
@@ -200,21 +198,21 @@ async def log_blocked_and_cut_off(
 
 
 @asynccontextmanager
-async def without_power(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def without_power(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """All that runs there ends, and what was not synced is lost, whole or in part."""
-    await cut_power(town, chance, victim)
+    await cut_power(town, rng, victim)
     yield
     town.let_start(victim)
 
 
-async def cut_power(town: Town, chance: random.Random, *victims: str) -> None:
+async def cut_power(town: Town, rng: random.Random, *victims: str) -> None:
     await town.stop(*victims)
     for victim in victims:
-        town.drives[victim].lose_power(SimChance(str(chance.random())))
+        town.drives[victim].lose_power(SimRandomSource(str(rng.random())))
 
 
 @asynccontextmanager
-async def disk_full(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def disk_full(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     town.drives[victim].fill()
     try:
         yield
@@ -223,14 +221,14 @@ async def disk_full(town: Town, victim: str, chance: random.Random) -> AsyncIter
 
 
 @asynccontextmanager
-async def disk_slow(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
-    town.drives[victim].disk.sync_ms = chance.choice(SYNC_MS)
+async def disk_slow(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    town.drives[victim].disk.sync_ms = rng.choice(SYNC_MS)
     yield
     town.drives[victim].mend()
 
 
 @asynccontextmanager
-async def disk_broken(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def disk_broken(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """It reads, and writes no more."""
     town.drives[victim].disk.failing |= {"append", "sync"}
     yield
@@ -241,30 +239,28 @@ async def disk_broken(town: Town, victim: str, chance: random.Random) -> AsyncIt
 
 
 @asynccontextmanager
-async def nodes_killed(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def nodes_killed(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     await town.stop(*town.nodes)
     yield
     town.let_start(*town.nodes)
 
 
 @asynccontextmanager
-async def nodes_without_power(
-    town: Town, victim: str, chance: random.Random
-) -> AsyncIterator[None]:
-    await cut_power(town, chance, *town.nodes)
+async def nodes_without_power(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    await cut_power(town, rng, *town.nodes)
     yield
     town.let_start(*town.nodes)
 
 
 @asynccontextmanager
-async def bad_weather(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def bad_weather(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     everybody = [*town.hosts, "here"]
     with town.weather(everybody, everybody, BAD_WEATHER):
         yield
 
 
 @asynccontextmanager
-async def names_gone(town: Town, victim: str, chance: random.Random) -> AsyncIterator[None]:
+async def names_gone(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """The name server does not answer. Whoever is connected needs none."""
     town.phone_book.silent = True
     yield

@@ -66,28 +66,28 @@ class Campaign:
             print(line, flush=True)
 
     async def trouble(
-        self, names: Sequence[str], faults: Mapping[str, Fault], chance: random.Random
+        self, names: Sequence[str], faults: Mapping[str, Fault], rng: random.Random
     ) -> None:
         """Every fault once, in some order, and again, until time is up."""
         while faults:
-            for title in chance.sample(list(faults), len(faults)):
+            for title in rng.sample(list(faults), len(faults)):
                 if time.monotonic() > self.until_s or self.stranded:
                     return
                 try:
-                    victim = await self._victim(names, chance)
+                    victim = await self._victim(names, rng)
                 except TimeoutError as error:
                     self.stranded.append(f"before {title}: {error!r}")
                     return
                 self.struck.add(victim)
                 try:
-                    await self._strike(title, faults[title], victim, chance)
+                    await self._strike(title, faults[title], victim, rng)
                 finally:
                     self.struck.discard(victim)
-                await asyncio.sleep((0 if names == AGENTS else LEASE_S) + chance.random())
+                await asyncio.sleep((0 if names == AGENTS else LEASE_S) + rng.random())
 
-    async def _victim(self, names: Sequence[str], chance: random.Random) -> str:
+    async def _victim(self, names: Sequence[str], rng: random.Random) -> str:
         """Draws always as often, so that a seed gives the same faults whoever leads."""
-        name, at_the_top = chance.choice(names), chance.random() < AT_THE_TOP
+        name, at_the_top = rng.choice(names), rng.random() < AT_THE_TOP
         if names == AGENTS:
             # Only the primary runs a program. Many faults outlast a failover, so they also cover
             # the standby.
@@ -98,7 +98,7 @@ class Campaign:
             name = reign.gateway
         return name if name not in self.struck else next(n for n in names if n not in self.struck)
 
-    async def _strike(self, title: str, fault: Fault, victim: str, chance: random.Random) -> None:
+    async def _strike(self, title: str, fault: Fault, victim: str, rng: random.Random) -> None:
         struck = "everywhere" if fault in EVERYWHERE else victim
         self.tell(f"{struck}: {title}")
         self.faults[title] += 1
@@ -109,8 +109,8 @@ class Campaign:
             # Until it is over.
             self.excuses.append(Span(at_ns, sys.maxsize))
         try:
-            async with fault(self.town, victim, chance):
-                await asyncio.sleep(chance.uniform(*HELD_S))
+            async with fault(self.town, victim, rng):
+                await asyncio.sleep(rng.uniform(*HELD_S))
             self.tell(f"{struck}: {title} is over")
             for name in self.town.nodes if fault in EVERYWHERE else (victim,):
                 await self.town.back(name)

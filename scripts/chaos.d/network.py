@@ -71,7 +71,7 @@ class Network:
 
     def __init__(self, folder: Path, seed: int) -> None:
         self._folder = folder
-        self._chance = random.Random(seed)
+        self._rng = random.Random(seed)
         self._tunnels: dict[int, int] = {}
         self._rules: tuple[Rule, ...] = ()
         self._waiting: list[tuple[float, int, int, bytes]] = []
@@ -147,9 +147,9 @@ class Network:
         weather = self._weather(sender, receiver)
         if weather is None:
             self._hand_over(receiver, packet)
-        elif self._chance.random() >= weather.loss and len(self._waiting) < MOST_UNDER_WAY:
+        elif self._rng.random() >= weather.loss and len(self._waiting) < MOST_UNDER_WAY:
             # Jitter delays, but packets keep their order, as they do on one path.
-            jitter_s = self._chance.uniform(-weather.jitter_s, weather.jitter_s)
+            jitter_s = self._rng.uniform(-weather.jitter_s, weather.jitter_s)
             due = time.monotonic() + max(0.0, weather.delay_s + jitter_s)
             due = max(due, self._latest.get((sender, receiver), 0.0))
             self._latest[sender, receiver] = due

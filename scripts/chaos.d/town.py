@@ -21,7 +21,7 @@ from drive import Drive
 from log_pipe import LogPipe
 from network import Host, Network, Weather, run
 from phonebook import PhoneBook
-from stage import GATEWAYS, HERE, PATIENCE_S, SETTINGS, Stage
+from stage import GATEWAYS, HERE, SETTINGS, TIMEOUT_S, Stage
 from verdict import Stall
 from watchdog import Watchdog
 
@@ -202,14 +202,14 @@ class Town(Stage):
     async def leader(self) -> str:
         """The node that leads, as a majority says. A node that has just ended is no reason to give
         up: it is started again."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 with suppress(CoordError):
                     return await self.cluster.leader()
                 await asyncio.sleep(POLL_S)
 
     async def complete(self) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 with suppress(CoordError):
                     return await super().complete()
@@ -221,7 +221,7 @@ class Town(Stage):
             await self.agents[name].joined()
             await self.programs.primary()
             return
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await self._takes_part(name):  # noqa: ASYNC110 -- told by other processes
                 await asyncio.sleep(POLL_S)
 

@@ -105,27 +105,27 @@ def reboot(host: Host) -> None:
 
 
 def inject(
-    cluster: Cluster, clients: Clients, event: str, chance: random.Random, lease: int
+    cluster: Cluster, clients: Clients, event: str, rng: random.Random, lease: int
 ) -> list[Host]:
     """Crash hosts and boot them again. Return the boot order."""
     primary = cluster.primary()
     standbys = [host for host in cluster.hosts if host is not primary]
-    down = [chance.choice(standbys) if event == "standby" else primary]
+    down = [rng.choice(standbys) if event == "standby" else primary]
     if event != "outage":
         cluster.crash(*down)
         clients.wait_for_commits()
     if event.endswith("outage"):
         cluster.crash()
-        down = chance.sample([primary, *standbys], 3)
-        if chance.random() < 0.5:
+        down = rng.sample([primary, *standbys], 3)
+        if rng.random() < 0.5:
             cluster.stop_coordinator()
             cluster.start_coordinator()
-        time.sleep(chance.choice((0, lease)))
+        time.sleep(rng.choice((0, lease)))
     for host in down:
         reboot(host)
         if host is not down[-1]:
             # Sometimes long enough to be promoted without the hosts that are still down.
-            time.sleep(chance.choice((0, 1, lease + 2)))
+            time.sleep(rng.choice((0, 1, lease + 2)))
     return down
 
 
@@ -151,27 +151,27 @@ def verify(cluster: Cluster, clients: Clients, result: Result) -> None:
     assert not clients.two_writable, "two servers were writable"
 
 
-def schedule(events: Sequence[str], chance: random.Random) -> Iterator[str]:
+def schedule(events: Sequence[str], rng: random.Random) -> Iterator[str]:
     while True:
-        yield from chance.sample(events, len(events))
+        yield from rng.sample(events, len(events))
 
 
 def run(
     database: str, rounds: int, seed: int, events: Sequence[str] = EVENTS, lease: int = 4
 ) -> Result:
-    result, chance = Result(database, seed), random.Random(seed)
+    result, rng = Result(database, seed), random.Random(seed)
     with Cluster(database, synchronous="strict", lease=f"{lease}s", max_failovers=0) as cluster:
         clients = Clients(cluster)
         try:
             cluster.bootstrap(*cluster.hosts)
             clients.start(cluster.primary())
             clients.wait_for_commits()
-            for number, event in zip(range(1, rounds + 1), schedule(events, chance), strict=False):
+            for number, event in zip(range(1, rounds + 1), schedule(events, rng), strict=False):
                 print(
                     f"{database} {number}/{rounds} {event}: ", end="", file=sys.stderr, flush=True
                 )
                 began = time.monotonic()
-                order = [host.name for host in inject(cluster, clients, event, chance, lease)]
+                order = [host.name for host in inject(cluster, clients, event, rng, lease)]
                 verify(cluster, clients, result)
                 seconds = round(time.monotonic() - began, 1)
                 result.rounds.append({"event": event, "boot_order": order, "seconds": seconds})

@@ -42,10 +42,10 @@ REAPER = ("sh", "-c", '"$@"; exit $?', "sh")
 of its predecessor, so somebody has to bury them."""
 
 
-async def befall(trio: Trio, event: str, chance: random.Random) -> None:
+async def befall(trio: Trio, event: str, rng: random.Random) -> None:
     """Does it to the primary (or to a standby), and mends it."""
     primary = await trio.primary()
-    victim = primary if event != "standby" else chance.choice([m for m in MEMBERS if m != primary])
+    victim = primary if event != "standby" else rng.choice([m for m in MEMBERS if m != primary])
     match event:
         case "server":
             await trio.kill_server(victim)
@@ -79,19 +79,19 @@ async def befall(trio: Trio, event: str, chance: random.Random) -> None:
             await trio.switchover()
         case _:
             assert isinstance(trio, Town)
-            await befall_host(trio, event, victim, chance)
+            await befall_host(trio, event, victim, rng)
 
 
-async def befall_host(town: Town, event: str, primary: str, chance: random.Random) -> None:
+async def befall_host(town: Town, event: str, primary: str, rng: random.Random) -> None:
     match event:
         case "cut":
             with town.cut_off(primary):
                 await town.primary(but=primary)
         case "cut-standby":
             # It cannot copy, but the coordinator sees it well: it must not follow.
-            standby = chance.choice([name for name in MEMBERS if name != primary])
+            standby = rng.choice([name for name in MEMBERS if name != primary])
             with town.cut_off(standby, only_from=(primary,)):
-                await asyncio.sleep(chance.uniform(1, FROZEN_S))
+                await asyncio.sleep(rng.uniform(1, FROZEN_S))
                 await town.kill_host(primary)
                 await town.primary(but=primary)
             await town.revive(primary)
@@ -103,7 +103,7 @@ async def befall_host(town: Town, event: str, primary: str, chance: random.Rando
 async def campaign(
     rounds: int, seed: int, synchronous: str, events: Sequence[str], nodes: int
 ) -> bool:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     kind = Town if set(events) & set(ON_HOSTS) else Trio
     async with kind(synchronous=synchronous, fsync=False, nodes=nodes) as trio:
         inside = trio.inside if isinstance(trio, Town) else trio.dsn
@@ -112,12 +112,12 @@ async def campaign(
             payer.begin()
         await payers[MEMBERS.index(await trio.primary())].paid_after(0)
         left = list(events)
-        chance.shuffle(left)
+        rng.shuffle(left)
         for _ in range(rounds):
             # Each once, then by chance.
-            event = left.pop() if left else chance.choice(events)
+            event = left.pop() if left else rng.choice(events)
             began_s = time.monotonic()
-            await befall(trio, event, chance)
+            await befall(trio, event, rng)
             primary = await trio.complete()
             # Complete may be what it was before somebody noticed.
             await payers[MEMBERS.index(primary)].paid_after(time.monotonic())

@@ -17,7 +17,7 @@ from coord.client.witness import ask
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 """For a loaded machine; what is waited for takes a fraction of a second."""
 POLL_S = 0.02
 
@@ -33,7 +33,7 @@ while True:
 
 async def eventually(reached: Callable[[], Any]) -> Any:
     """What `reached` returns, once it is something; it may be a coroutine function."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             found = reached()
             if asyncio.iscoroutine(found):
@@ -148,7 +148,7 @@ class Stage:
                 kept.process.send_signal(signal.SIGCONT)
                 kept.process.terminate()
         for kept in self.kept:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await kept.process.wait()
 
 

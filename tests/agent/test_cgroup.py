@@ -17,7 +17,7 @@ def group(tmp_path: Path) -> Path:
 
 def test_what_is_left_is_killed_and_the_kernel_says_when_it_has_ended(group: Path) -> None:
     (group / "cgroup.events").write_text("populated 1\nfrozen 0\n")
-    assert not emptied(group, patience_ms=20)
+    assert not emptied(group, timeout_ms=20)
     assert (group / "cgroup.kill").read_text() == "1"
     (group / "cgroup.events").write_text("populated 0\nfrozen 0\n")
     assert emptied(group)

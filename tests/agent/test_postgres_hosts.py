@@ -9,15 +9,15 @@ from campaign import REAPER
 from chaos import NOTHING_PROVED, namespaces
 from coord.agent.drivers.database import FULL, mind_the_disk
 
-HOUSE = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[2]
 FOLDERS = (".", "examples/postgres", "examples/mariadb", "scripts/chaos.d", "scripts/postgres.d")
-ENVIRONMENT = {**os.environ, "PYTHONPATH": ":".join(str(HOUSE / one) for one in FOLDERS)}
+ENVIRONMENT = {**os.environ, "PYTHONPATH": ":".join(str(ROOT / one) for one in FOLDERS)}
 
 
 def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_full() -> None:
     done = subprocess.run(
         (
-            *(sys.executable, HOUSE / "scripts/postgres.d/campaign.py"),
+            *(sys.executable, ROOT / "scripts/postgres.d/campaign.py"),
             *("--rounds=2", "--nodes=1", "--synchronous=on", "--events", "cut", "disk"),
         ),
         env=ENVIRONMENT,
@@ -38,7 +38,7 @@ def test_a_mariadb_server_without_room_hands_over_and_comes_back() -> None:
         apart = namespaces()
     except OSError:
         return  # Here nobody can give it a disk of its own: the test above says so.
-    program = (sys.executable, str(HOUSE / "scripts/postgres.d/full_disk.py"))
+    program = (sys.executable, str(ROOT / "scripts/postgres.d/full_disk.py"))
     done = subprocess.run(
         (*apart, *REAPER, *program), env=ENVIRONMENT, capture_output=True, text=True
     )

@@ -12,7 +12,7 @@ from coord.agent.drivers.mysql.mysql_server import MysqlServer
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.semisync_server import NAME, Server
 from coord.agent.process.guardian_client import Processes
-from coord.system import SystemChance, SystemClock
+from coord.system import SystemClock, SystemRandomSource
 
 
 async def nobody() -> socket.socket:
@@ -32,7 +32,7 @@ async def test_a_database_whose_making_broke_off_is_made_anew(tmp_path: Path, ki
         "listen": "",
         "copies": Copies.OFF,
     }
-    tools = ("db-1", Processes(SystemClock(), nobody), SystemChance())
+    tools = ("db-1", Processes(SystemClock(), nobody), SystemRandomSource())
     server: Server = (
         MariadbServer(Mariadb(**common), *tools)
         if kind == "mariadb"

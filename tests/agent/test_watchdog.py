@@ -37,7 +37,7 @@ def test_it_is_fed_only_while_it_would_bite_before_the_lease_ends(device: Path) 
     for lease_left_ms in (3000, 1000, 999, 500):
         dog.look_after(fuse(lease_left_ms), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0\0"
-    assert dog.patience_ms() == [100]
+    assert dog.timeout_ms() == [100]
 
 
 def test_it_is_put_to_sleep_when_nothing_is_left_to_end(device: Path) -> None:
@@ -45,7 +45,7 @@ def test_it_is_put_to_sleep_when_nothing_is_left_to_end(device: Path) -> None:
     dog.look_after(fuse(3000), MARGIN_MS, armed=True)
     dog.look_after(None, 0, armed=False)
     assert device.read_bytes() == b"\0V"
-    assert dog.patience_ms() == []
+    assert dog.timeout_ms() == []
 
 
 def test_one_that_is_too_slow_for_the_lease_is_not_used_and_required_it_ends_all(

@@ -23,7 +23,7 @@ from coord.agent.witness.registry import Ward
 from coord.client.witness import entrust, register
 from coord.daemon.local import spawn
 from coord.errors import Conflict, NotFound, Unavailable
-from coord.system import SystemChance, birth_of
+from coord.system import SystemRandomSource, birth_of
 
 MEMBER = """
 import asyncio, os, sys, coord
@@ -71,7 +71,7 @@ class Watch(Witness):
 
     def __init__(self, folder: Path) -> None:
         self.ended: list[str] = []
-        super().__init__(folder, SystemChance(), self._note)
+        super().__init__(folder, SystemRandomSource(), self._note)
 
     def _note(self, ward: Ward) -> None:
         self.ended.append(ward.member)

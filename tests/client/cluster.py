@@ -19,9 +19,9 @@ from coord.api.v1 import (
 )
 from coord.core.keys import slot_for
 from coord.errors import AlreadyExists, CoordError, NotFound, Unavailable
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 """Only a hang takes longer, also on a loaded machine."""
 
 Response = member_pb2.SessionResponse
@@ -94,7 +94,7 @@ class Cluster:
 
     async def until(self, reached: Callable[[], object]) -> None:
         """Waits for a state of the world."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 if reached():
                     return
@@ -125,7 +125,7 @@ class Cluster:
         return None if live else self._begin(wish)
 
     def _begin(self, wish: member_pb2.Open) -> Session:
-        session = Session(SystemChance().token(16), wish)
+        session = Session(SystemRandomSource().token(16), wish)
         session.deadline_s = self._now() + self.lease_ms * 1.01 / 1000
         self.sessions[session.id] = self.opened[wish.request_id] = session
         return session

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.client.cluster import PATIENCE_S, Cluster
+from tests.client.cluster import TIMEOUT_S, Cluster
 
 
 @pytest.fixture
@@ -19,9 +19,9 @@ def cluster_aside() -> Iterator[Cluster]:
     async def build() -> Cluster:
         return await Cluster().__aenter__()
 
-    cluster = asyncio.run_coroutine_threadsafe(build(), loop).result(PATIENCE_S)
+    cluster = asyncio.run_coroutine_threadsafe(build(), loop).result(TIMEOUT_S)
     yield cluster
-    asyncio.run_coroutine_threadsafe(cluster.__aexit__(), loop).result(PATIENCE_S)
+    asyncio.run_coroutine_threadsafe(cluster.__aexit__(), loop).result(TIMEOUT_S)
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
     loop.close()

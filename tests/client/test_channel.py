@@ -15,7 +15,7 @@ import coord
 from coord.client.channel import dial, endpoints_or_default, error_of, metadata_for
 from coord.config import certs
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, Unauthenticated, Unavailable
-from tests.client.cluster import PATIENCE_S, Cluster
+from tests.client.cluster import TIMEOUT_S, Cluster
 
 
 def test_endpoints_come_from_the_environment_where_none_are_given(
@@ -136,7 +136,7 @@ async def test_heartbeats_are_not_followed_by_pings() -> None:
     async with Cluster(heartbeat_ms=50) as cluster:
         relay = await asyncio.start_server(join, "127.0.0.1", 0)
         address = "{}:{}".format(*relay.sockets[0].getsockname())
-        async with asyncio.timeout(PATIENCE_S), coord.Member("payments", "a", endpoints=[address]):
+        async with asyncio.timeout(TIMEOUT_S), coord.Member("payments", "a", endpoints=[address]):
             while seen[DataFrame.type] < 40:  # noqa: ASYNC110 -- told by gRPC
                 await asyncio.sleep(0.01)
         relay.close()

@@ -7,13 +7,13 @@ import pytest
 
 import coord
 from coord.errors import CoordError, InvalidArgument, NotFound
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 from tests.client.cluster import Cluster
 
 NAMES = [f"m{number}" for number in range(20)]
 
 
-class InOrder(SystemChance):
+class InOrder(SystemRandomSource):
     """Everybody begins with the first node."""
 
     def fraction(self) -> float:
@@ -65,7 +65,7 @@ def test_members_that_joined_one_by_one_get_into_step() -> None:
 def test_when_their_node_stops_all_go_on_with_another() -> None:
     async def scene() -> None:
         async with Cluster(nodes=2) as cluster, AsyncExitStack() as stack:
-            company = coord.Company(endpoints=cluster.endpoints, chance=InOrder())
+            company = coord.Company(endpoints=cluster.endpoints, rng=InOrder())
             members = await joined(company, stack)
             sessions = set(cluster.sessions)
             await cluster.nodes[0].stop()

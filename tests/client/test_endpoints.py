@@ -3,7 +3,7 @@
 import pytest
 
 from coord.client.endpoints import BACKOFF_MS, ENDPOINTS_MAX, HOME_MS, LEAVING_MS, Endpoints
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 
 class Dice:
@@ -34,7 +34,7 @@ def test_clients_start_at_different_nodes() -> None:
 def test_when_a_node_fails_its_clients_are_spread_over_all_others() -> None:
     found = set()
     for _ in range(200):
-        nodes = Endpoints(["a", "b", "c"], SystemChance())
+        nodes = Endpoints(["a", "b", "c"], SystemRandomSource())
         nodes.failed("a", 0)
         found.add(nodes.pick(0)[0])
     assert found == {"b", "c"}

@@ -55,7 +55,7 @@ class Coordinator:
 
     def __init__(self, world: "World") -> None:
         self.world = world
-        self.rate = world.chance.choice(RATES)
+        self.rate = world.rng.choice(RATES)
         self.index = 0
         self.term = 0
         self.owner: Session | None = None
@@ -83,7 +83,7 @@ class Coordinator:
             known.renewed_ms = self.clock()
             member = known.member
             member.hear(lambda now: member.keeper.acked(now, session_id, sequence))
-            if self.world.chance.random() < 0.3:
+            if self.world.rng.random() < 0.3:
                 self.tell_roles(known)
 
     def judge(self) -> None:
@@ -109,7 +109,7 @@ class Coordinator:
         self.index += 1
         if self.owner is None and self.sessions:
             fit = [known for known in self.sessions.values() if known is not avoid]
-            self.owner = self.world.chance.choice(fit or list(self.sessions.values()))
+            self.owner = self.world.rng.choice(fit or list(self.sessions.values()))
             self.term += 1
         for known in self.sessions.values():
             self.tell_roles(known)
@@ -118,7 +118,7 @@ class Coordinator:
         """Now and then a node that lags behind tells what it knows."""
         told = self.last_roles[to.id]
         told.append((self.index, {0: self.term} if self.owner is to else {}))
-        index, owned = self.world.chance.choice((*told[-4:], told[-1], told[-1]))
+        index, owned = self.world.rng.choice((*told[-4:], told[-1], told[-1]))
         to.member.hear(lambda now: to.member.keeper.roles(now, to.id, index, owned))
 
     def ask_release(self) -> None:
@@ -186,13 +186,13 @@ class World:
     """True time, in ms, and what happens when."""
 
     def __init__(self, keeper: Callable[[], Any], seed: int) -> None:
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self.numbers = count()
         self.time = 0.0
         self.events: list[tuple[float, int, Callable[[], None]]] = []
         self.coordinator = Coordinator(self)
         self.members = [
-            Member(self, keeper(), self.chance.choice(RATES), self.chance.randrange(10**6))
+            Member(self, keeper(), self.rng.choice(RATES), self.rng.randrange(10**6))
             for _ in range(3)
         ]
 
@@ -204,7 +204,7 @@ class World:
 
     def send(self, event: Callable[[], None]) -> None:
         """What is sent may be late; what is sent later may come first."""
-        self.later(self.chance.choice(DELAYS_MS), event)
+        self.later(self.rng.choice(DELAYS_MS), event)
 
     def run(self) -> None:
         for member in self.members:
@@ -212,15 +212,15 @@ class World:
         for time in range(0, WORLD_MS, 20):
             self.at(time, self.coordinator.judge)
         for time in range(1000, WORLD_MS, 1500):
-            self.at(time, self.chance.choice((self.coordinator.ask_release, self.freeze)))
+            self.at(time, self.rng.choice((self.coordinator.ask_release, self.freeze)))
         while self.events and self.time < WORLD_MS:
             self.time, _, event = heapq.heappop(self.events)
             event()
             self.look()
 
     def freeze(self) -> None:
-        member = self.chance.choice(self.members)
-        member.frozen_until = self.time + self.chance.choice((100, 1000, 2900, 3100, 6000))
+        member = self.rng.choice(self.members)
+        member.frozen_until = self.time + self.rng.choice((100, 1000, 2900, 3100, 6000))
 
     def look(self) -> None:
         claims = 0

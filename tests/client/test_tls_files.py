@@ -7,14 +7,16 @@ import grpc
 
 from coord.client import stream
 from coord.client.channel import Tls
-from coord.system import SystemChance, SystemClock
+from coord.system import SystemClock, SystemRandomSource
 from tests.agent.conftest import eventually
 
 ENDPOINTS = ["127.0.0.1:1", "127.0.0.1:2"]  # Never called: channels connect lazily.
 
 
 def nodes_with(tls):
-    return stream.Nodes(ENDPOINTS, tls=tls, token=None, clock=SystemClock(), chance=SystemChance())
+    return stream.Nodes(
+        ENDPOINTS, tls=tls, token=None, clock=SystemClock(), rng=SystemRandomSource()
+    )
 
 
 async def test_a_further_channel_needs_no_files(tmp_path):

@@ -12,7 +12,7 @@ import coord
 from coord.api.v1 import admin_pb2
 from coord.daemon.local import LocalCluster, spawn
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 class Growing(LocalCluster):
@@ -63,7 +63,7 @@ class Growing(LocalCluster):
         return json_format.Parse(await self.ctl("node", "list", "-o", "json"), answer)
 
     async def until_voting(self, *names: str) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 roles = {node.name: node.role for node in (await self.told()).nodes}
                 if roles.keys() == set(names) and set(roles.values()) <= {"leader", "follower"}:
@@ -98,7 +98,7 @@ async def test_a_cluster_changes_its_nodes_while_a_primary_goes_on(tmp_path: Pat
         await cluster.until_voting("n2", "n3", "n4", "n5")
         removed = cluster.nodes["n1"].process
         assert removed is not None
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             assert await removed.wait() != 0
         assert "removed from the cluster" in (tmp_path / "n1.log").read_text()
 

@@ -27,7 +27,7 @@ from verdict import (
     vacancies,
 )
 
-HOUSE = Path(__file__).parent.parent.parent
+ROOT = Path(__file__).parent.parent.parent
 MS = 1_000_000
 BOUND_MS = 1000
 CLEAN, VIOLATION, OUTAGE, NOTHING_PROVED = range(4)
@@ -36,8 +36,8 @@ AGENT = Path(sys.executable).with_name("coord-agent")
 
 def chaos(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, HOUSE / "scripts/chaos.d/chaos.py", *options],
-        env={**os.environ, "PYTHONPATH": str(HOUSE / "examples/payments"), **variables},
+        [sys.executable, ROOT / "scripts/chaos.d/chaos.py", *options],
+        env={**os.environ, "PYTHONPATH": str(ROOT / "examples/payments"), **variables},
         capture_output=True,
         text=True,
     )

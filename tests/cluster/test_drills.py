@@ -11,7 +11,7 @@ import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.daemon.local import LocalCluster, spawn
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 SETTINGS = '[[group]]\nname = "payments"\nlease = "1s"\nprobe = "tcp"\nobjective = "30s"\n'
 SERVICE = """
 import socket, sys, time
@@ -25,7 +25,7 @@ with socket.create_server(("127.0.0.1", 0)) as server:
 
 async def standing(client: coord.Client, members: int) -> str:
     """Waits until one is primary and the others stand by; returns the primary."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             live = [one for one in await client.members("payments") if one.role]
             primary = [one.member for one in live if one.role == "primary"]
@@ -51,7 +51,7 @@ async def test_a_drill_really_hits_the_primary(tmp_path: Path, kind: str) -> Non
             old = await standing(client, 2)
             admin = admin_pb2_grpc.AdminServiceStub(channel)
             request = admin_pb2.RunDrillRequest(group="payments", kind=kind)
-            drill = (await admin.RunDrill(request, timeout=PATIENCE_S)).drill
+            drill = (await admin.RunDrill(request, timeout=TIMEOUT_S)).drill
             assert drill.passed, drill.detail
             new = next(name for name in services if name != old)
             assert drill.detail.startswith(f"{old} to {new}: no heartbeat for ")

@@ -8,7 +8,7 @@ import pytest
 
 from chaos import namespaces
 
-HOUSE = Path(__file__).parent.parent.parent
+ROOT = Path(__file__).parent.parent.parent
 WRITER = """
 import os, signal, sys
 from coord.system import SystemDisk
@@ -52,7 +52,7 @@ def test_a_killed_program_loses_nothing_and_a_power_loss_takes_what_was_not_sync
         pytest.skip(f"cannot create namespaces: {error}")
     done = subprocess.run(
         [*apart, sys.executable, "-c", POWER_LOSS, str(tmp_path), WRITER],
-        cwd=HOUSE / "scripts/chaos.d",
+        cwd=ROOT / "scripts/chaos.d",
         capture_output=True,
         text=True,
     )

@@ -13,14 +13,14 @@ from coord.daemon.local import LocalCluster, spawn
 from tests.cluster.routes import ROUTES, open_route
 
 NODE = shutil.which("node")
-HOUSE = Path(__file__).parents[2]
-PATIENCE_S = 60
+ROOT = Path(__file__).parents[2]
+TIMEOUT_S = 60
 
 
 async def until_said(service: asyncio.subprocess.Process, what: str) -> int:
     """Reads on until the service says so; returns the term, if it names one."""
     assert service.stdout is not None
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         async for line in service.stdout:
             if what in line.decode():
                 return int((re.findall(r"term (\d+)", line.decode()) or ["0"])[0])
@@ -34,8 +34,8 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
         pytest.skip("no Node.js or npm: scripts/setup installs them")
     root = tmp_path_factory.mktemp("javascript")
     example = root / "examples" / "javascript"
-    shutil.copytree(HOUSE / "examples" / "javascript", example)
-    (root / "proto").symlink_to(HOUSE / "proto")
+    shutil.copytree(ROOT / "examples" / "javascript", example)
+    (root / "proto").symlink_to(ROOT / "proto")
     install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--ignore-scripts"]
     subprocess.run(install, cwd=example, check=True)
     return example
@@ -80,7 +80,7 @@ async def test_grpc_js_works_with_tls(tmp_path: Path, example: Path, kind: str) 
             return process
 
         unknown = await start("watch.js", "ledger")
-        assert await asyncio.wait_for(unknown.wait(), PATIENCE_S) == 1
+        assert await asyncio.wait_for(unknown.wait(), TIMEOUT_S) == 1
         assert re.search("NOT_FOUND: .*ledger", (tmp_path / "ledger.log").read_text())
 
         watch = await start("watch.js", "payments")

@@ -11,7 +11,7 @@ import coord
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 
-PATIENCE_S = 30
+TIMEOUT_S = 30
 
 
 async def test_killing_every_node_at_once_forgets_no_term(tmp_path: Path) -> None:
@@ -46,7 +46,7 @@ async def test_a_second_process_for_the_same_node_gives_up_and_says_why(tmp_path
             *("--config", str(cluster.config), "--node", "n1"),
             log=log,
         )
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             assert await second.wait() != 0
         assert "in use" in log.read_text()
         await cluster.ready()
@@ -62,7 +62,7 @@ async def test_a_stranger_on_the_peer_port_is_cut_off_and_disturbs_nobody(tmp_pa
         for noise in (huge_length, browser, pickle):
             reader, writer = await asyncio.open_connection(host, int(port))
             writer.write(noise)
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 with suppress(ConnectionError):
                     while await reader.read(1000):
                         pass

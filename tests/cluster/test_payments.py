@@ -8,13 +8,13 @@ import coord
 from customers import post
 from stage import Stage
 
-PATIENCE_S = 30
+TIMEOUT_S = 30
 
 
 async def paid(stage: Stage, more: int = 20) -> None:
     """Waits until customers got some more payments through."""
     enough = len(stage.acknowledged) + more
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while len(stage.acknowledged) < enough:  # noqa: ASYNC110 -- told by another process
             await asyncio.sleep(0.01)
 
@@ -49,7 +49,7 @@ async def test_a_gateway_frozen_past_its_lease_wakes_up_without_authority(tmp_pa
         asked = asyncio.create_task(post(primary.address, {"id": "late", "amount": 1}))
         await stage.reign(after_term=old.claim.term)
         frozen.send_signal(signal.SIGCONT)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             assert not await asked
         assert not stage.booked()
         assert stage.overlaps() == 0

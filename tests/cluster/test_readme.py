@@ -7,14 +7,14 @@ from pathlib import Path
 
 from coord.daemon.local import LocalCluster, spawn
 
-HOUSE = Path(__file__).parent.parent.parent
-PATIENCE_S = 60
+ROOT = Path(__file__).parent.parent.parent
+TIMEOUT_S = 60
 
 
 async def until_primary(gateway: asyncio.subprocess.Process) -> int:
     """Reads what the program prints until it calls itself primary; returns the term."""
     assert gateway.stdout is not None
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         async for line in gateway.stdout:
             role, term = line.decode().split()
             if role == "primary":
@@ -23,7 +23,7 @@ async def until_primary(gateway: asyncio.subprocess.Process) -> int:
 
 
 async def test_the_first_program_fails_over(tmp_path: Path) -> None:
-    programs = re.findall(r"^```python\n(.*?)^```", (HOUSE / "README.md").read_text(), re.M | re.S)
+    programs = re.findall(r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.M | re.S)
     async with LocalCluster(tmp_path) as cluster:
         program = programs[0].replace("127.0.0.1:7101", cluster.endpoints[0])
         assert cluster.endpoints[0] in program
@@ -38,7 +38,7 @@ async def test_the_first_program_fails_over(tmp_path: Path) -> None:
         term = await until_primary(first)
         second = await start("gateway-2")
         assert second.stdout is not None
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             assert await second.stdout.readline() == b"standby None\n"
         first.kill()
         assert await until_primary(second) > term

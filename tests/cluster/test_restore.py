@@ -18,7 +18,7 @@ lease_max = "2s"
 [[group]]
 name = "payments"
 """
-PATIENCE_S = 60
+TIMEOUT_S = 60
 LEASE_MAX_S = 2
 
 
@@ -30,7 +30,7 @@ async def coordctl(folder: Path, *words: str) -> str:
         log=log,
         pipe=True,
     )
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         told, _ = await program.communicate()
     assert program.returncode == 0, log.read_text()
     return told.decode()
@@ -66,7 +66,7 @@ async def test_a_member_that_outlives_its_cluster_goes_on_with_a_higher_term(
             begun_s = asyncio.get_running_loop().time()
             # The next leader waits anew.
             await cluster.kill(await cluster.leader())
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while (member.term() or 0) <= old.term:  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
             assert asyncio.get_running_loop().time() - begun_s > LEASE_MAX_S
@@ -85,7 +85,7 @@ async def test_nodes_that_begin_unlike_each_other_never_take_part(tmp_path: Path
         await coordctl(tmp_path, "backup", "restore", saved, *only_one)
         for name in cluster.nodes:
             await cluster.start(name)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while "did not begin with the same state" not in logs(tmp_path):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         with pytest.raises(Unavailable):

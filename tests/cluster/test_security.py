@@ -14,7 +14,7 @@ from coord.config.certs import create_authority, issue, renew
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import CoordError, PermissionDenied
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 SECURITY = """
 ca = "certs/ca.crt"
@@ -53,7 +53,7 @@ async def coordctl(cluster: LocalCluster, *words: str) -> tuple[int | None, str]
     command = await spawn(
         *(sys.executable, "-c", entry, "--config", str(cluster.config), *words), log=log, pipe=True
     )
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         told, _ = await command.communicate()
     return command.returncode, told.decode() + log.read_text()
 
@@ -108,7 +108,7 @@ async def test_a_cluster_with_certificates_serves_whom_it_should_and_nobody_else
             process = cluster.nodes["n1"].process
             assert process is not None
             process.send_signal(signal.SIGHUP)
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while await serial_shown(api, known["otto"]) == before:  # noqa: ASYNC110
                     await asyncio.sleep(0.05)
             await cluster.ready()

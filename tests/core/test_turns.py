@@ -2,7 +2,7 @@
 
 from coord.core.commands import Release, Renew, SetDrain, Taken, Transfer
 from coord.core.ids import GroupName, MemberId, SlotIndex, Term
-from coord.core.planning.drain_order import PATIENCE_MS
+from coord.core.planning.drain_order import TIMEOUT_MS
 
 GROUPS = ("g1", "g2", "g3")
 
@@ -59,7 +59,7 @@ def test_a_new_owner_that_never_says_so_holds_nobody_up_for_ever(rules):
     leave(rules, "g1")
     for session in list(rules.state.sessions.values()):
         rules.leases.renewed([session.handle], session.opened_index, rules.leases.now_ms)
-    for _ in range(0, PATIENCE_MS + 1100, 100):
+    for _ in range(0, TIMEOUT_MS + 1100, 100):
         rules.clock_ms += 100
         rules.leases.read(rules.clock_ms)
         handles = tuple(int(handle) for handle in rules.state.sessions)

@@ -13,7 +13,7 @@ import pytest
 
 from coord.daemon.local import LocalCluster
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 WITHOUT_THREADS = """
@@ -51,7 +51,7 @@ def test_a_node_that_can_start_no_threads_says_so_and_ends(tmp_path: Path, refus
         [*command, "--config", places.config, "--node", "n1"],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
     )
     assert ended.returncode == 1
     assert "can start no more threads" in ended.stderr
@@ -66,7 +66,7 @@ def test_a_node_needs_no_new_thread_to_work_and_to_end(tmp_path: Path) -> None:
         [*command, "--config", places.config, "--node", "n1"], stderr=subprocess.PIPE, text=True
     ) as node:
         assert node.stderr is not None
-        giving_up = threading.Timer(PATIENCE_S, node.kill)
+        giving_up = threading.Timer(TIMEOUT_S, node.kill)
         giving_up.start()
         for line in node.stderr:
             if "this node leads" in line:
@@ -82,7 +82,7 @@ def test_a_node_tells_systemd_that_it_is_ready_that_it_lives_and_that_it_goes(
     places = LocalCluster(tmp_path, nodes=1)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
-        systemd.settimeout(PATIENCE_S)
+        systemd.settimeout(TIMEOUT_S)
         told = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "200000"}
         command = (sys.executable, "-m", "coord.daemon.main")
         with subprocess.Popen(
@@ -96,5 +96,5 @@ def test_a_node_tells_systemd_that_it_is_ready_that_it_lives_and_that_it_goes(
             node.send_signal(signal.SIGTERM)
             while systemd.recv(200) != b"STOPPING=1":
                 pass
-            assert node.wait(PATIENCE_S) == 0
+            assert node.wait(TIMEOUT_S) == 0
     asyncio.run(places.close())

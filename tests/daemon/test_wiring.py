@@ -9,7 +9,7 @@ import dns.rcode
 
 from coord.daemon.local import LocalCluster
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 async def test_a_node_with_an_address_for_dns_answers_there(tmp_path: Path) -> None:
@@ -19,9 +19,9 @@ async def test_a_node_with_an_address_for_dns_answers_there(tmp_path: Path) -> N
     cluster.config.write_text(told.replace("[[node]]", f'[[node]]\ndns = "127.0.0.1:{port}"'))
     async with cluster:
         query = dns.message.make_query("payments.coord.internal", "A")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             # There is a leader; the first thing it does is to make the group.
             while True:
-                answer = await dns.asyncquery.tcp(query, "127.0.0.1", PATIENCE_S, port)
+                answer = await dns.asyncquery.tcp(query, "127.0.0.1", TIMEOUT_S, port)
                 if answer.rcode() == dns.rcode.NOERROR:
                     break

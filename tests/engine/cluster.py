@@ -13,7 +13,7 @@ from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.errors import Conflict, Unavailable
 from coord.sim.env.disk import MemoryDisk, PowerLoss
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
 
@@ -92,7 +92,7 @@ class Cluster:
     ) -> None:
         self.now_s = self.turned_s = 0.0
         self.idle_turns = 0
-        self.dice = SimChance(f"cluster {seed}")
+        self.dice = SimRandomSource(f"cluster {seed}")
         self.settings = settings
         self.snapshot_every = snapshot_every
         self.payload_bytes = payload_bytes
@@ -123,7 +123,7 @@ class Cluster:
             peers=self.founders,
             joins=member.joins,
             clock=member.clock,
-            chance=self.dice.child(f"{name} {member.lives}"),
+            rng=self.dice.child(f"{name} {member.lives}"),
             disk=member.disk,
             settings=self.settings,
         )
@@ -404,7 +404,7 @@ class Cluster:
             for command in commands:
                 if command in missing:
                     self.propose(leader, command)
-            patience_s = self.now_s + 1.0
-            while missing - set(self.acknowledged) and self.now_s < min(patience_s, end_s):
+            timeout_s = self.now_s + 1.0
+            while missing - set(self.acknowledged) and self.now_s < min(timeout_s, end_s):
                 self.turn()
             assert self.now_s < end_s, f"not committed within {limit_s} s: {self.statuses()}"

@@ -50,7 +50,7 @@ class Node:
             addresses=addresses,
             listen="127.0.0.1:0",
             hello=Hello(cluster_id="c1", incarnation=name.encode(), config_digest=b"same"),
-            chance=InStep(),
+            rng=InStep(),
             on_message=lambda peer, envelope: self.heard.append((peer, envelope.talk.call.method)),
             on_connected=lambda peer: self.events.append(f"+{peer}"),
             on_disconnected=lambda peer: self.events.append(f"-{peer}"),

@@ -7,7 +7,7 @@ from coord.engine.port import RaftRole, Ready
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.sim.env.disk import MemoryDisk
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
 
 
@@ -19,7 +19,7 @@ class Lone:
         self.disk = MemoryDisk()
         self.peers = [NodeName(f"n{i + 1}") for i in range(1, size)]
         self.settings = EngineSettings(**{"free_bytes_min": 0, **settings})
-        self.chance = SimChance("lone")
+        self.rng = SimRandomSource("lone")
         self.start()
 
     def engine_s(self) -> float:
@@ -35,7 +35,7 @@ class Lone:
             name=NodeName("n1"),
             peers=self.peers,
             clock=self,
-            chance=self.chance,
+            rng=self.rng,
             disk=self.disk,
             settings=self.settings,
         )
@@ -44,7 +44,7 @@ class Lone:
             self.engine.connected(peer)
 
     def cut_power(self) -> None:
-        self.disk.crash(self.chance)
+        self.disk.crash(self.rng)
         self.start()
 
     def step(self, after_s: float = 0.001) -> Ready:

@@ -149,20 +149,20 @@ def test_entries_replaced_after_a_truncation_do_not_hold_back_old_segments() -> 
 def test_power_loss_between_any_two_disk_operations_loses_nothing_synced() -> None:
     fates = set()
     for seed in range(250):
-        chance, disk = Dice(seed), MemoryDisk()
+        rng, disk = Dice(seed), MemoryDisk()
         journal = opened(disk)
         synced = content(journal)
         for _life in range(4):
-            disk.cut_power_after(int(chance.fraction() * 50))
+            disk.cut_power_after(int(rng.fraction() * 50))
             asked = synced
             with suppress(PowerLoss):
                 while True:
-                    _change(journal, chance)
+                    _change(journal, rng)
                     asked = content(journal)
                     journal.sync()
                     synced = asked
-            if chance.fraction() < 0.7:
-                disk.crash(chance)
+            if rng.fraction() < 0.7:
+                disk.crash(rng)
             else:
                 disk.close()  # The process was killed, and what it wrote stands in memory alone.
             journal = opened(disk)
@@ -173,13 +173,13 @@ def test_power_loss_between_any_two_disk_operations_loses_nothing_synced() -> No
     assert {(True, False), (False, True)} <= fates
 
 
-def _change(journal: Journal, chance: Dice) -> None:
+def _change(journal: Journal, rng: Dice) -> None:
     """Something that an engine may do in one step."""
-    for _ in range(1 + int(chance.fraction() * 4)):
-        what = chance.fraction()
-        position = int(chance.fraction() * (len(journal) + 1))
+    for _ in range(1 + int(rng.fraction() * 4)):
+        what = rng.fraction()
+        position = int(rng.fraction() * (len(journal) + 1))
         if what < 0.65 and len(journal):
-            command = chance.token(int(chance.fraction() * 60))
+            command = rng.token(int(rng.fraction() * 60))
             journal.add(command, journal[-1][1] + 1, journal.getCurrentTerm())
         elif what < 0.72 and position:
             journal.deleteEntriesFrom(position)
@@ -191,7 +191,7 @@ def _change(journal: Journal, chance: Dice) -> None:
             journal.onOneSecondTimer()
         else:
             journal.clear()
-            journal.add(b"reset", 1 + int(chance.fraction() * 50), journal.getCurrentTerm())
+            journal.add(b"reset", 1 + int(rng.fraction() * 50), journal.getCurrentTerm())
 
 
 def test_a_flipped_bit_anywhere_is_refused_or_hits_only_the_mark_at_the_end() -> None:

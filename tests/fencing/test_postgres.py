@@ -17,7 +17,7 @@ import pytest
 from coord.errors import InvalidArgument, OutcomeUnknown, StaleTerm
 from coord.fencing.postgres import PostgresGuard
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 def program(name: str) -> str:
@@ -114,7 +114,7 @@ def test_a_new_primary_waits_for_the_old_ones_transactions(connect) -> None:
         while looking.execute(waiting).fetchone() != (1,):
             assert taking_over.is_alive(), "the new primary did not wait"
         old.execute("INSERT INTO ledger VALUES ('first')")
-    taking_over.join(PATIENCE_S)
+    taking_over.join(TIMEOUT_S)
     assert payments(looking) == ["first", "second"]
 
 
@@ -137,7 +137,7 @@ def test_many_first_transactions_of_a_term_do_not_lock_each_other_out(connect) -
     for payer in payers:
         payer.start()
     for payer in payers:
-        payer.join(PATIENCE_S)
+        payer.join(TIMEOUT_S)
     assert len(payments(connect())) == 8
 
 

@@ -12,7 +12,7 @@ import redis
 from coord.errors import StaleTerm, TooMuch
 from coord.fencing.redis import RedisGuard
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 @pytest.fixture(scope="module")
@@ -24,7 +24,7 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
     settings = ["--port", "0", "--unixsocket", "socket", "--save", "", "--daemonize", "no"]
     process = subprocess.Popen([server, *settings], cwd=folder, stdout=subprocess.DEVNULL)
     found = redis.Redis(unix_socket_path=str(folder / "socket"))
-    ends = time.monotonic() + PATIENCE_S
+    ends = time.monotonic() + TIMEOUT_S
     while True:
         try:
             found.ping()
@@ -36,7 +36,7 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
     yield found
     found.close()
     process.terminate()
-    process.wait(PATIENCE_S)
+    process.wait(TIMEOUT_S)
 
 
 @pytest.fixture

@@ -53,7 +53,7 @@ def test_workers_of_one_server_share_the_highest_term(tmp_path, method, loading)
 
 
 def test_a_new_term_waits_for_another_process_and_survives_its_restart(tmp_path):
-    fences = Fences("payments", slots=2, patience_ms=20, directory=tmp_path)
+    fences = Fences("payments", slots=2, timeout_ms=20, directory=tmp_path)
     command = [sys.executable, "-c", HANGING_WORKER, tmp_path]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
         assert worker.stdout.readline() == b"running\n"
@@ -69,7 +69,7 @@ def test_a_new_term_waits_for_another_process_and_survives_its_restart(tmp_path)
 
 
 def test_two_objects_in_one_process_share_a_directory(tmp_path):
-    old, new = (Fences("payments", patience_ms=20, directory=tmp_path) for _ in range(2))
+    old, new = (Fences("payments", timeout_ms=20, directory=tmp_path) for _ in range(2))
     with old.admitted(0, 7), pytest.raises(Unavailable), new.admitted(0, 8):
         pass
     with pytest.raises(StaleTerm), old.admitted(0, 7):

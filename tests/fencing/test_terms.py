@@ -14,7 +14,7 @@ from coord.fencing.redis import RedisGuard
 from coord.fencing.sqlite import SQLiteGuard
 from coord.fencing.terms import Fences, presented
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 async def test_an_older_term_is_refused_from_the_first_newer_request_on() -> None:
@@ -70,12 +70,12 @@ def test_the_same_between_threads() -> None:
         while fences._fences[0].newest != 8:
             pass
         pages.append("older writes")
-    waiting.join(PATIENCE_S)
+    waiting.join(TIMEOUT_S)
     assert pages == ["older writes", "newer writes"]
 
 
 async def test_an_older_request_that_hangs_is_told_of() -> None:
-    fences = Fences("payments", patience_ms=30)
+    fences = Fences("payments", timeout_ms=30)
     async with fences.admitted_task(0, 7):
         with pytest.raises(Unavailable, match="older primary is still under way"):
             await fences.admitted_task(0, 8).__aenter__()

@@ -71,7 +71,7 @@ class OneNode:
             name=self.name,
             peers=names,
             clock=self.cluster.clock,
-            chance=Dice(names.index(self.name) + 1),
+            rng=Dice(names.index(self.name) + 1),
             disk=self.disk,
             settings=EngineSettings(tail_kept=20),
         )

@@ -16,7 +16,7 @@ from coord.node.replica import Replica
 from coord.server.serve import start_server
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
-from coord.system import SystemChance, SystemClock
+from coord.system import SystemClock, SystemRandomSource
 
 NAMES = ("n1", "n2", "n3")
 
@@ -53,7 +53,7 @@ class Node:
             name=name,
             peers=NAMES,
             clock=cluster.clock,
-            chance=SystemChance(),
+            rng=SystemRandomSource(),
             disk=MemoryDisk(),
             settings=EngineSettings(),
         )
@@ -69,7 +69,7 @@ class Node:
             replica=replica,
             engine=self.engine,
             links=self,
-            chance=SystemChance(),
+            rng=SystemRandomSource(),
             founders=lambda: founders(NAMES),
             describe=lambda: peer_pb2.NodeReport(feature_level=FEATURE_LEVEL),
         )
@@ -90,7 +90,10 @@ class Node:
         for peer in set(NAMES) - {self.name}:
             self.coordinator.connected(peer)
         self.server = await start_server(
-            self.coordinator, address="127.0.0.1:0", clock=self.cluster.clock, chance=SystemChance()
+            self.coordinator,
+            address="127.0.0.1:0",
+            clock=self.cluster.clock,
+            rng=SystemRandomSource(),
         )
         stack.push_async_callback(self.server.stop)
         self.endpoint = f"127.0.0.1:{self.server.port}"

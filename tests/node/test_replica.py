@@ -277,9 +277,7 @@ def make_engine(replicas, node):
         name=node.name,
         peers=replicas.names,
         clock=replicas.clock,
-        chance=type(
-            "Dice", (), {"fraction": lambda self: 0.5, "token": lambda self, n: bytes(n)}
-        )(),
+        rng=type("Dice", (), {"fraction": lambda self: 0.5, "token": lambda self, n: bytes(n)})(),
         disk=node.disk,
         settings=EngineSettings(tail_kept=20),
     )

@@ -25,7 +25,7 @@ import coord
 from coord.daemon.local import LocalCluster
 from tests.releases.reading import state_on
 
-HOUSE = Path(coord.__file__).parent.parent
+ROOT = Path(coord.__file__).parent.parent
 PREVIOUS = Path(__file__).parent / "previous"
 EXCLUDED = {"sim", "__pycache__"}
 SETTINGS = """
@@ -64,9 +64,9 @@ def formats() -> bytes:
     with tempfile.NamedTemporaryFile() as told:
         subprocess.run(
             [
-                *(sys.executable, "-m", "grpc_tools.protoc", "-I", HOUSE / "proto"),
+                *(sys.executable, "-m", "grpc_tools.protoc", "-I", ROOT / "proto"),
                 *("--include_imports", f"--descriptor_set_out={told.name}"),
-                *sorted((HOUSE / "proto").rglob("*.proto")),
+                *sorted((ROOT / "proto").rglob("*.proto")),
             ],
             check=True,
         )
@@ -85,7 +85,7 @@ def program() -> bytes:
 
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:xz", preset=9) as archive:
-        archive.add(HOUSE / "coord", "coord", filter=plain)
+        archive.add(ROOT / "coord", "coord", filter=plain)
     return packed.getvalue()
 
 

@@ -18,7 +18,7 @@ from coord.core.nodes import FEATURE_LEVEL
 from coord.store.v1 import command_pb2, peer_pb2, record_pb2
 from tests.releases.reading import state_on
 
-HOUSE = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[2]
 PREVIOUS = Path(__file__).parent / "previous"
 PREVIOUS_LEVEL = 2
 """The FEATURE_LEVEL of the release in `previous/`."""
@@ -102,7 +102,7 @@ def test_no_field_has_another_number_type_or_name() -> None:
             *(Path(sys.executable).parent / "buf", "breaking", "proto"),
             *("--against", PREVIOUS / "formats.binpb"),
         ],
-        cwd=HOUSE,
+        cwd=ROOT,
         capture_output=True,
         text=True,
     )

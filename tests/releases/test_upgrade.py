@@ -13,7 +13,7 @@ from coord.daemon.local import LocalCluster, Place, spawn
 from coord.wire.states import decode_state
 from tests.agent.conftest import eventually
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 def running(program: Path) -> Place:
@@ -29,7 +29,7 @@ async def coordctl(cluster: LocalCluster, *words: str, fails: bool = False) -> s
         pipe=True,
         endpoints=cluster.endpoints,
     )
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         told, _ = await process.communicate()
     assert bool(process.returncode) == fails, log.read_text()
     return log.read_text() if fails else told.decode()
@@ -97,6 +97,6 @@ async def test_what_an_older_node_cannot_follow_waits_for_it_and_later_refuses_i
         cluster.nodes["n3"].place = running(former)
         await cluster.start("n3")
         refused = "knows 1: upgrade"  # From a peer or from its own log, whichever is first.
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while refused not in (cluster.folder / "n3.log").read_text():  # noqa: ASYNC110
                 await asyncio.sleep(0.05)

@@ -1,7 +1,6 @@
 """A real gRPC server on loopback, over a cluster of one in memory."""
 
 import asyncio
-import inspect
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from types import SimpleNamespace
@@ -12,8 +11,8 @@ import pytest
 
 from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
 from coord.server.serve import Server, start_server
-from tests.server.one_node import Chance, OneNode
-from tests.server.service import PATIENCE_S, Service
+from tests.server.one_node import OneNode, RandomSource
+from tests.server.service import TIMEOUT_S, Service
 
 
 @asynccontextmanager
@@ -23,7 +22,7 @@ async def _serving(
     """A real gRPC server on loopback with a client for each service."""
     node = node or OneNode()
     server: Server = await start_server(
-        node, address=address, clock=node.clock, chance=Chance(), **options
+        node, address=address, clock=node.clock, rng=RandomSource(), **options
     )
     async with AsyncExitStack() as ending:
         ending.push_async_callback(server.stop)
@@ -48,7 +47,7 @@ async def _serving(
 
 async def _eventually(true: Callable[[], Any]) -> None:
     """Returns when `true()` is; fails after a deadline that only a defect exceeds."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not true():  # noqa: ASYNC110 -- what is waited for has no event of its own
             await asyncio.sleep(0.005)
 
@@ -66,14 +65,3 @@ def eventually() -> Any:
 @pytest.fixture
 def one_node() -> Any:
     return OneNode
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Runs `async def` tests, each in a loop of its own."""
-    if not inspect.iscoroutinefunction(pyfuncitem.obj):
-        return None
-    names = pyfuncitem._fixtureinfo.argnames
-    arguments = {name: pyfuncitem.funcargs[name] for name in names}
-    asyncio.run(asyncio.wait_for(pyfuncitem.obj(**arguments), 3 * PATIENCE_S))
-    return True

@@ -58,7 +58,7 @@ class Clock:
         return 1_700_000_000_000 + self.ms
 
 
-class Chance:
+class RandomSource:
     """Never the same twice, always the same in each run."""
 
     def __init__(self) -> None:

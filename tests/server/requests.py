@@ -17,7 +17,7 @@ from coord.core.schedule import Appointment
 from coord.core.state import LINEAGE_LEVEL, Opening
 from coord.server.rpc.auth import Doorkeeper
 from tests.server.one_node import OneNode
-from tests.server.service import PATIENCE_S
+from tests.server.service import TIMEOUT_S
 
 METHODS = {
     method.name: method
@@ -149,14 +149,14 @@ def _exchange(channel, method, request, caller):
     )
     metadata = (("authorization", f"Bearer {caller}"),) if caller else ()
     if not method.client_streaming:
-        answer = start(request, metadata=metadata, timeout=PATIENCE_S)
+        answer = start(request, metadata=metadata, timeout=TIMEOUT_S)
         return "OK", [next(answer) if method.server_streaming else answer]
     outgoing, responses = queue.SimpleQueue(), []
     outgoing.put(request)
     if not request.HasField("beats"):
         outgoing.put(None)  # Half-close. An ack comes only while the stream is open.
     try:
-        for response in start(iter(outgoing.get, None), metadata=metadata, timeout=PATIENCE_S):
+        for response in start(iter(outgoing.get, None), metadata=metadata, timeout=TIMEOUT_S):
             responses.append(response)
             if response.WhichOneof("kind") in ("acks", "closed"):
                 outgoing.put(None)

@@ -9,7 +9,7 @@ import grpc
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
 
-PATIENCE_S = 20
+TIMEOUT_S = 20
 """For a loaded machine; what is waited for takes milliseconds."""
 
 
@@ -25,7 +25,7 @@ class Service:
 
     async def read(self, kind: str = "") -> Any:
         """The next message, or the next one of a kind."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 response = await self.call.read()
                 if response is grpc.aio.EOF:
@@ -38,7 +38,7 @@ class Service:
 
     async def end(self) -> grpc.StatusCode:
         """Reads on until the node ends the stream."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             with suppress(grpc.aio.AioRpcError):
                 while await self.call.read() is not grpc.aio.EOF:
                     pass

@@ -103,7 +103,7 @@ async def test_a_forwarded_read_is_unavailable_when_the_leader_is_silent():
         cluster.partition()
         request = admin_pb2.ExplainRequest(group="g")
         with pytest.raises(Unavailable):
-            await cluster.followers[0].server.calls.answer("Explain", request, Call(patience_ms=10))
+            await cluster.followers[0].server.calls.answer("Explain", request, Call(timeout_ms=10))
 
 
 async def test_an_old_leaders_claim_that_nothing_changed_is_not_passed_on():
@@ -121,7 +121,7 @@ async def test_an_uncommitted_change_of_nodes_is_unknown():
     async with running() as cluster:
         cluster.partition()
         with pytest.raises(OutcomeUnknown):
-            await cluster.leader.server.calls.answer("AddNode", ADD_NODE, Call(patience_ms=500))
+            await cluster.leader.server.calls.answer("AddNode", ADD_NODE, Call(timeout_ms=500))
         await appended(cluster.leader)
 
 
@@ -156,7 +156,7 @@ async def test_an_invalid_unary_heartbeat_opens_no_session(serving):
 
 async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
     monkeypatch.setattr(sync_state, "ASK_S", 0.3)
-    monkeypatch.setattr(sync_state, "PATIENCE_MS", 300)
+    monkeypatch.setattr(sync_state, "TIMEOUT_MS", 300)
     async with running() as cluster:
         cluster.partition()
         identity = SimpleNamespace(

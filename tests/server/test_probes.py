@@ -14,7 +14,7 @@ from coord.server.monitoring.prober import SILENT_MS, USUALLY_MS, Prober, betwee
 from coord.server.monitoring.probes import look_at
 
 Wait = Callable[[Callable[[], Any]], Awaitable[None]]
-PATIENCE_MS = 5_000
+TIMEOUT_MS = 5_000
 
 
 async def page(status: bytes) -> asyncio.Server:
@@ -46,15 +46,15 @@ async def test_what_answers_is_told_as_it_answers(
 ) -> None:
     async with await page(status) as server:
         address = address_of(server)
-        well, told = await look_at(address, how, PATIENCE_MS)
+        well, told = await look_at(address, how, TIMEOUT_MS)
         assert (well, told) == (expected[0], expected[1].format(address))
 
 
 async def test_a_port_where_nobody_listens_refuses() -> None:
     async with await page(b"") as server:
         gone = address_of(server)
-    assert await look_at(gone, "tcp", PATIENCE_MS) == (False, f"tcp {gone} refused")
-    assert await look_at(gone, "grpc", PATIENCE_MS) == (False, f"grpc {gone} refused")
+    assert await look_at(gone, "tcp", TIMEOUT_MS) == (False, f"tcp {gone} refused")
+    assert await look_at(gone, "grpc", TIMEOUT_MS) == (False, f"grpc {gone} refused")
 
 
 async def test_a_grpc_service_says_how_it_is() -> None:
@@ -63,9 +63,9 @@ async def test_a_grpc_service_says_how_it_is() -> None:
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
     await servicer.set("", health_pb2.HealthCheckResponse.SERVING)
-    assert await look_at(address, "grpc", PATIENCE_MS) == (True, f"grpc {address} says SERVING")
+    assert await look_at(address, "grpc", TIMEOUT_MS) == (True, f"grpc {address} says SERVING")
     await servicer.set("", health_pb2.HealthCheckResponse.NOT_SERVING)
-    well, told = await look_at(address, "grpc", PATIENCE_MS)
+    well, told = await look_at(address, "grpc", TIMEOUT_MS)
     assert not well
     assert "not_serving" in told
     await server.stop(None)
@@ -73,7 +73,7 @@ async def test_a_grpc_service_says_how_it_is() -> None:
 
 @pytest.mark.parametrize("address", ["", "gateway-1", "host:0", "host:99999", "-f:80"])
 async def test_an_address_that_is_none_is_told_and_raises_nothing(address: str) -> None:
-    assert not (await look_at(address, "ping", PATIENCE_MS))[0]
+    assert not (await look_at(address, "ping", TIMEOUT_MS))[0]
 
 
 async def test_silence_is_told_with_the_time_that_was_waited() -> None:

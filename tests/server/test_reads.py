@@ -7,7 +7,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.keys import slot_for
-from tests.server.service import PATIENCE_S
+from tests.server.service import TIMEOUT_S
 
 LOCAL = discovery_pb2.CONSISTENCY_LOCAL
 
@@ -97,7 +97,7 @@ async def test_members_are_listed_with_what_the_leader_knows(serving: Any) -> No
 class Watching:
     def __init__(self, world: Any, group: str = "", after_index: int = 0) -> None:
         request = discovery_pb2.WatchRequest(group=group, after_index=after_index)
-        self.call = world.discovery.Watch(request, timeout=PATIENCE_S)
+        self.call = world.discovery.Watch(request, timeout=TIMEOUT_S)
 
     async def next(self) -> discovery_pb2.WatchResponse:
         return await self.call.read()

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.faults.membership import newest_roster
 from coord.sim.options import drawn
@@ -16,7 +16,7 @@ CHANGES = ("operator_replaces_a_node", "operator_removes_a_node")
 @pytest.mark.parametrize("seed", ["nodes 100", "nodes 119"])
 def test_disks_are_lost_and_nodes_removed_and_nobody_notices(seed: str) -> None:
     kinds = tuple(FAULTS)
-    options = drawn(SimChance(seed), kinds)
+    options = drawn(SimRandomSource(seed), kinds)
     options = replace(
         options,
         gentle=False,

@@ -8,7 +8,7 @@ from coord.core.planning.ranking import Probe
 from coord.core.planning.view import View
 from coord.core.state import State
 from coord.node.leader import Judge
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.runner import Simulation
 
 
@@ -21,11 +21,11 @@ def owners(seed: str) -> dict[tuple[str, int, int], str]:
 def test_whatever_probes_say_the_same_members_get_the_same_slots(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    expected, chance, view = owners("105"), SimChance("probes"), Judge.view
+    expected, rng, view = owners("105"), SimRandomSource("probes"), Judge.view
 
     def probed(judge: Judge, state: State) -> View:
         seen = {
-            handle: Probe(well=chance.happens(0.5), told=f"tcp took {chance.whole(1, 999)} ms")
+            handle: Probe(well=rng.happens(0.5), told=f"tcp took {rng.whole(1, 999)} ms")
             for handle in state.sessions
         }
         return replace(view(judge, state), probes=seen)

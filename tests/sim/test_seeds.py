@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.options import gentle
 from coord.sim.runner import Simulation
 
@@ -16,6 +16,6 @@ def test_no_promise_is_broken_and_order_returns(seed: str) -> None:
 
 
 def test_nobody_loses_a_role_while_only_nodes_fail() -> None:
-    result = Simulation("1", gentle(1.0, SimChance("1"))).run()
+    result = Simulation("1", gentle(1.0, SimRandomSource("1"))).run()
     assert not result.failed
     assert result.faults > 10

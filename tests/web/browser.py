@@ -13,7 +13,7 @@ from typing import Any
 
 import aiohttp
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 """A browser's first start on a loaded machine takes several seconds."""
 
 FLAGS = (
@@ -40,7 +40,7 @@ class Page:
         self._count += 1
         await self._socket.send_json({"id": self._count, "method": method, "params": parameters})
         while True:
-            told = await self._socket.receive_json(timeout=PATIENCE_S)
+            told = await self._socket.receive_json(timeout=TIMEOUT_S)
             self._note(told)
             if told.get("id") == self._count:
                 assert "error" not in told, told
@@ -67,7 +67,7 @@ class Page:
 
     async def until(self, expression: str) -> None:
         """Returns when the expression is true; fails after a deadline only a defect exceeds."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await self.ask(expression):  # noqa: ASYNC110 -- the page has no such event
                 await asyncio.sleep(0.05)
 
@@ -96,7 +96,7 @@ def browser() -> Iterator[int]:
 
 def _port(told: Path, process: subprocess.Popen[bytes]) -> int:
     """Chromium chooses a free port and writes it down."""
-    deadline_s = time.monotonic() + PATIENCE_S
+    deadline_s = time.monotonic() + TIMEOUT_S
     while not (told.exists() and told.read_text().count("\n")):
         assert process.poll() is None, f"chromium ended with {process.returncode}"
         assert time.monotonic() < deadline_s, "chromium did not get ready"

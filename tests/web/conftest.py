@@ -9,7 +9,7 @@ import pytest
 
 from coord.config.access import Access, Role, token_digest
 from coord.server.rpc.auth import Doorkeeper
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http
 from coord.web.sessions import Signing
@@ -46,7 +46,7 @@ async def _serving(
     pages need a token."""
     node, api = FakeNode(), FakeApi()
     doors = Doorkeeper(SystemClock(), (), STAFF, insecure=insecure)
-    signing = Signing(doors, api, SystemClock(), SimChance("pages"), host="n1.internal")
+    signing = Signing(doors, api, SystemClock(), SimRandomSource("pages"), host="n1.internal")
     if closed:
         options |= {"knows": doors.look, "admit": doors.admit}
     server = await start_http(node, address="127.0.0.1:0", call=api, signing=signing, **options)

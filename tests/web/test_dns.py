@@ -28,7 +28,7 @@ from tests.web.fake_node import FakeNode
 from tests.web.raw_client import connect, read_to_end
 
 LOCAL = "127.0.0.1"
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 class Port:
@@ -39,7 +39,7 @@ class Port:
     async def ask(self, name: str, kind: str = "A", **options: Any) -> dns.message.Message:
         """Over UDP, again and again as resolvers do: a busy node may drop a question."""
         query = dns.message.make_query(f"{name}.coord.internal", kind, **options)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 try:
                     return await dns.asyncquery.udp(
@@ -139,7 +139,7 @@ async def test_large_letters_mean_the_same_but_never_another_group() -> None:
 async def test_other_names_are_refused_not_looked_up() -> None:
     async with answering() as port:
         query = dns.message.make_query("example.com", "A")
-        answer = await dns.asyncquery.tcp(query, LOCAL, PATIENCE_S, port.server.tcp_port)
+        answer = await dns.asyncquery.tcp(query, LOCAL, TIMEOUT_S, port.server.tcp_port)
         assert answer.rcode() == dns.rcode.REFUSED
 
 
@@ -149,7 +149,7 @@ async def test_what_is_too_long_for_a_datagram_is_told_over_tcp() -> None:
         answer = await port.ask("_standby._tcp.search", "SRV")
         assert answer.flags & dns.flags.TC
         query = dns.message.make_query("_standby._tcp.search.coord.internal", "SRV")
-        answer = await dns.asyncquery.tcp(query, LOCAL, PATIENCE_S, port.server.tcp_port)
+        answer = await dns.asyncquery.tcp(query, LOCAL, TIMEOUT_S, port.server.tcp_port)
         assert len(answer.answer[0]) == 64, "more than anybody tries"
 
 
@@ -159,7 +159,7 @@ async def test_nonsense_over_tcp_ends_the_connection_and_only_that() -> None:
         for nonsense in (b"\xff\xff", b"\x00\x0c" + bytes(12)):
             reader, writer = await asyncio.open_connection(LOCAL, port.server.tcp_port)
             writer.write(nonsense)
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 assert await reader.read() == b""
             writer.close()
         assert await port.told("payments")
@@ -191,7 +191,7 @@ def test_no_packet_and_no_members_address_breaks_it(noise: bytes, cut: int, host
 async def test_idle_connections_do_not_lock_out_a_resolver():
     async with answering() as port, connect(port.server.tcp_port, dns_port.DNS_MAX + 8):
         query = dns.message.from_wire(QUERY)
-        answer = await dns.asyncquery.tcp(query, LOCAL, PATIENCE_S, port.server.tcp_port)
+        answer = await dns.asyncquery.tcp(query, LOCAL, TIMEOUT_S, port.server.tcp_port)
         assert answer.rcode() == dns.rcode.NXDOMAIN
 
 
@@ -215,7 +215,7 @@ async def test_datagrams_wait_while_the_share_is_used_up(monkeypatch):
         return packet
 
     monkeypatch.setattr(Names, "answer", answer_slowly)
-    async with answering() as port, asyncio.timeout(PATIENCE_S):
+    async with answering() as port, asyncio.timeout(TIMEOUT_S):
         with socket.socket(type=socket.SOCK_DGRAM) as client:
             client.setblocking(False)
             for _ in range(6):

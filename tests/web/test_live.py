@@ -15,7 +15,7 @@ from coord.errors import Unavailable
 from coord.web import events as live
 from coord.wire.api import length
 
-PATIENCE_S = 20
+TIMEOUT_S = 20
 
 
 class Stream:
@@ -23,7 +23,7 @@ class Stream:
         self._content = content
 
     async def next(self) -> dict[str, Any]:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 line = (await self._content.readline()).decode()
                 assert line, "the stream ended"
@@ -107,7 +107,7 @@ async def test_viewers_are_bounded(serving: Any, monkeypatch: pytest.MonkeyPatch
 async def test_a_closing_node_lets_its_viewers_go(serving: Any) -> None:
     async with serving() as port, watching(port) as stream:
         await stream.next()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await port.server.close()
             with pytest.raises(AssertionError, match="the stream ended"):
                 await stream.until("node", "no such node")

@@ -14,7 +14,7 @@ from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import PermissionDenied, Unauthenticated
 from coord.server.rpc.auth import Doorkeeper
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import start_http
 from coord.web.sessions import Signing
@@ -136,7 +136,7 @@ async def test_a_browser_that_shows_its_certificate_types_nothing(tmp_path: Path
     files = [ca, *paths[:2]]
     own = Identity(*files, *(path.read_bytes() for path in files))
     doors = Doorkeeper(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
-    signing = Signing(doors, FakeApi(), SystemClock(), SimChance("pages"), host="")
+    signing = Signing(doors, FakeApi(), SystemClock(), SimRandomSource("pages"), host="")
     server = await start_http(
         FakeNode(),
         address="127.0.0.1:0",

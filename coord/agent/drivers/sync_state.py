@@ -27,11 +27,11 @@ from coord.errors import (
     settles_request,
 )
 from coord.ports import Clock
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 ASK_S = 2.0
 """How long one node may think."""
-PATIENCE_MS = 5_000
+TIMEOUT_MS = 5_000
 SEQUENCE_GAP = 1 << 20
 """A new agent skips so many numbers, to outrank its predecessor's writes in flight."""
 
@@ -61,14 +61,14 @@ class SyncState:
         self._sequence = 0
         self._group = identity.group
         self._clock = clock
-        self._chance = SystemChance()
+        self._rng = SystemRandomSource()
         self._tried: tuple[object, str] = (None, "")
         """What was said last without an answer, and its request id."""
         credentials = {"tls": identity.tls, "token": identity.token or None}
         self._nodes = Nodes(
             identity.endpoints,
             clock=clock,
-            chance=self._chance,
+            rng=self._rng,
             options=OPTIONS,
             **credentials,  # type: ignore[arg-type]
         )
@@ -86,7 +86,7 @@ class SyncState:
         said = (slot, term, data, heirs)
         repeated = self._tried[0] == said
         if not repeated:
-            self._tried = (said, self._chance.token(12).hex())
+            self._tried = (said, self._rng.token(12).hex())
         request = member_pb2.HeirsRequest(
             group=self._group,
             slot_term=member_pb2.SlotTerm(slot=slot, term=term),
@@ -114,7 +114,7 @@ class SyncState:
             slot_term=member_pb2.SlotTerm(slot=slot, term=record.term),
             data=data,
             heirs=record.promotable,
-            request_id=self._chance.token(12).hex(),
+            request_id=self._rng.token(12).hex(),
             replaces_data=replaces,
             lineage=member_pb2.Lineage(
                 sequence=self._sequence,
@@ -158,7 +158,7 @@ class SyncState:
         if changing:
             request.session_id = self._session() or b""
         nodes, trouble = self._nodes, "none was tried"
-        ends_ms = self._clock.member_ms() + PATIENCE_MS
+        ends_ms = self._clock.member_ms() + TIMEOUT_MS
         while (now := self._clock.member_ms()) < ends_ms:
             endpoint, wait_ms = nodes.endpoints.pick(now)
             await asyncio.sleep(wait_ms / 1000)

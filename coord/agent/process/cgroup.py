@@ -13,7 +13,7 @@ from pathlib import Path
 
 NOTE = "cgroup"
 """In the agent's folder: where the program's group is."""
-PATIENCE_MS = 2000
+TIMEOUT_MS = 2000
 """For processes that were killed and have much memory to give back."""
 LOOK_AGAIN_MS = 10
 
@@ -82,10 +82,10 @@ def left_empty(state: Path) -> bool:
     return folder.name == name_for(state) and emptied(folder)
 
 
-def emptied(folder: Path, patience_ms: int = PATIENCE_MS) -> bool:
+def emptied(folder: Path, timeout_ms: int = TIMEOUT_MS) -> bool:
     """Kills what is in a group. True: nothing is left. One that is gone was empty."""
     _kill(folder)
-    for _ in range(0, patience_ms, LOOK_AGAIN_MS):
+    for _ in range(0, timeout_ms, LOOK_AGAIN_MS):
         try:
             if "populated 0" in (folder / "cgroup.events").read_text():
                 return True

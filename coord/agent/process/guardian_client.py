@@ -29,7 +29,7 @@ READ_S = 0.005
 LINE_MAX = 1 << 16
 
 
-async def take(folder: Path, patience_ms: int, owner: int) -> int:
+async def take(folder: Path, timeout_ms: int, owner: int) -> int:
     """Makes the folder this agent's alone; returns the lock, a file to be kept open. `owner`: the
     process that lives as long as agents go on here.
 
@@ -47,7 +47,7 @@ async def take(folder: Path, patience_ms: int, owner: int) -> int:
             f"for this user, or name another one: [agent] state = ...",
             directory=folder,
         ) from None
-    for _ in range(int(patience_ms / 1000 / POLL_S) + 1):
+    for _ in range(int(timeout_ms / 1000 / POLL_S) + 1):
         with suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             with suppress(OSError):  # Only for the message below; the disk may be full.
@@ -66,7 +66,7 @@ async def take(folder: Path, patience_ms: int, owner: int) -> int:
         await asyncio.sleep(POLL_S)
     os.close(lock)
     raise StorageError(
-        f"the program of the last agent in {folder} has not ended within {patience_ms} ms; nothing "
+        f"the program of the last agent in {folder} has not ended within {timeout_ms} ms; nothing "
         f"is started beside it",
         directory=folder,
     )
@@ -191,9 +191,9 @@ class Processes:
             self._hold("fuse", **deadline.to_message())
             self._watch(deadline)
 
-    def set_will(self, argv: Sequence[str], env: Mapping[str, str], patience_ms: int) -> None:
+    def set_will(self, argv: Sequence[str], env: Mapping[str, str], timeout_ms: int) -> None:
         """What takes authority away where the agent no longer can; no words: nothing."""
-        will = {"argv": list(argv), "env": dict(env), "patience_ms": patience_ms}
+        will = {"argv": list(argv), "env": dict(env), "patience_ms": timeout_ms}
         self._hold("will", will=will if argv else None)
 
     def bequeath(self, bequest: dict[str, Any] | None) -> None:

@@ -56,7 +56,7 @@ class Watchdog:
         if self._file is not None and left_ms >= self._timeout_ms:
             os.write(self._file, b"\0")
 
-    def patience_ms(self) -> list[int]:
+    def timeout_ms(self) -> list[int]:
         """Until the next write is due."""
         return [] if self._file is None else [self._interval_ms]
 

@@ -17,7 +17,7 @@ from coord.agent.process.procfs import open_process
 from coord.agent.witness import registry as wards
 from coord.agent.witness.registry import Ward
 from coord.errors import Conflict, NotFound, TooMuch, Unavailable
-from coord.ports import Chance
+from coord.ports import RandomSource
 
 log = logging.getLogger("coord.agent.witness")
 
@@ -26,10 +26,10 @@ WARDS_MAX = 4096
 
 
 class Witness:
-    def __init__(self, folder: Path, chance: Chance, ended: Callable[[Ward], object]) -> None:
+    def __init__(self, folder: Path, rng: RandomSource, ended: Callable[[Ward], object]) -> None:
         """`ended`: every process that held a member's authority is gone."""
         self._folder = folder
-        self._chance = chance
+        self._rng = rng
         self._ended = ended
         self._wards: dict[str, Ward] = {}
         self._watched: dict[tuple[int, int], int] = {}
@@ -64,7 +64,7 @@ class Witness:
                 ward.holders.items()
             ):
                 return known
-        secret = self._chance.token(32).hex()
+        secret = self._rng.token(32).hex()
         return self._add(Ward(group=group, member=member, secret=secret, holders=dict(holders)))
 
     def guard(self, group: str, member: str, holders: Mapping[int, int], secret: str = "") -> Ward:
@@ -78,7 +78,7 @@ class Witness:
         ward = Ward(
             group=group,
             member=member,
-            secret=secret or self._chance.token(32).hex(),
+            secret=secret or self._rng.token(32).hex(),
             holders=dict(holders),
             guarded=True,
         )

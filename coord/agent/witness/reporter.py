@@ -14,7 +14,7 @@ log = logging.getLogger("coord.agent.reports")
 
 CALL_S = 5.0
 RETRY_S = 0.2
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 """Twice the longest lease: then the session has ended without us."""
 AGAIN_S = 1.0
 """The member may have been asking for a session when it died: a second word ends that one."""
@@ -53,7 +53,7 @@ class Reporter:
 
     async def _see_through(self, ward: Ward) -> None:
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 ended = await self._until_heard(ward)
                 log.info(
                     "%s/%s has ended, its session %s",

@@ -9,7 +9,7 @@ from coord.api.v1 import admin_pb2
 from coord.cli.options import Settings, Verb
 from coord.errors import CoordError
 
-PATIENCE_MS = 1_000
+TIMEOUT_MS = 1_000
 """Somebody holds the Tab key: after a second it is better to offer nothing."""
 
 Names = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
@@ -39,7 +39,7 @@ def _names(pick: Callable[[admin_pb2.GetStatusResponse, str], Iterable[str]]) ->
         from coord.cli.rpc.endpoints import cluster_of
 
         try:
-            cluster = cluster_of(ctx.ensure_object(Settings), timeout_ms=PATIENCE_MS)
+            cluster = cluster_of(ctx.ensure_object(Settings), timeout_ms=TIMEOUT_MS)
             try:
                 told = cluster.ask(admin_pb2.GetStatusRequest(), admin_pb2.GetStatusResponse)
             finally:

@@ -14,7 +14,7 @@ from coord.cli.rpc.client import Cluster
 from coord.cli.rpc.endpoints import connect
 from coord.errors import after_change
 
-PATIENCE_MS = 600_000
+TIMEOUT_MS = 600_000
 """Groups leave one after the other: a thousand of them in some minutes."""
 LOOK_EVERY_S = 0.3
 STUCK_LOOKS = 10
@@ -63,7 +63,7 @@ def _follow(
     question.CopyFrom(request)
     question.request_id, question.dry_run = "", True
     stuck = 0
-    for _ in range(int((settings.timeout or PATIENCE_MS) / 1000 / LOOK_EVERY_S)):
+    for _ in range(int((settings.timeout or TIMEOUT_MS) / 1000 / LOOK_EVERY_S)):
         answer = cluster.ask(question, admin_pb2.DrainResponse)
         still = {(one.group, one.member): one for one in answer.leaving}
         for group, member in here.keys() - still.keys():

@@ -17,7 +17,7 @@ from coord.fencing.files import FileGuard
 from coord.fencing.postgres import PostgresGuard
 from coord.fencing.redis import RedisGuard
 from coord.fencing.sqlite import SQLiteGuard
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 Write = Callable[[int], Any]
 """Writes its term, under that term. Raises StaleTerm."""
@@ -49,7 +49,7 @@ def test(settings: Settings, target: str) -> None:
       coordctl fence test redis://cache.example:6379/0
       coordctl fence test file:/srv/share/folder
     """
-    resource = f"coord-fence-test/{SystemChance().token(6).hex()}"
+    resource = f"coord-fence-test/{SystemRandomSource().token(6).hex()}"
     with opened(target, resource) as (write, read):
         steps = [*prove(write, read)]
     passed = all(well for _, well in steps)

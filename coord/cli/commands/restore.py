@@ -19,7 +19,7 @@ from coord.core.fsm.restore import epoch_at, restored
 from coord.core.ids import LogIndex
 from coord.core.state import State
 from coord.errors import ConfigError, StorageError
-from coord.system import SystemChance, SystemClock, SystemDisk
+from coord.system import SystemClock, SystemDisk, SystemRandomSource
 from coord.wire.states import encode_state
 
 
@@ -114,7 +114,7 @@ def write(config: Config, node: str, index: LogIndex, stored: bytes) -> None:
     try:
         seed(
             disk,
-            SystemChance(),
+            SystemRandomSource(),
             cluster_id=config.cluster.id,
             node=config.node(node).name,
             index=index,

@@ -5,7 +5,7 @@ import click
 from coord.cli.options import Settings, Verb
 from coord.config.access import TOKEN_BYTES, Role, token_digest
 from coord.core.ids import NAME, NAME_RULE
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 ROLES = [role.name.lower() for role in Role]
 
@@ -29,7 +29,7 @@ def token(settings: Settings, name: str, role: str, groups: tuple[str, ...]) -> 
         raise click.BadParameter(f"{name!r} is no name: {NAME_RULE}")
     if groups and role != "member":
         raise click.UsageError("--group is for --role member.")
-    made = SystemChance().token(TOKEN_BYTES).hex()
+    made = SystemRandomSource().token(TOKEN_BYTES).hex()
     digest = f"sha256:{token_digest(made)}"
     if settings.as_json:
         told = {"name": name, "role": role, "groups": [*groups]}

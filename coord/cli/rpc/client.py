@@ -137,12 +137,12 @@ class Cluster:
         self,
         wish: Wish,
         answer: type[Answer],
-        patience_s: float,
+        timeout_s: float,
         waiting: str,
         enough: Callable[[Answer], bool],
     ) -> Answer:
         loop = asyncio.get_running_loop()
-        ends = loop.time() + patience_s
+        ends = loop.time() + timeout_s
         try:
             async with ticking(waiting):
                 while True:

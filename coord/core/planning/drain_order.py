@@ -7,7 +7,7 @@ group begins when the last one's new owner has taken over.
 from coord.core.ids import GroupName, LogIndex, MonoMs
 from coord.core.planning.view import View
 
-PATIENCE_MS = 3_000
+TIMEOUT_MS = 3_000
 """A new owner that has not said by then that it took over may be one that never says so."""
 AGAIN_MS = 1_000
 """Whoever waits looks again after this long, should nobody call it."""
@@ -43,7 +43,7 @@ class Turns:
         last = view.state.history.get(group.name, ())[-1:]
         if last and last[0].index > self._since_index and last[0].acknowledged_ms:
             return True
-        return now_ms >= self._since_ms + PATIENCE_MS
+        return now_ms >= self._since_ms + TIMEOUT_MS
 
     def next_after(self, name: GroupName) -> GroupName | None:
         """Whose turn it is when this group's new owner has taken over."""

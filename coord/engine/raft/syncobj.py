@@ -25,7 +25,7 @@ from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant
-from coord.ports import Chance, Clock, Disk
+from coord.ports import Clock, Disk, RandomSource
 
 BATCH_BYTES = 2 << 20
 """Entries in one append, but for the last one: far above the largest command, so that the library
@@ -94,8 +94,8 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
     method, and what is read here with two underscores is the library's own attribute.
     """
 
-    def __init__(self, replicator: Replicator, settings: EngineSettings, chance: Chance) -> None:
-        self._chance = chance
+    def __init__(self, replicator: Replicator, settings: EngineSettings, rng: RandomSource) -> None:
+        self._rng = rng
         self._replicator = replicator
         self.peers: dict[NodeName, _Peer] = {}
         self.committed: list[Entry] = []
@@ -284,7 +284,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
 
     def __generateRaftTimeout(self) -> float:  # noqa: N802
         shortest, longest = self.conf.raftMinTimeout, self.conf.raftMaxTimeout
-        drawn_s = float(shortest + (longest - shortest) * self._chance.fraction())
+        drawn_s = float(shortest + (longest - shortest) * self._rng.fraction())
         return drawn_s + self._replicator.backoff.extra_s
 
     def __setState(self, state: int) -> None:  # noqa: N802
@@ -381,7 +381,7 @@ class SyncObjEngine(Stepper):
         name: NodeName,
         peers: Sequence[NodeName],
         clock: Clock,
-        chance: Chance,
+        rng: RandomSource,
         disk: Disk,
         settings: EngineSettings,
         joins: bool = False,
@@ -390,7 +390,7 @@ class SyncObjEngine(Stepper):
         others. `joins`: this node came later, and the log will tell it everything."""
         tested.check(library.__file__, SyncObj, library.SyncObj)
         super().__init__(name, [] if joins else [name, *peers], clock, disk, settings)
-        self._chance = chance
+        self._rng = rng
 
     def _found(self, replicator: Replicator) -> SyncObj:
-        return SyncObj(replicator, self._settings, self._chance)
+        return SyncObj(replicator, self._settings, self._rng)

@@ -18,7 +18,7 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import PREFIX
 from coord.engine.storage.snapshot import NAME as SNAPSHOT
 from coord.errors import StorageError
-from coord.ports import Chance, Disk
+from coord.ports import Disk, RandomSource
 
 NAME = "identity"
 NEW = "identity.new"
@@ -36,7 +36,7 @@ class Identity:
 
 
 def open_identity(
-    disk: Disk, chance: Chance, *, cluster_id: str, node: NodeName, create: bool = False
+    disk: Disk, rng: RandomSource, *, cluster_id: str, node: NodeName, create: bool = False
 ) -> Identity:
     """Locks the directory and tells whose it is. With `create`, an empty one becomes this node's.
 
@@ -49,7 +49,7 @@ def open_identity(
         if NAME in names:
             identity = _decode(disk.read(NAME))
         elif create:
-            identity = Identity(cluster_id, node, chance.token(16))
+            identity = Identity(cluster_id, node, rng.token(16))
             _found(disk, identity)
             names = disk.names()
         else:

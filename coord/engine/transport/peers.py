@@ -23,7 +23,7 @@ from coord.engine.transport.connection import Link
 from coord.errors import ConfigError
 from coord.limits.listener import Connection, Listener
 from coord.limits.logs import RateLimitedLog
-from coord.ports import Chance
+from coord.ports import RandomSource
 from coord.store.v1 import peer_pb2
 
 log = logging.getLogger("coord.peers")
@@ -65,7 +65,7 @@ class PeerLinks:
         addresses: Mapping[NodeName, str],
         listen: str,
         hello: peer_pb2.Hello,
-        chance: Chance,
+        rng: RandomSource,
         on_message: Hearing,
         on_connected: Meeting,
         on_disconnected: Meeting,
@@ -82,7 +82,7 @@ class PeerLinks:
         """Where this node really listens, once started: port 0 lets the system choose."""
         self._addresses = addresses
         self._hello = hello
-        self._chance = chance
+        self._rng = rng
         self._on_message = on_message
         self._on_connected = on_connected
         self._on_disconnected = on_disconnected
@@ -182,7 +182,7 @@ class PeerLinks:
         while True:
             await absent.wait()
             wait_s = RETRY_MIN_S if await self._reach(peer) else min(2 * wait_s, RETRY_MAX_S)
-            await asyncio.sleep(wait_s * (1 - self._chance.fraction() / 2))
+            await asyncio.sleep(wait_s * (1 - self._rng.fraction() / 2))
 
     async def _reach(self, peer: NodeName) -> bool:
         link = Link(self, dialed=peer)

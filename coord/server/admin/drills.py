@@ -21,7 +21,7 @@ from coord.errors import (
     after_change,
 )
 from coord.node.port import Coordinator
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 from coord.wire.api import length, moment
 
 KINDS: Final = ("switchover", "crash", "freeze")
@@ -83,10 +83,10 @@ def check_kind(kind: str) -> None:
 class Drills:
     """Runs them, on the leader."""
 
-    def __init__(self, coordinator: Coordinator, clock: Clock, chance: Chance) -> None:
+    def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
         self._coordinator = coordinator
         self._clock = clock
-        self._chance = chance
+        self._rng = rng
         self._running: dict[str, asyncio.Task[admin_pb2.Drill]] = {}
 
     def check(self, group: Group, kind: str) -> Session:
@@ -178,13 +178,13 @@ class Drills:
             objective=length(group.spec.objective_ms),
             actor=actor,
         )
-        patience_ms = 2 * primary.ttl_ms + group.spec.hold_ms + SLACK_MS
+        timeout_ms = 2 * primary.ttl_ms + group.spec.hold_ms + SLACK_MS
         watch = Succession(self._coordinator, group.name, primary)
         try:
             await self._strike(group, primary, kind, actor, request_id)
-            transition = await watch.over(patience_ms)
+            transition = await watch.over(timeout_ms)
         except TimeoutError:
-            drill.detail = f"no successor of {primary.member} within {patience_ms} ms"
+            drill.detail = f"no successor of {primary.member} within {timeout_ms} ms"
         except CoordError as error:
             drill.detail = error.message
         else:
@@ -213,7 +213,7 @@ class Drills:
             detail="the node that held it went away meanwhile: nobody saw how it ended",
             actor=actor,
         )
-        await self._note(drill, f"note/{self._chance.token(12).hex()}")
+        await self._note(drill, f"note/{self._rng.token(12).hex()}")
         return outcome_noted(drill)
 
     async def _note(self, drill: admin_pb2.Drill, request_id: str) -> None:
@@ -321,11 +321,11 @@ class Succession:
                 case _:
                     pass
 
-    async def over(self, patience_ms: int) -> Transition:
+    async def over(self, timeout_ms: int) -> Transition:
         """Raises TimeoutError if nobody was granted the slot; a grant without the new owner's word
         comes back without `acknowledged_ms`."""
         try:
-            async with asyncio.timeout(patience_ms / 1000):
+            async with asyncio.timeout(timeout_ms / 1000):
                 return await self._over
         except TimeoutError:
             if self._granted is None:

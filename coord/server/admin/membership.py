@@ -123,10 +123,10 @@ class Membership:
             if why := objection(self._coordinator.roster, roster):
                 raise Conflict(why)
             command = SetNodes(roster=roster, action=what, target=name, **stamp)
-            limited = replace(call, patience_ms=timeout_ms)
+            limited = replace(call, timeout_ms=timeout_ms)
             await self._wishes.do(command, limited, dry_run=request.dry_run)
 
-        await _retry(f"{what} {name}", attempt, call.patience_ms)
+        await _retry(f"{what} {name}", attempt, call.timeout_ms)
 
     def _known(self) -> Roster:
         """The present list, with what nodes have said about themselves. Raises Conflict."""
@@ -171,7 +171,7 @@ class Membership:
             except TimeoutError:
                 raise OutcomeUnknown("the new leader did not answer in time") from None
 
-        return await _retry(f"node remove {coordinator.name}", attempt, call.patience_ms)
+        return await _retry(f"node remove {coordinator.name}", attempt, call.timeout_ms)
 
     # ---- what the leader does by itself ----
 

@@ -251,7 +251,7 @@ class Operations:
             reason=request.reason,
             actor=call.actor,
             request_id=stamp["request_id"],
-            timeout_ms=call.patience_ms,
+            timeout_ms=call.timeout_ms,
             dry_run=request.dry_run,
         )
         response = admin_pb2.SwitchoverResponse(header=self._headers.now())
@@ -278,7 +278,7 @@ class Operations:
             reason=request.reason,
             actor=call.actor,
             request_id=stamp["request_id"],
-            timeout_ms=call.patience_ms,
+            timeout_ms=call.timeout_ms,
             dry_run=request.dry_run,
         )
         response = admin_pb2.FailoverResponse(header=self._headers.now(), losses=losses)

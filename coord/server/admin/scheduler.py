@@ -15,7 +15,7 @@ from coord.core.ids import LogIndex, WallMs
 from coord.core.schedule import LATE_MS, Act, Appointment, due_at_ms, next_due_ms
 from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 from coord.server.admin.drills import Drills, outcome_noted
 
 log = logging.getLogger("coord.server.keeper")
@@ -31,12 +31,12 @@ TELL_TRIES: Final = 20
 
 class Keeper:
     def __init__(
-        self, coordinator: Coordinator, drills: Drills, clock: Clock, chance: Chance
+        self, coordinator: Coordinator, drills: Drills, clock: Clock, rng: RandomSource
     ) -> None:
         self._coordinator = coordinator
         self._drills = drills
         self._clock = clock
-        self._chance = chance
+        self._rng = rng
         self._keeping: dict[str, asyncio.Task[None]] = {}
         self._drilling = False
         self.waiting: dict[str, str] = {}
@@ -156,7 +156,7 @@ class Keeper:
         self.waiting.pop(one.id, None)
         command = KeepAppointment(
             # Never the same twice: each leader must get an answer of its own.
-            request_id=f"begin/{self._chance.token(12).hex()}",
+            request_id=f"begin/{self._rng.token(12).hex()}",
             id=one.id,
             due_ms=one.due_ms,
             at_ms=WallMs(self._clock.wall_ms()),
@@ -170,7 +170,7 @@ class Keeper:
     async def _tell(self, one: Appointment, outcome: str) -> None:
         now_ms = WallMs(self._clock.wall_ms())
         command = KeepAppointment(
-            request_id=f"end/{self._chance.token(12).hex()}",
+            request_id=f"end/{self._rng.token(12).hex()}",
             id=one.id,
             due_ms=one.due_ms,
             outcome=outcome,

@@ -12,7 +12,7 @@ from coord.core.ids import LogIndex, WallMs
 from coord.core.state import State
 from coord.errors import named
 from coord.node.port import Coordinator
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 from coord.server.rpc.dispatch import Call
 from coord.wire.api import check_text
 
@@ -24,15 +24,15 @@ class Asked(Protocol):
 
 
 class Wishes:
-    def __init__(self, coordinator: Coordinator, clock: Clock, chance: Chance) -> None:
+    def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
         self._coordinator = coordinator
         self._clock = clock
-        self._chance = chance
+        self._rng = rng
 
     def stamp(self, what: str, request: Asked, call: Call) -> dict[str, Any]:
         """What every command carries. The request id is made up where the caller gave none."""
         check_text("request_id", request.request_id)
-        request_id = f"{what}/{request.request_id or self._chance.token(12).hex()}"
+        request_id = f"{what}/{request.request_id or self._rng.token(12).hex()}"
         call.request_ids.append(request_id)
         return {
             "request_id": request_id,
@@ -44,7 +44,7 @@ class Wishes:
         """The state in which the command has been applied. Raises what it was answered with."""
         state = self._coordinator.state
         if not dry_run:
-            await self._coordinator.submit(command, timeout_ms=call.patience_ms)
+            await self._coordinator.submit(command, timeout_ms=call.timeout_ms)
             return self._coordinator.state
         supposed = state.copy()
         supposed.requests.clear()  # A dry run of a wish that was granted before is asked anew.

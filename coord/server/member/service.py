@@ -25,7 +25,7 @@ from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 from coord.server.member.decode import report_of, taken_of
 from coord.server.member.outbox import WAITING_MAX, Outbox, overflow
 from coord.server.member.registry import SESSIONS_MAX, Lines
@@ -37,7 +37,7 @@ from coord.server.member.unary import Desk
 from coord.server.monitoring.ack_latency import Acks
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.headers import Headers
-from coord.server.rpc.interceptor import Context, parse, patience_ms
+from coord.server.rpc.interceptor import Context, handler_timeout_ms, parse
 from coord.server.rpc.validation import validate_request
 
 log = RateLimitedLog(logging.getLogger("coord.server.members"))
@@ -66,7 +66,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         headers: Headers,
         *,
         clock: Clock,
-        chance: Chance,
+        rng: RandomSource,
         admission: Admission,
         renewals: Renewals,
         heartbeat_ms: int = 0,
@@ -83,7 +83,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._roles = Roles(coordinator)
         self._turns = Turns()
         self._lines = Lines(coordinator)
-        self._sessions = Sessions(coordinator, clock, chance)
+        self._sessions = Sessions(coordinator, clock, rng)
         self._desk = Desk(
             coordinator,
             headers,
@@ -104,9 +104,9 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         for outbox in self._streams:
             outbox.redirected(endpoints)
 
-    async def told(self, patience_ms: int) -> None:
+    async def told(self, timeout_ms: int) -> None:
         """Returns when every connection has been written what waited for it, or time is up."""
-        for _ in range(0, patience_ms, 10):
+        for _ in range(0, timeout_ms, 10):
             if not any(outbox.waiting for outbox in self._streams):
                 return
             await asyncio.sleep(0.01)
@@ -114,7 +114,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     async def Heartbeat(
         self, request: member_pb2.HeartbeatRequest, context: Context
     ) -> member_pb2.HeartbeatResponse:
-        return await self._desk.serve(request, patience_ms(context, OPEN_PATIENCE_MS))
+        return await self._desk.serve(request, handler_timeout_ms(context, OPEN_PATIENCE_MS))
 
     async def Witness(
         self, request: member_pb2.WitnessRequest, context: Context

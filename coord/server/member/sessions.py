@@ -28,7 +28,7 @@ from coord.errors import (
     rejected_at,
 )
 from coord.node.port import Coordinator
-from coord.ports import Chance, Clock
+from coord.ports import Clock, RandomSource
 from coord.server.member.ownership import check_owner, owned_session, required_identity
 from coord.server.rpc.auth import calling
 from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from
@@ -46,10 +46,10 @@ ignored; a longer list must fit the group."""
 class Sessions:
     """Turns members' messages into commands and sees them through."""
 
-    def __init__(self, coordinator: Coordinator, clock: Clock, chance: Chance) -> None:
+    def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
         self._coordinator = coordinator
         self._clock = clock
-        self._chance = chance
+        self._rng = rng
 
     def _now_ms(self) -> WallMs:
         return WallMs(self._clock.wall_ms())
@@ -62,11 +62,11 @@ class Sessions:
         """
         calling().may_join(wish.group)
         opening = replace(
-            opening_from(wish, SessionId(self._chance.token(SESSION_ID_BYTES))),
+            opening_from(wish, SessionId(self._rng.token(SESSION_ID_BYTES))),
             identity=calling().identity,
         )
         # The request id is the member's own: another member's equal one must not get its session.
-        wish_id = wish.request_id or self._chance.token(16).hex()
+        wish_id = wish.request_id or self._rng.token(16).hex()
         command = Open(
             request_id=f"open/{opening.group}/{opening.member}/{wish_id}",
             opening=opening,
@@ -181,7 +181,7 @@ class Sessions:
                 settled=tuple(told.lineage.settled),
             )
             command = SetHeirs(
-                request_id=f"heirs/{name}/{told.request_id or self._chance.token(12).hex()}",
+                request_id=f"heirs/{name}/{told.request_id or self._rng.token(12).hex()}",
                 group=name,
                 slot=SlotIndex(told.slot_term.slot),
                 term=Term(told.slot_term.term),
@@ -237,7 +237,7 @@ class Sessions:
 
     async def _submit(self, transfer: Transfer) -> None:
         named = replace(
-            transfer, request_id=f"member/{self._chance.token(12).hex()}", at_ms=self._now_ms()
+            transfer, request_id=f"member/{self._rng.token(12).hex()}", at_ms=self._now_ms()
         )
         await self._coordinator.submit(named, timeout_ms=RELEASE_PATIENCE_MS)
 

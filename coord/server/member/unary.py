@@ -58,7 +58,7 @@ class Desk:
         self._waiters = 0
 
     async def serve(
-        self, request: member_pb2.HeartbeatRequest, patience_ms: int
+        self, request: member_pb2.HeartbeatRequest, timeout_ms: int
     ) -> member_pb2.HeartbeatResponse:
         """Opens, releases, closes and notes a heartbeat, in this order, whatever is asked for."""
         response = member_pb2.HeartbeatResponse()
@@ -69,10 +69,10 @@ class Desk:
             )
         done = ""
         try:
-            async with asyncio.timeout(patience_ms / 1000):
+            async with asyncio.timeout(timeout_ms / 1000):
                 await self._check_owner(request)
                 if request.HasField("open") and not session:
-                    accepted = await self._sessions.open(request.open, patience_ms)
+                    accepted = await self._sessions.open(request.open, timeout_ms)
                     done = "the session was accepted"
                     begun = await self._begun(accepted)
                     response.opened.CopyFrom(outbox.opened(begun, self._heartbeat_ms))
@@ -87,7 +87,7 @@ class Desk:
                     response.ack.CopyFrom(member_pb2.Ack(session_id=session, sequence=sequence))
         except TimeoutError:
             raise OutcomeUnknown(
-                f"no majority confirmed this within {patience_ms} ms; send it again, here or to "
+                f"no majority confirmed this within {timeout_ms} ms; send it again, here or to "
                 f"another node",
                 leader=self._coordinator.header().leader or "",
             ) from None

@@ -27,7 +27,7 @@ SILENT_MS: Final = 1_000
 """Between two looks at one that is silent."""
 AT_ONCE: Final = 32
 """Probes under way; the next ones wait for their turn."""
-PATIENCE_MS: Final = 1_000
+TIMEOUT_MS: Final = 1_000
 
 
 def between_ms(silent_ms: int, lease_ms: int) -> int:
@@ -98,7 +98,7 @@ class Prober:
 
     async def _probe(self, session: Session, how: str) -> None:
         try:
-            well, told = await look_at(session.address, how, PATIENCE_MS)
+            well, told = await look_at(session.address, how, TIMEOUT_MS)
             self._coordinator.note_probe(session.handle, Probe(well, told))
         finally:
             del self._looking[session.handle]

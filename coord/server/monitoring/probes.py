@@ -22,7 +22,7 @@ class _Unwell(Exception):
     """It answered, but not well."""
 
 
-async def look_at(address: str, how: str, patience_ms: int) -> tuple[bool, str]:
+async def look_at(address: str, how: str, timeout_ms: int) -> tuple[bool, str]:
     """(well, what was seen). `how` as in `GroupSpec.probe`. Never raises."""
     kind, _, path = how.partition(":")
     try:
@@ -37,10 +37,10 @@ async def look_at(address: str, how: str, patience_ms: int) -> tuple[bool, str]:
     }
     where = f"{kind} {host if kind == 'ping' else address}{path}"
     try:
-        async with asyncio.timeout(patience_ms / 1000):
+        async with asyncio.timeout(timeout_ms / 1000):
             return True, f"{where} {await looks[kind](host, port)}"
     except TimeoutError:
-        return False, f"{where} does not answer within {patience_ms} ms"
+        return False, f"{where} does not answer within {timeout_ms} ms"
     except ConnectionRefusedError:
         return False, f"{where} refused"
     except socket.gaierror:

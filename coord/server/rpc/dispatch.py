@@ -24,10 +24,10 @@ from coord.server.rpc.interceptor import (
     Context,
     Serve,
     caller,
+    handler_timeout_ms,
     is_change,
     malformed,
     parse,
-    patience_ms,
 )
 from coord.server.rpc.validation import validate_request
 
@@ -52,7 +52,7 @@ WITHOUT_LEADER: Final = frozenset(
     {"GetStatus", "GetGroup", "ListGroups", "ListMembers", "ListAppointments"}
 )
 READS: Final = frozenset(path.rpartition("/")[2] for path in RPCS if RPCS[path] is Right.SEE)
-PATIENCE_MS: Final = 60_000
+TIMEOUT_MS: Final = 60_000
 """For callers without a deadline of their own."""
 LEADER_MS: Final = 2_000
 """A frozen leader is replaced within an election; until then an old answer beats none."""
@@ -63,7 +63,7 @@ class Call:
     """One call of an operator or of a program in their name."""
 
     actor: str = ""
-    patience_ms: int = PATIENCE_MS
+    timeout_ms: int = TIMEOUT_MS
     arrived_s: float | None = None
     """A read may get a reply that was computed since then. None: now."""
     warning: str = ""
@@ -109,7 +109,7 @@ class Calls:
         async def serve(request: Message, context: Context) -> bytes:
             call = Call(
                 actor=caller(context),
-                patience_ms=patience_ms(context, PATIENCE_MS),
+                timeout_ms=handler_timeout_ms(context, TIMEOUT_MS),
                 arrived_s=ARRIVED_S.get(),
             )
             return await self.answer(method, request, call)
@@ -121,7 +121,7 @@ class Calls:
         if method not in ON_LEADER or self._coordinator.leading:
             return await self._answer_here(method, request, call)
         shown_anyway = method in WITHOUT_LEADER
-        wait_ms = min(call.patience_ms // 2, LEADER_MS) if shown_anyway else call.patience_ms
+        wait_ms = min(call.timeout_ms // 2, LEADER_MS) if shown_anyway else call.timeout_ms
         try:
             async with asyncio.timeout(wait_ms / 1000):
                 return await self._shared(self._ask_leader, method, request, call)

@@ -31,7 +31,7 @@ from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
 from coord.limits.scheduler import WAIT_MAX_S, LoopShare
 from coord.node.port import Coordinator
-from coord.ports import Chance
+from coord.ports import RandomSource
 from coord.server.member.renewals import Renewals
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.auth import CALLER, RPCS, Doorkeeper, Right, calling, most_bytes
@@ -75,14 +75,14 @@ class Gate:
     def __init__(
         self,
         coordinator: Coordinator,
-        chance: Chance,
+        rng: RandomSource,
         keeper: Doorkeeper,
         admission: Admission,
         renewals: Renewals,
         around: Around | None = None,
     ) -> None:
         self._coordinator = coordinator
-        self._chance = chance
+        self._rng = rng
         self._keeper = keeper
         self._admission = admission
         self._renewals = renewals
@@ -305,7 +305,7 @@ class Gate:
         return request
 
     def _internal_error(self, method: _Method) -> "_Status":
-        reference = self._chance.token(6).hex()
+        reference = self._rng.token(6).hex()
         details = {"call": method.path, "reference": reference}
         logged = self._log.exception("a call failed unexpectedly", details)
         where = f"under {reference}" if logged else "of a failure a few seconds earlier"
@@ -453,7 +453,7 @@ TOLD_IN_TIME_MS: Final = 200
 """An answer needs its way back: "no majority, nothing was changed" is worth more than silence."""
 
 
-def patience_ms(context: Context, most_ms: int) -> int:
+def handler_timeout_ms(context: Context, most_ms: int) -> int:
     """How long there is to work on an answer that the caller will still hear, at most `most_ms`."""
     left_s = context.time_remaining()
     if left_s is None:

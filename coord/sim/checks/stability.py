@@ -5,26 +5,26 @@ from dataclasses import replace
 from coord.core.planning.ranking import DEGRADED, FAILED, HEALTHY
 from coord.sim.cluster.workload import Workload
 from coord.sim.env.clock import MS
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.context import Trouble
 
 LAG = 1_000_000
 LOOKS = 20
 
 
-def check_stability(sim: Trouble, workload: Workload, chance: SimChance) -> None:
+def check_stability(sim: Trouble, workload: Workload, rng: SimRandomSource) -> None:
     """Runs after the recovery phase. Lag comes first, so that the leader knows of it by the time a
     primary reports a problem."""
     for plan in sim.options.groups:
         head = workload.head(plan) + LAG
         for member in workload.members(plan):
-            if member.claims() or chance.happens(0.3):
+            if member.claims() or rng.happens(0.3):
                 workload.advance(member, head)
     _observe(sim, allow_regrants=True)
     for plan in sim.options.groups:
         if owners := [member for member in workload.members(plan) if member.claims()]:
-            owner = chance.one_of(owners)
-            health = chance.one_of([HEALTHY, DEGRADED, DEGRADED, FAILED])
+            owner = rng.one_of(owners)
+            health = rng.one_of([HEALTHY, DEGRADED, DEGRADED, FAILED])
             owner.report = replace(owner.report, health=health)
     _observe(sim, allow_regrants=False)
 

@@ -122,7 +122,7 @@ class SimAgent(SimMember):
     def _agent_exited(self) -> None:
         self._forget_process()
         if self.alive and not self.left:
-            delay_s = RESTART_MAX_S * self.pace * self.chance.fraction() ** 4
+            delay_s = RESTART_MAX_S * self.pace * self.rng.fraction() ** 4
             self._parent.call_later(delay_s, self._start_process)
 
     def _send_report(self) -> None:
@@ -135,7 +135,7 @@ class SimAgent(SimMember):
 
     async def _main(self) -> None:
         settings = self._settings()
-        witness = resume_witness(self.chance, self.reporter)
+        witness = resume_witness(self.rng, self.reporter)
         self.kernel.witness = current(), witness
         processes = Processes(self.clock, self._connect, self.kernel.kill)
         held = await processes.open()
@@ -155,9 +155,9 @@ class SimAgent(SimMember):
         processes.close()
 
     def _settings(self) -> Settings:
-        chance = self.chance.child("settings")
-        run, on_promote, on_demote = chance.one_of(self.setups)
-        timeout_ms = int(chance.one_of([100, 1000, 5000]) * self.pace)
+        rng = self.rng.child("settings")
+        run, on_promote, on_demote = rng.one_of(self.setups)
+        timeout_ms = int(rng.one_of([100, 1000, 5000]) * self.pace)
         return Settings(
             member=Identity(
                 group=self.group,

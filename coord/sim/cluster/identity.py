@@ -8,7 +8,7 @@ from coord.core.state import State
 from coord.daemon.admission import Admission
 from coord.engine.storage.identity import Identity, open_identity
 from coord.errors import StorageError
-from coord.ports import Chance, Disk
+from coord.ports import Disk, RandomSource
 from coord.store.v1 import peer_pb2
 
 CLUSTER = "sim"
@@ -56,10 +56,10 @@ class Papers:
         """The incarnation that this node knows another one by."""
         return self.admission.incarnation(node) if self._started else b""
 
-    def open(self, disk: Disk, chance: Chance) -> None:
+    def open(self, disk: Disk, rng: RandomSource) -> None:
         """Raises StorageError if the node may not take part with this disk."""
         self.identity = open_identity(
-            disk, chance, cluster_id=self._cluster_id, node=self._name, create=True
+            disk, rng, cluster_id=self._cluster_id, node=self._name, create=True
         )
         # Whoever installs a cluster vouches for its nodes once.
         self.admission = Admission(

@@ -18,7 +18,7 @@ from coord.sim.env.clock import MachineClock, World
 from coord.sim.env.kernel import SimKernel
 from coord.sim.env.loop import Killed, current
 from coord.sim.env.network import Network
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 
 OPEN_RETRY_S = 0.45
 OPEN_TIMEOUT_MS = 30_000
@@ -40,7 +40,7 @@ class SimMember:
         world: World,
         network: Network,
         clock: MachineClock,
-        chance: SimChance,
+        rng: SimRandomSource,
         nodes: Sequence[SimNode],
         watcher: MemberWatcher,
         pace: float,
@@ -53,7 +53,7 @@ class SimMember:
         self.clock = clock
         self.world = world
         self.network = network
-        self.chance = chance
+        self.rng = rng
         self.watcher = watcher
         self.pace = pace
         self.alive = False
@@ -63,10 +63,10 @@ class SimMember:
         """It was asked to leave its group."""
         self.stop_ms = 1.0
         """How long its work takes to stop."""
-        self.keeps_token = chance.happens(0.7)
+        self.keeps_token = rng.happens(0.7)
         """Has a state file with its last session's resume token."""
-        self.priority = chance.weighted([0, 1], [2, 1])
-        self.zone = chance.child("zone").one_of(ZONES)
+        self.priority = rng.weighted([0, 1], [2, 1])
+        self.zone = rng.child("zone").one_of(ZONES)
         self.region = ""
         self.capacity = 0
         self.nofailover = False
@@ -144,7 +144,7 @@ class SimMember:
 
     def _start_witness(self) -> None:
         async def main() -> None:
-            self.kernel.witness = current(), resume_witness(self.chance, self.reporter)
+            self.kernel.witness = current(), resume_witness(self.rng, self.reporter)
 
         self._agent = self.kernel.fork()
         self._agent.spawn(main())
@@ -186,7 +186,7 @@ class SimMember:
             member,
             endpoints=["simulated:1"],
             clock=self.clock,
-            chance=self.chance,
+            rng=self.rng,
             **options,
         )
         made.nodes = lambda: SimNodes(self, self._nodes)
@@ -232,6 +232,6 @@ class SimMember:
         if late_ms > DEMOTE_LATE_MS and now_ms - self._thawed_ms > self.keeper.lease_ms:
             self.watcher.found(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
         stopped: asyncio.Future[None] = self._loop.create_future()
-        delay_s = self.stop_ms / 1000 * self.chance.between(0.5, 1.5)
+        delay_s = self.stop_ms / 1000 * self.rng.between(0.5, 1.5)
         self._loop.call_later(delay_s, lambda: None if stopped.done() else stopped.set_result(None))
         return stopped

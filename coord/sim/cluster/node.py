@@ -21,7 +21,7 @@ from coord.sim.cluster.watched import WatchedReplica, Watcher
 from coord.sim.env.clock import MS, SECOND, MachineClock, World
 from coord.sim.env.disk import MemoryDisk, PowerLoss
 from coord.sim.env.network import Network
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.options import Options
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
@@ -50,7 +50,7 @@ class SimNode:
         world: World,
         network: Network,
         clock: MachineClock,
-        chance: SimChance,
+        rng: SimRandomSource,
         options: Options,
         watcher: Watcher,
     ) -> None:
@@ -69,7 +69,7 @@ class SimNode:
         self.sync_ms = SYNC_MS
         self._world = world
         self._network = network
-        self._chance = chance
+        self._rng = rng
         self._options = options
         self._notice_us = int(NOTICE_US * options.pace)
         self._watcher = watcher
@@ -115,7 +115,7 @@ class SimNode:
             self.disk.close()
             return
         except PowerLoss:
-            self.disk.crash(self._chance)
+            self.disk.crash(self._rng)
             return
         self.alive = True
         self._watcher.started(self)
@@ -123,13 +123,13 @@ class SimNode:
         self.wake()
 
     def _load(self) -> None:
-        options, chance = self._options, self._chance
-        self.papers.open(self.disk, chance.child(f"papers {self.starts}"))
+        options, rng = self._options, self._rng
+        self.papers.open(self.disk, rng.child(f"papers {self.starts}"))
         self.engine = SyncObjEngine(
             name=self.name,
             peers=options.nodes,
             clock=self.clock,
-            chance=chance.child(f"engine {self.starts}"),
+            rng=rng.child(f"engine {self.starts}"),
             disk=self.disk,
             settings=options.engine,
             joins=self.papers.admission.joins,
@@ -156,7 +156,7 @@ class SimNode:
         """The process dies; with `power`, what its disk had not synced is up to chance."""
         self._die()
         if power:
-            self.disk.crash(self._chance)
+            self.disk.crash(self._rng)
         else:
             self.disk.close()
 
@@ -243,7 +243,7 @@ class SimNode:
                 self.engine.sync()
                 self._finish(ready)
 
-            self._later(self.sync_ms * self._chance.between(0.5, 1.5), synced)
+            self._later(self.sync_ms * self._rng.between(0.5, 1.5), synced)
 
     def _later(self, delay_ms: float, call: Callable[[], None]) -> None:
         """What this process does then, if it still lives."""
@@ -313,7 +313,7 @@ class SimNode:
             else:
                 self.replica.saved(image.index)
 
-        self._later(self.sync_ms * self._chance.between(1, 5), write)
+        self._later(self.sync_ms * self._rng.between(1, 5), write)
 
     # ---- links ----
 

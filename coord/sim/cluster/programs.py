@@ -44,12 +44,12 @@ class Programs:
             if self._terms:
                 member.watcher.found(f"{member.key}: the program was started a second time")
             self._terms[process.pid] = {}
-            if member.chance.happens(0.3):
+            if member.rng.happens(0.3):
                 worker = self._fork(guarded, exited).pid
                 self._terms[worker], self.parents[worker] = {}, process.pid
             self._work(terms)
         else:
-            delay_s = HOOK_MAX_S * member.pace * member.chance.fraction() ** 3
+            delay_s = HOOK_MAX_S * member.pace * member.rng.fraction() ** 3
             if name == DEMOTE:
                 delay_s += member.stop_ms / 1000
             process.call_later(delay_s, self._complete_hook, process, terms)
@@ -61,7 +61,7 @@ class Programs:
             return
         if number == signal.SIGKILL:
             self._killed.add(pid)
-            process.call_later(KILL_MAX_S * member.chance.fraction(), process.kill)
+            process.call_later(KILL_MAX_S * member.rng.fraction(), process.kill)
         elif number == signal.SIGTERM and not member.ignores_sigterm:
             process.call_later(member.stop_ms / 1000, process.kill)
 

@@ -19,7 +19,7 @@ from coord.server.member.roles import Roles, release
 from coord.server.member.sessions import _same_process
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.watched import MemberWatcher
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.wire.api import SESSION_ID_BYTES, opening_from
 
 Response = member_pb2.SessionResponse
@@ -29,12 +29,12 @@ class SessionHandler(MemberStream):
     def __init__(
         self,
         node: SimNode,
-        chance: SimChance,
+        rng: SimRandomSource,
         watcher: MemberWatcher,
         send: Callable[[Response], None],
     ) -> None:
         self._node = node
-        self._chance = chance
+        self._rng = rng
         self._watcher = watcher
         self._send = send
         self._roles = Roles(cast(Coordinator, node.replica))  # It reads only `state`.
@@ -71,11 +71,11 @@ class SessionHandler(MemberStream):
         self._node.replica.beat(session, beat.sequence, report_of(beat), taken_of(beat))
 
     def _submit(self, command: Transfer) -> None:
-        request_id = f"member/{self._chance.token(12).hex()}"
+        request_id = f"member/{self._rng.token(12).hex()}"
         self._node.ask(request_id, replace(command, request_id=request_id), lambda _: None)
 
     def _open(self, request: member_pb2.Open) -> None:
-        opening = opening_from(request, SessionId(self._chance.token(SESSION_ID_BYTES)))
+        opening = opening_from(request, SessionId(self._rng.token(SESSION_ID_BYTES)))
         request_id = f"open/{opening.group}/{opening.member}/{request.request_id}"
 
         def answer(result: Outcome | CoordError) -> None:

@@ -27,7 +27,7 @@ class SimNodes(Nodes):
         self._member = member
         self._by_name: dict[str, SimNode] = {node.name: node for node in nodes}
         super().__init__(
-            list(self._by_name), tls=None, token=None, clock=member.clock, chance=member.chance
+            list(self._by_name), tls=None, token=None, clock=member.clock, rng=member.rng
         )
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
@@ -86,7 +86,7 @@ class SimStream(SessionStream):
         self._down = _Pipe(member, node.name, member.host, self._fail)
         self._handler: SessionHandler | None = None
         if node.alive:
-            self._handler = SessionHandler(node, member.chance, member.watcher, self._respond)
+            self._handler = SessionHandler(node, member.rng, member.watcher, self._respond)
             member.network.on_death(node.name, self._reset)
         else:
             self._reset()

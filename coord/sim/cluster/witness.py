@@ -15,12 +15,12 @@ from coord.core.state import Cause
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import SECOND, World
 from coord.sim.env.network import Network
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 
 
-def resume_witness(chance: SimChance, reporter: "SimReporter") -> Witness:
+def resume_witness(rng: SimRandomSource, reporter: "SimReporter") -> Witness:
     """The real witness, in the calling process, with what the state directory holds."""
-    witness = Witness(Path(), chance, lambda ward: reporter.report(ward.secret))
+    witness = Witness(Path(), rng, lambda ward: reporter.report(ward.secret))
     witness.resume()
     return witness
 

@@ -9,7 +9,7 @@ from coord.core.planning.ranking import DEGRADED, HEALTHY
 from coord.core.state import GRANT_RULES_LEVEL
 from coord.sim.cluster.member import SimMember
 from coord.sim.env.clock import SECOND
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.context import Trouble
 from coord.sim.options import GroupPlan
 
@@ -19,8 +19,8 @@ SAMPLES_KEPT = 20
 
 
 class Workload:
-    def __init__(self, sim: Trouble, chance: SimChance) -> None:
-        self._sim, self._chance = sim, chance
+    def __init__(self, sim: Trouble, rng: SimRandomSource) -> None:
+        self._sim, self._rng = sim, rng
         self._checker = sim.checkers.grants
         self._running = False
         self._lagging: set[str] = set()
@@ -33,8 +33,8 @@ class Workload:
         """Call before the members start. The first of each group can own every slot."""
         for plan in self._sim.options.groups:
             for member in self.members(plan)[1:]:
-                member.nofailover = self._chance.happens(0.15)
-                member.capacity = self._chance.one_of([0, 1, 2])
+                member.nofailover = self._rng.happens(0.15)
+                member.capacity = self._rng.one_of([0, 1, 2])
         self._running = True
         self._step()
 
@@ -66,9 +66,9 @@ class Workload:
         for plan in self._sim.options.groups:
             head = self.head(plan)
             for member in self.members(plan):
-                if self._chance.happens(0.05):
+                if self._rng.happens(0.05):
                     self._lagging ^= {member.host}
-                if member.report.health == DEGRADED and self._chance.happens(0.1):
+                if member.report.health == DEGRADED and self._rng.happens(0.1):
                     member.report = replace(member.report, health=HEALTHY)
                 if member.claims() and not member.frozen:
                     self._write(plan, member, head)
@@ -77,10 +77,10 @@ class Workload:
         self._sim.world.after(STEP_S * self._sim.options.pace * SECOND, self._step)
 
     def _write(self, plan: GroupPlan, member: SimMember, head: int) -> None:
-        self.advance(member, head + self._chance.whole(0, 10))
-        if self._chance.happens(0.02):
+        self.advance(member, head + self._rng.whole(0, 10))
+        if self._rng.happens(0.02):
             member.report = replace(member.report, health=DEGRADED)
-        if plan.synchronous and self._chance.happens(0.3):
+        if plan.synchronous and self._rng.happens(0.3):
             self._name_heirs(plan, member)
         if self._checker.feature_level < GRANT_RULES_LEVEL:
             return  # Progress is not replicated yet.
@@ -102,4 +102,4 @@ class Workload:
             data="database",
             heirs=tuple(map(MemberId, dict.fromkeys([primary.name, *in_sync]))),
         )
-        self._chance.one_of(self._sim.nodes).ask(command.request_id, command, lambda _: None)
+        self._rng.one_of(self._sim.nodes).ask(command.request_id, command, lambda _: None)

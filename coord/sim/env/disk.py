@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from coord.errors import StorageError
-from coord.ports import Chance
+from coord.ports import RandomSource
 
 SECTOR_BYTES = 512
 """Disks write whole sectors, in any order: a torn write has holes of this grain."""
@@ -127,14 +127,14 @@ class MemoryDisk:
         it does not."""
         self._operations_left = operations
 
-    def crash(self, chance: Chance) -> None:
-        """Power loss and reboot. What was never synced is as `chance` wants it."""
+    def crash(self, rng: RandomSource) -> None:
+        """Power loss and reboot. What was never synced is as `rng` wants it."""
         names = dict(self._durable_names)
         for change in self._changes:
-            if chance.fraction() < 0.5:
+            if rng.fraction() < 0.5:
                 _apply(change, names)
         for file in dict.fromkeys(names[name] for name in sorted(names)):
-            _tear(file, chance)
+            _tear(file, rng)
         self._names = names
         self._durable_names = dict(names)
         self._changes.clear()
@@ -185,20 +185,20 @@ def _apply(change: _NameChange, names: dict[str, _File]) -> None:
         names[change.new] = change.file
 
 
-def _tear(file: _File, chance: Chance) -> None:
-    if file.cut and chance.fraction() < 0.5:
+def _tear(file: _File, rng: RandomSource) -> None:
+    if file.cut and rng.fraction() < 0.5:
         file.data[file.synced :] = file.cut
         file.synced = len(file.data)
     unsynced = len(file.data) - file.synced
     if unsynced:
-        fate = chance.fraction()
+        fate = rng.fraction()
         if fate < 0.5:  # A prefix, often none of it.
             del file.data[file.synced + int(unsynced * max(0.0, fate * 3 - 0.5)) :]
         elif fate < 0.8:  # The length is right, but some sectors never arrived.
             start = file.synced
             while start < len(file.data):
                 end = min(len(file.data), (start // SECTOR_BYTES + 1) * SECTOR_BYTES)
-                if chance.fraction() < 0.5:
+                if rng.fraction() < 0.5:
                     file.data[start:end] = bytes(end - start)
                 start = end
     file.synced = len(file.data)

@@ -12,7 +12,7 @@ from typing import Protocol
 from coord.core.ids import NodeName
 from coord.sim.env.clock import MS, SECOND, World
 from coord.sim.env.echoes import Echoes
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
 
 NOTICED_US = SECOND
@@ -46,10 +46,12 @@ class Host(Protocol):
 
 
 class Network:
-    def __init__(self, world: World, chance: SimChance, delay_ms: float, jitter_ms: float) -> None:
+    def __init__(
+        self, world: World, rng: SimRandomSource, delay_ms: float, jitter_ms: float
+    ) -> None:
         self.delay_ms, self.jitter_ms = delay_ms, jitter_ms
         self._world = world
-        self._chance = chance
+        self._rng = rng
         self._blocked: dict[tuple[str, str], int] = {}
         """How many faults block this direction."""
         self._hosts: dict[NodeName, Host] = {}
@@ -96,7 +98,7 @@ class Network:
     ) -> None:
         """One message along a path: later, in order, or (when the path is blocked by then) never;
         then `lost` is called."""
-        delay_us = (self.delay_ms + self._chance.fraction() * self.jitter_ms) * MS
+        delay_us = (self.delay_ms + self._rng.fraction() * self.jitter_ms) * MS
         arrives_us = max(
             self._world.now_us + int(delay_us), self._arrived_us.get((start, end), 0) + 1
         )
@@ -125,10 +127,10 @@ class Network:
             again = self.echoes.old_answer(start, end, envelope)
             if again is not None:
                 self.deliver(end, start, lambda: self._hosts[start].hear(end, again))
-        if self.unruly and self._chance.happens(self.unruly):
-            late_us = (self.delay_ms + self.jitter_ms) * MS * 100 * self._chance.fraction() ** 3
+        if self.unruly and self._rng.happens(self.unruly):
+            late_us = (self.delay_ms + self.jitter_ms) * MS * 100 * self._rng.fraction() ** 3
             self._world.after(late_us, lambda: arrive() if self.free(start, end) else None)
-            if self._chance.happens(0.5):
+            if self._rng.happens(0.5):
                 return
         self.deliver(start, end, arrive)
 
@@ -179,7 +181,7 @@ class Network:
                 self._turned_away.discard(pair)
                 self._look_at(pair, patient=True)
 
-            self._world.after(self._chance.between(2, 150) * MS, connect)
+            self._world.after(self._rng.between(2, 150) * MS, connect)
 
     def on_death(self, name: NodeName, reset: Callable[[], None]) -> None:
         """Calls `reset` when the node's present process ends: for clients' connections."""

@@ -8,16 +8,16 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-class SimChance:
-    """Implements `coord.ports.Chance`, and more for those who write simulations."""
+class SimRandomSource:
+    """Implements `coord.ports.RandomSource`, and more for those who write simulations."""
 
     def __init__(self, seed: str) -> None:
         self._seed = seed
         # Seeding with text goes through SHA-512: equal on every machine, whatever PYTHONHASHSEED.
         self._random = random.Random(seed)
 
-    def child(self, name: str) -> "SimChance":
-        return SimChance(f"{self._seed}/{name}")
+    def child(self, name: str) -> "SimRandomSource":
+        return SimRandomSource(f"{self._seed}/{name}")
 
     def fraction(self) -> float:
         return self._random.random()

@@ -26,7 +26,7 @@ from coord.sim.faults.membership import tend
 
 
 def _ask(sim: Trouble, command: Command) -> None:
-    node = sim.chance.one_of([n for n in sim.nodes if n.running] or sim.nodes)
+    node = sim.rng.one_of([n for n in sim.nodes if n.running] or sim.nodes)
     request_id = getattr(command, "request_id", "")
     node.ask(request_id, command, partial(_check, sim, request_id))
 
@@ -49,20 +49,20 @@ def operator_sends_with_timeouts(sim: Trouble) -> str:
 
         node.ask(command.request_id, command, answered, timeout_ms)
 
-    node = sim.chance.one_of(sim.nodes)
+    node = sim.rng.one_of(sim.nodes)
     peers = [peer.name for peer in sim.nodes if peer is not node]
     for peer in peers:
         sim.network.block(peer, node.name)
         sim.later(1, 6, partial(sim.network.unblock, peer, node.name))
     for _ in range(6):
         command = Note(request_id=sim.request("note"), action="note", target="", outcome="")
-        timeout_ms = sim.chance.between(1, 1500) * sim.options.pace
-        sim.later(0, 1, partial(send, node, command, timeout_ms, sim.chance.whole(0, 2)))
+        timeout_ms = sim.rng.between(1, 1500) * sim.options.pace
+        sim.later(0, 1, partial(send, node, command, timeout_ms, sim.rng.whole(0, 2)))
     return f"an operator sends requests to {node.name}, which hears no other node"
 
 
 def _group(sim: Trouble) -> GroupName:
-    return sim.chance.one_of(sim.options.groups).name
+    return sim.rng.one_of(sim.options.groups).name
 
 
 def operator_moves_a_slot(sim: Trouble) -> str:
@@ -72,12 +72,12 @@ def operator_moves_a_slot(sim: Trouble) -> str:
     view = leader.replica.judge.view(leader.replica.state)
     name, request_id = _group(sim), sim.request("move")
     group = leader.replica.state.groups.get(name)
-    slot = SlotIndex(sim.chance.whole(0, len(group.slots) - 1 if group else 0))
+    slot = SlotIndex(sim.rng.whole(0, len(group.slots) - 1 if group else 0))
     members = [m.name for m in sim.members if m.group == name]
-    by_hand = sim.chance.happens(0.3)
+    by_hand = sim.rng.happens(0.3)
     try:
         if by_hand:
-            to = sim.chance.one_of(members)
+            to = sim.rng.one_of(members)
             command, _ = failover(view, name, slot, to, now=False, request_id=request_id)
         else:
             command = switchover(view, name, slot, "", request_id=request_id)
@@ -99,7 +99,7 @@ def operator_pauses(sim: Trouble) -> str:
 
 
 def operator_drains(sim: Trouble) -> str:
-    member = sim.chance.one_of(sim.members)
+    member = sim.rng.one_of(sim.members)
 
     def drain(drained: bool) -> None:
         command = SetDrain(
@@ -116,7 +116,7 @@ def operator_drains(sim: Trouble) -> str:
 
 
 def operator_drains_a_zone(sim: Trouble) -> str:
-    place = f"zone:{sim.chance.one_of(ZONES)}"
+    place = f"zone:{sim.rng.one_of(ZONES)}"
 
     def drain(drained: bool) -> None:
         _ask(sim, SetDrain(request_id=sim.request("drain"), place=place, drained=drained))
@@ -134,10 +134,10 @@ def operator_changes_a_group(sim: Trouble) -> str:
         return ""
     spec = replace(
         group.spec,
-        slots=max(1, group.spec.slots + sim.chance.whole(-1, 1)) if group.spec.slots > 1 else 1,
-        lease_ms=int(sim.chance.whole(800, 5000) * sim.options.pace),
-        max_moves=sim.chance.whole(0, 2),
-        resume=sim.chance.happens(0.5),
+        slots=max(1, group.spec.slots + sim.rng.whole(-1, 1)) if group.spec.slots > 1 else 1,
+        lease_ms=int(sim.rng.whole(800, 5000) * sim.options.pace),
+        max_moves=sim.rng.whole(0, 2),
+        resume=sim.rng.happens(0.5),
     )
     command = PutGroup(
         request_id=sim.request("set"), name=name, spec=spec, generation=group.generation
@@ -147,7 +147,7 @@ def operator_changes_a_group(sim: Trouble) -> str:
 
 
 def operator_makes_a_group_anew(sim: Trouble) -> str:
-    planned = sim.chance.one_of(sim.options.groups)
+    planned = sim.rng.one_of(sim.options.groups)
     _ask(sim, DeleteGroup(request_id=sim.request("delete"), name=planned.name))
 
     def make() -> None:
@@ -160,7 +160,7 @@ def operator_makes_a_group_anew(sim: Trouble) -> str:
 
 
 def operator_removes_a_member(sim: Trouble) -> str:
-    member = sim.chance.one_of(sim.members)
+    member = sim.rng.one_of(sim.members)
     command = RemoveMember(
         request_id=sim.request("remove"), group=member.group, member=MemberId(member.name)
     )

@@ -17,11 +17,11 @@ LOOKS = 4
 
 
 def operator_makes_an_appointment(sim: Trouble) -> str:
-    name = sim.chance.one_of(sim.options.groups).name
+    name = sim.rng.one_of(sim.options.groups).name
     request_id = sim.request("schedule")
     wanted = Appointment(group=name, due_ms=WallMs(sim.world.now_us // MS))
     command = PutAppointment(request_id=request_id, appointment=wanted)
-    sim.chance.one_of(sim.nodes).ask(request_id, command, lambda _: None)
+    sim.rng.one_of(sim.nodes).ask(request_id, command, lambda _: None)
     for _ in range(LOOKS):
         sim.later(0.1, 4, lambda: _look(sim))
     sim.later(1, 6, lambda: _cancel_all(sim))
@@ -53,7 +53,7 @@ def _begin(sim: Trouble, node: SimNode, one: Appointment) -> None:
 
 
 def _cancel_all(sim: Trouble) -> None:
-    node = sim.chance.one_of(sim.nodes)
+    node = sim.rng.one_of(sim.nodes)
     for known in node.replica.state.appointments if node.running else ():
         request_id = sim.request("cancel")
         node.ask(request_id, DropAppointment(request_id=request_id, id=known), lambda _: None)

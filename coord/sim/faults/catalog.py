@@ -21,12 +21,12 @@ FOREVER_MS = 1e12
 
 def _node(sim: Trouble) -> SimNode:
     """One that can suffer, if there is one."""
-    return sim.chance.one_of([node for node in sim.nodes if node.running] or sim.nodes)
+    return sim.rng.one_of([node for node in sim.nodes if node.running] or sim.nodes)
 
 
 def _member(sim: Trouble) -> SimMember:
     fit = [member for member in sim.members if member.alive and not member.frozen]
-    return sim.chance.one_of(fit or sim.members)
+    return sim.rng.one_of(fit or sim.members)
 
 
 # ---- nodes ----
@@ -54,7 +54,7 @@ def cut_power_between_disk_operations(sim: Trouble) -> str:
     node = _node(sim)
     if not node.running:
         return ""
-    node.disk.cut_power_after(sim.chance.whole(0, 12))
+    node.disk.cut_power_after(sim.rng.whole(0, 12))
     sim.later(1, 8, lambda: _restart(node))
     return f"{node.name} will lose power during a disk operation"
 
@@ -75,7 +75,7 @@ def kill_leader(sim: Trouble) -> str:
     leader = sim.leader()
     if leader is None:
         return kill_node(sim)
-    leader.crash(power=sim.chance.happens(0.5))
+    leader.crash(power=sim.rng.happens(0.5))
     sim.later(0.05, 8, leader.start)
     return f"{leader.name}, the leader, dies"
 
@@ -87,7 +87,7 @@ def _lease_us(sim: Trouble) -> float:
 
 def lose_majority(sim: Trouble) -> str:
     """For longer than a lease: whoever goes on beating keeps its session all the same."""
-    last = sim.chance.one_of(sim.nodes)
+    last = sim.rng.one_of(sim.nodes)
     if not last.running:
         return ""
     for node in sim.nodes:
@@ -106,7 +106,7 @@ def everything_stands_still(sim: Trouble) -> str:
 
 
 def freeze_node(sim: Trouble) -> str:
-    node, machine = _node(sim), sim.chance.happens(0.5)
+    node, machine = _node(sim), sim.rng.happens(0.5)
     if not node.running:
         return ""
     node.freeze(machine=machine)
@@ -118,7 +118,7 @@ def slow_disk(sim: Trouble) -> str:
     node = _node(sim)
     if not node.running:
         return ""
-    node.sync_ms = sim.chance.between(20, 3000) * sim.options.pace
+    node.sync_ms = sim.rng.between(20, 3000) * sim.options.pace
     sim.later(0.5, 6, lambda: setattr(node, "sync_ms", SYNC_MS))
     return f"{node.name}'s disk takes {node.sync_ms:.0f} ms for a sync"
 
@@ -128,7 +128,7 @@ def full_disk(sim: Trouble) -> str:
     if not node.running:
         return ""
     room = node.disk.capacity_bytes
-    node.disk.capacity_bytes = room - node.disk.free_bytes() + sim.chance.whole(0, 20_000)
+    node.disk.capacity_bytes = room - node.disk.free_bytes() + sim.rng.whole(0, 20_000)
 
     def clear() -> None:
         node.disk.capacity_bytes = 1 << 30  # Whatever it was: another fault may have filled it.
@@ -142,7 +142,7 @@ def failing_disk(sim: Trouble) -> str:
     node = _node(sim)
     if not node.running:
         return ""
-    node.disk.failing = {sim.chance.one_of(["sync", "append"])}
+    node.disk.failing = {sim.rng.one_of(["sync", "append"])}
 
     def mend() -> None:
         node.disk.failing = set()
@@ -175,9 +175,9 @@ def isolate_node(sim: Trouble) -> str:
 
 
 def cut_one_path(sim: Trouble) -> str:
-    first = sim.chance.one_of(sim.nodes)
-    second = sim.chance.one_of([node for node in sim.nodes if node is not first])
-    one_way = sim.chance.happens(0.5)
+    first = sim.rng.one_of(sim.nodes)
+    second = sim.rng.one_of([node for node in sim.nodes if node is not first])
+    one_way = sim.rng.happens(0.5)
     pairs: list[tuple[str, str]] = [(first.name, second.name)]
     if not one_way:
         pairs.append((second.name, first.name))
@@ -188,7 +188,7 @@ def cut_one_path(sim: Trouble) -> str:
 def deafen_node(sim: Trouble) -> str:
     """One direction only: it is heard and does not hear, or the other way round."""
     node = _node(sim)
-    deaf = sim.chance.happens(0.5)
+    deaf = sim.rng.happens(0.5)
     others = [name for name in sim.machines if name != node.name]
     _block(sim, [(other, node.name) if deaf else (node.name, other) for other in others], 0.2, 12)
     return f"{node.name} {'hears nobody' if deaf else 'is heard by nobody'}"
@@ -196,7 +196,7 @@ def deafen_node(sim: Trouble) -> str:
 
 def split_network(sim: Trouble) -> str:
     """Two halves, each with some nodes and some members."""
-    east = {name for name in sorted(sim.machines) if sim.chance.happens(0.5)}
+    east = {name for name in sorted(sim.machines) if sim.rng.happens(0.5)}
     pairs = [(a, b) for a in sim.machines for b in sim.machines if (a in east) != (b in east)]
     _block(sim, pairs, 0.2, 12)
     return f"{', '.join(sorted(east)) or 'nobody'} is cut off from the rest"
@@ -204,17 +204,17 @@ def split_network(sim: Trouble) -> str:
 
 def isolate_member(sim: Trouble) -> str:
     member = _member(sim)
-    lost = [node.name for node in sim.nodes if sim.chance.happens(0.7)] or [sim.nodes[0].name]
+    lost = [node.name for node in sim.nodes if sim.rng.happens(0.7)] or [sim.nodes[0].name]
     pairs: list[tuple[str, str]] = [(member.host, node) for node in lost]
-    if deaf := sim.chance.happens(0.7):
+    if deaf := sim.rng.happens(0.7):
         pairs += [(node, member.host) for node in lost]
     _block(sim, pairs, 0.2, 12)
     return f"{member.key} cannot reach {', '.join(lost)}{'' if deaf else ', but hears them'}"
 
 
 def slow_network(sim: Trouble) -> str:
-    sim.network.delay_ms = sim.chance.between(5, 80) * sim.options.pace
-    sim.network.jitter_ms = sim.chance.between(0, 200) * sim.options.pace
+    sim.network.delay_ms = sim.rng.between(5, 80) * sim.options.pace
+    sim.network.jitter_ms = sim.rng.between(0, 200) * sim.options.pace
 
     def recover() -> None:
         sim.network.delay_ms, sim.network.jitter_ms = sim.options.delay_ms, sim.options.jitter_ms
@@ -238,7 +238,7 @@ def kill_member(sim: Trouble) -> str:
 def kill_primary_and_leader(sim: Trouble) -> str:
     primaries = [member for member in sim.members if member.claims()]
     if primaries:
-        member = sim.chance.one_of(primaries)
+        member = sim.rng.one_of(primaries)
         member.crash()
         sim.later(0.5, 8, member.start)
         return f"{member.key}, a primary, is killed; {kill_leader(sim)}"
@@ -246,7 +246,7 @@ def kill_primary_and_leader(sim: Trouble) -> str:
 
 
 def freeze_member(sim: Trouble) -> str:
-    member, machine = _member(sim), sim.chance.happens(0.5)
+    member, machine = _member(sim), sim.rng.happens(0.5)
     if not member.alive:
         return ""
     member.freeze(machine=machine)
@@ -271,7 +271,7 @@ def member_leaves(sim: Trouble) -> str:
 
 def member_falls_ill(sim: Trouble) -> str:
     member = _member(sim)
-    member.report = replace(member.report, health=sim.chance.whole(1, 2), detail="ill")
+    member.report = replace(member.report, health=sim.rng.whole(1, 2), detail="ill")
     sim.later(0.5, 8, lambda: setattr(member, "report", Report(progress=member.report.progress)))
     return f"{member.key} reports itself ill"
 
@@ -295,7 +295,7 @@ def somebody_starts_a_twin(sim: Trouble) -> str:
     living = [member for member in sim.members if member.alive and member.host == member.name]
     if not living:
         return ""
-    member = sim.chance.one_of(living)
+    member = sim.rng.one_of(living)
     twin = sim.add_member(member.name, member.group, sim.request(f"{member.name}'s twin"))
     twin.kernel.files[TOKEN] = member.kernel.files.get(TOKEN)
     twin.start()
@@ -304,9 +304,9 @@ def somebody_starts_a_twin(sim: Trouble) -> str:
 
 
 def step_wall_clock(sim: Trouble) -> str:
-    name = sim.chance.one_of(sorted(sim.machines))
+    name = sim.rng.one_of(sorted(sim.machines))
     clock = sim.machines[name]
-    clock.wall_offset_ms += sim.chance.whole(-3_600_000, 3_600_000)
+    clock.wall_offset_ms += sim.rng.whole(-3_600_000, 3_600_000)
     return f"somebody sets the clock of {name}"
 
 

@@ -9,7 +9,7 @@ from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import MachineClock, World
 from coord.sim.env.network import Network
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.options import Options
 
 
@@ -19,7 +19,7 @@ class Trouble(Protocol):
     options: Options
     world: World
     network: Network
-    chance: SimChance
+    rng: SimRandomSource
     """Each fault has its own: one that is left out changes nothing about the others."""
     nodes: list[SimNode]
     members: list[SimMember]

@@ -44,12 +44,12 @@ def disk_rots(sim: Trouble) -> str:
         return ""
     node.crash(power=False)
     before = remembered(node.disk)
-    name = sim.chance.one_of([name for name in node.disk.names() if not name.endswith(".new")])
+    name = sim.rng.one_of([name for name in node.disk.names() if not name.endswith(".new")])
     end = _old_bytes(node.disk, name)
     if not end:
         sim.later(0.1, 4, node.start)
         return ""
-    node.disk.flip(name, sim.chance.whole(0, end - 1), 1 << sim.chance.whole(0, 7))
+    node.disk.flip(name, sim.rng.whole(0, end - 1), 1 << sim.rng.whole(0, 7))
     try:
         if remembered(node.disk) != before:
             sim.checkers.found(f"{node.name} believes a damaged disk: a bit of {name} was flipped")

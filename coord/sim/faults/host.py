@@ -26,7 +26,7 @@ def _on(kind: type[M]) -> Callable[[Callable[[Trouble, M], str]], Fault]:
             ]
             if not able:
                 return ""
-            member = sim.chance.weighted(able, [3 if one.claims() else 1 for one in able])
+            member = sim.rng.weighted(able, [3 if one.claims() else 1 for one in able])
             what = fault(sim, member)
             return what and f"{member.key}: {what}"
 
@@ -60,7 +60,7 @@ def freeze_agent(sim: Trouble, member: SimAgent) -> str:
 
 @_on(SimAgent)
 def reload_with_slow_disk(sim: Trouble, member: SimAgent) -> str:
-    _set(sim, member.kernel, "disk_ms", sim.chance.between(20, 1000) * member.pace)
+    _set(sim, member.kernel, "disk_ms", sim.rng.between(20, 1000) * member.pace)
     member.kill_agent()
     return f"its agent is reloaded, and the state disk takes {member.kernel.disk_ms:.0f} ms"
 
@@ -73,7 +73,7 @@ def fill_state_disk(sim: Trouble, member: SimMember) -> str:
 
 @_on(SimAgent)
 def delay_guardian_messages(sim: Trouble, member: SimAgent) -> str:
-    _set(sim, member.kernel, "link_delay_ms", sim.chance.between(5, 1500) * member.pace)
+    _set(sim, member.kernel, "link_delay_ms", sim.rng.between(5, 1500) * member.pace)
     return f"its guardian reads messages {member.kernel.link_delay_ms:.0f} ms late"
 
 
@@ -96,7 +96,7 @@ def freeze_guardian(sim: Trouble, member: SimAgent) -> str:
 
 @_on(SimMember)
 def block_log(sim: Trouble, member: SimMember) -> str:
-    span_s = sim.chance.between(0.5, 12) * sim.options.lasting
+    span_s = sim.rng.between(0.5, 12) * sim.options.lasting
     member.kernel.log_blocked_until_us = sim.world.now_us + int(span_s * SECOND)
     return f"its log is blocked for {span_s:.1f} s"
 
@@ -116,7 +116,7 @@ def program_crashes(sim: Trouble, member: SimAgent) -> str:
 def process_inspection_fails(sim: Trouble, member: SimMember) -> str:
     if member.kernel.witness is None:
         return ""
-    _set(sim, member.kernel, "failing", sim.chance.one_of(["pidfd", "proc"]))
+    _set(sim, member.kernel, "failing", sim.rng.one_of(["pidfd", "proc"]))
     return f"{member.kernel.failing} calls fail on its host"
 
 
@@ -128,7 +128,7 @@ def clone_state_directory(sim: Trouble, member: SimMember) -> str:
     clone.witnessed = member.witnessed
     clone.kernel.files = dict(member.kernel.files)
     # A disk image has the same machine id. A container has the same boot id.
-    shared = sim.chance.one_of(["origin", "boot"])
+    shared = sim.rng.one_of(["origin", "boot"])
     clone.kernel.place[shared] = member.kernel.place[shared]
     clone.start()
     sim.later(0.5, 10, lambda: end_twin(sim, clone))

@@ -31,7 +31,7 @@ def _founder(sim: Trouble, name: NodeName) -> Node:
 
 
 def _propose(sim: Trouble, roster: Roster) -> None:
-    node = sim.chance.one_of(sim.nodes)
+    node = sim.rng.one_of(sim.nodes)
     request_id = sim.request("nodes")
     node.ask(request_id, SetNodes(request_id=request_id, roster=roster), lambda _: None)
 
@@ -49,7 +49,7 @@ def candidate(sim: Trouble) -> SimNode | None:
     """A node that the cluster can lose now."""
     if not is_whole(sim):
         return None
-    return sim.chance.one_of([node for node in sim.nodes if node.gone != SPARE])
+    return sim.rng.one_of([node for node in sim.nodes if node.gone != SPARE])
 
 
 def operator_replaces_a_node(sim: Trouble) -> str:
@@ -82,7 +82,7 @@ def operator_adds_a_node(sim: Trouble) -> str:
     if not spares or not is_whole(sim):
         return ""
     node = spares[0]
-    node.papers.observes = sim.chance.happens(0.5)
+    node.papers.observes = sim.rng.happens(0.5)
     node.gone = -1
     look_after(sim)
     return f"an operator adds {node.name}{', which never votes' if node.papers.observes else ''}"

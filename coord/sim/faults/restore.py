@@ -48,7 +48,7 @@ def restore(sim: Trouble, backup: State) -> None:
             node.empty_disk()
             seed(
                 node.disk,
-                sim.chance,
+                sim.rng,
                 cluster_id=settings.cluster_id,
                 node=node.name,
                 index=new.applied,

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from coord.sim.env.rng import SimChance
+from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.mutants.patches import Patches
 from coord.sim.options import GroupPlan, Options, drawn, gentle, names
@@ -51,12 +51,12 @@ class Mutant:
 
     def options(self, seed: str) -> Options:
         """As drawn from the seed, with the faults that matter here, and not too many of them."""
-        chance = SimChance(f"{seed}/options")
+        rng = SimRandomSource(f"{seed}/options")
         if self.gently:
-            found = gentle(1.0, chance)
+            found = gentle(1.0, rng)
             found = replace(found, faults=self.faults or found.faults)
             return replace(found, nodes=found.nodes[:1]) if self.alone else found
-        found = drawn(chance, tuple(FAULTS), self.pace)
+        found = drawn(rng, tuple(FAULTS), self.pace)
         if self.faults:
             found = replace(found, faults=self.faults)
         if self.group:

@@ -25,7 +25,7 @@ from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_sta
 from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 log = logging.getLogger("coord.agent")
 
@@ -111,7 +111,9 @@ class MariadbControl(Control):
     async def _change_server_id(self) -> None:
         """Until the next start."""
         log.info("changing server_id: this copy may lack transactions that it once wrote")
-        await self.enforce({"server_id": 1 << 30 | int.from_bytes(SystemChance().token(3), "big")})
+        await self.enforce(
+            {"server_id": 1 << 30 | int.from_bytes(SystemRandomSource().token(3), "big")}
+        )
         await self._disconnect_clients()  # A session keeps the server id that it started with.
 
     async def start_applier(self) -> ServerState:
@@ -192,5 +194,5 @@ class MariadbRole(SemisyncRole):
         processes: Processes,
         clock: Clock,
     ) -> None:
-        server = MariadbServer(settings, identity.id, processes, SystemChance())
+        server = MariadbServer(settings, identity.id, processes, SystemRandomSource())
         super().__init__(identity, MariadbControl(server, clock), hooks, clock)

@@ -33,7 +33,7 @@ from coord.agent.drivers.mysql.state import (
 from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
-from coord.system import SystemChance
+from coord.system import SystemRandomSource
 
 MARKERS: Final = "00000000-0000-0000-0000-00000000c00d"
 """Takes the place of a server's UUID in the GTIDs of term markers."""
@@ -156,5 +156,5 @@ class MysqlRole(SemisyncRole):
         processes: Processes,
         clock: Clock,
     ) -> None:
-        server = MysqlServer(settings, identity.id, processes, SystemChance())
+        server = MysqlServer(settings, identity.id, processes, SystemRandomSource())
         super().__init__(identity, MysqlControl(server, clock), hooks, clock)

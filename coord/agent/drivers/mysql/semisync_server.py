@@ -19,7 +19,7 @@ from coord.agent.drivers.mysql.semisync_settings import ServerSettings
 from coord.agent.drivers.storage import files
 from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
-from coord.ports import Chance
+from coord.ports import RandomSource
 
 __all__ = ["ASTRAY", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
 
@@ -37,13 +37,13 @@ class Server:
     """What replication statements and status columns call the source."""
 
     def __init__(
-        self, settings: ServerSettings, member: str, processes: Processes, chance: Chance
+        self, settings: ServerSettings, member: str, processes: Processes, rng: RandomSource
     ) -> None:
         self.settings = settings
         self.data = settings.data
         self.place = f"{settings.host}:{settings.port}"
         self.directory = DataDirectory(settings, MYSQL)
-        self._chance = chance
+        self._rng = rng
         self._configuration = Configuration(settings, member)
         self._connections = Connections(settings)
         self._reloader = Reloader(settings, self._configuration)
@@ -89,7 +89,7 @@ class Server:
 
     async def create(self) -> str:
         """Stage a new database and return its name."""
-        name = self._chance.token(8).hex()
+        name = self._rng.token(8).hex()
         with self._file_errors():
             await self._provisioner.create(name)
         return name
