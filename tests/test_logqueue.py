@@ -14,10 +14,10 @@ import pytest
 LINES = 5000
 NODE = f"""
 import logging, os, sys
-from coord.daemon.logs import set_up
+from coord.daemon.logs import configure_logging
 from coord.logqueue import stderr
 
-set_up(as_json=False, level="info")
+configure_logging(as_json=False, level="info")
 stderr.capture()
 for _ in range({LINES}):
     logging.info("a line")

@@ -17,7 +17,7 @@ import grpc
 from coord.config.schema import Config, Pages
 from coord.config.tls import Identity, identity
 from coord.errors import CoordError
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.transport import server_credentials
 
 log = logging.getLogger("coord.daemon")
@@ -32,12 +32,12 @@ Links = tuple[ssl.SSLContext, ssl.SSLContext]
 
 class Papers:
     def __init__(
-        self, config: Config, name: str, doorkeeper: Doorkeeper, read: Callable[[], Config] | None
+        self, config: Config, name: str, authorizer: Authorizer, read: Callable[[], Config] | None
     ) -> None:
         """`read`: gets the configuration anew. Raises ConfigError, as `config.tls.identity`."""
         self._config = config
         self._name = name
-        self._doorkeeper = doorkeeper
+        self._authorizer = authorizer
         self._read = read
         self._own = identity(config, name)
         asking = config.security.pages is Pages.CERTIFICATE
@@ -66,7 +66,7 @@ class Papers:
             new = config.security
             files = replace(self._config.security, ca=new.ca, cert=new.cert, key=new.key)
             self._config = replace(self._config, security=files)
-            self._doorkeeper.renew(new.access)
+            self._authorizer.renew(new.access)
             log.info("callers read again", extra={"entries": len(new.access)})
         self.look()
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from coord.system import return_memory
 
 
-def spare_pauses() -> None:
+def tune_gc() -> None:
     """Lets the collector look at new objects only, and at all of them very seldom.
 
     The state consists of records without cycles, which reference counting frees at once. grpcio
@@ -22,7 +22,7 @@ def spare_pauses() -> None:
 
 
 @contextmanager
-def loading() -> Iterator[None]:
+def gc_disabled() -> Iterator[None]:
     """Meanwhile it does not look at all: what a large state is made of stays, every bit of it. Then
     the memory that only loading took goes back to the system: a third of all."""
     gc.disable()

@@ -45,7 +45,7 @@ class JsonLines(logging.Formatter):
         return json.dumps(told, ensure_ascii=False)
 
 
-def set_up(*, as_json: bool, level: str) -> None:
+def configure_logging(*, as_json: bool, level: str) -> None:
     """Logs go to stderr: service managers collect them there."""
     stderr.setFormatter(JsonLines() if as_json else TextLines())
     root = logging.getLogger()

@@ -18,9 +18,9 @@ from typing import Any
 import click
 
 from coord.config.load import load
-from coord.daemon.gc_tuning import spare_pauses
+from coord.daemon.gc_tuning import tune_gc
 from coord.daemon.local import LocalCluster
-from coord.daemon.logs import set_up
+from coord.daemon.logs import configure_logging
 from coord.daemon.wiring import coord_version, start_node
 from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
@@ -84,7 +84,7 @@ def main(
     coordd --config cluster.toml --node n1    run a node
     coordd dev                                try a whole cluster on this machine
     """
-    set_up(as_json=log_format == "json", level=log_level)
+    configure_logging(as_json=log_format == "json", level=log_level)
     if context.invoked_subcommand is not None:
         return
     if config is None or node is None:
@@ -134,7 +134,7 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
     except CoordError as error:
         click.echo(f"coordd: {error.message}", err=True)
         return WRONG_CONFIG if isinstance(error, ConfigError) else FAILED
-    spare_pauses()
+    tune_gc()
     own = config.node(name)
     log.info("listening", extra={"node": name, "api": own.api, "http": own.http, "peer": own.peer})
     manager = ServiceManager()

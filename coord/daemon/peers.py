@@ -11,10 +11,10 @@ from coord.config.schema import Config, config_digest
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node, Roster
 from coord.core.state import State
-from coord.daemon.admission import Admission
+from coord.daemon.join_guard import JoinGuard
 from coord.engine.transport.peers import PeerLinks
 from coord.node.founding import check_level
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.store.v1 import peer_pb2
 
 
@@ -48,15 +48,15 @@ class Neighbours:
         self,
         config: Config,
         name: NodeName,
-        admission: Admission,
-        doorkeeper: Doorkeeper,
+        admission: JoinGuard,
+        authorizer: Authorizer,
         incarnation: bytes,
     ) -> None:
         self._config = config
         self.name = name
         self._admission = admission
-        self.judge = admission.judge
-        self._doorkeeper = doorkeeper
+        self.check_peer = admission.check_peer
+        self._authorizer = authorizer
         names = [] if admission.joins else [name, *admission.others]
         self.hello = peer_pb2.Hello(
             cluster_id=config.cluster.id,
@@ -91,26 +91,26 @@ class Neighbours:
             zone=found.zone,
         )
 
-    def met(self, peer: NodeName) -> None:
-        self._admission.met(peer)
+    def peer_connected(self, peer: NodeName) -> None:
+        self._admission.peer_connected(peer)
         self.hello.origin = self._admission.origin
 
-    def recall(self, roster: Roster, index: LogIndex) -> None:
+    def set_roster_from_log(self, roster: Roster, index: LogIndex) -> None:
         """What this node's log says, until the state has come that far. Nobody is told yet that he
         was removed: that may not be committed."""
-        self._admission.recall(roster, index)
+        self._admission.set_roster_from_log(roster, index)
         if roster.epoch:
             self._take_up(replace(roster, removed=()))
 
-    def follow(self, state: State) -> None:
+    def update_roster(self, state: State) -> None:
         """Takes up the list of nodes that was applied, if it is a new one."""
-        if self._admission.follow(state, self.founders):
+        if self._admission.update_roster(state, self.founders):
             self._take_up(self._admission.roster)
 
     def _take_up(self, roster: Roster) -> None:
         check_level(roster.level)
         self.hello.epoch = roster.epoch
         self.hello.config_digest = b""
-        self._doorkeeper.know_nodes(node.name for node in roster.nodes)
+        self._authorizer.set_nodes(node.name for node in roster.nodes)
         configured = {node.name: node.peer for node in self._config.nodes}
         self.links.revise(Addresses(roster, configured), roster.removed)

@@ -14,9 +14,9 @@ from coord.config.timing import append_period_ms
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Group, Slot
-from coord.daemon.admission import Admission
 from coord.daemon.credentials import Papers
-from coord.daemon.gc_tuning import loading
+from coord.daemon.gc_tuning import gc_disabled
+from coord.daemon.join_guard import JoinGuard
 from coord.daemon.peers import Neighbours
 from coord.daemon.quarantine import check_quarantine, quarantine
 from coord.daemon.telemetry import open_spans
@@ -30,7 +30,7 @@ from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.state_check import StateDiverged
 from coord.server.monitoring.ack_latency import Acks
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.server.serve import Server, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
@@ -88,8 +88,8 @@ async def start_node(
     """
     own = config.node(name)
     clock, rng = SystemClock(), SystemRandomSource()
-    doorkeeper = _doorkeeper(config, clock)
-    papers = Papers(config, name, doorkeeper, read)
+    authorizer = _authorizer(config, clock)
+    papers = Papers(config, name, authorizer, read)
     async with AsyncExitStack() as parts:
         disk = SystemDisk(config.data_dir(name))
         parts.callback(disk.close)
@@ -98,13 +98,13 @@ async def start_node(
             disk, rng, cluster_id=config.cluster.id, node=own.name, create=True
         )
         others = [node.name for node in config.nodes if node.name != name]
-        admission = Admission(disk, others, first_start=first_start, joins=joins)
-        neighbours = Neighbours(config, own.name, admission, doorkeeper, identity.incarnation)
+        admission = JoinGuard(disk, others, first_start=first_start, joins=joins)
+        neighbours = Neighbours(config, own.name, admission, authorizer, identity.incarnation)
         links = _Links()
         coordinator, replica, engine = _coordinator(config, clock, rng, disk, links, neighbours)
         removed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         await _connect(config, coordinator, rng, links, neighbours, papers, parts, removed)
-        server, http = await _open_ports(config, coordinator, clock, rng, doorkeeper, papers, parts)
+        server, http = await _open_ports(config, coordinator, clock, rng, authorizer, papers, parts)
         links.acks = server.acks
         watching = asyncio.get_running_loop().create_task(papers.watch())
         parts.callback(watching.cancel)
@@ -118,11 +118,11 @@ async def start_node(
                 await admission.admitted.wait()
             if admission.joins:
                 engine.join()
-            with loading():
+            with gc_disabled():
                 replica.begin()
-            neighbours.recall(*engine.roster)
-            neighbours.follow(replica.state)
-            coordinator.subscribe(lambda events: neighbours.follow(replica.state))
+            neighbours.set_roster_from_log(*engine.roster)
+            neighbours.update_roster(replica.state)
+            coordinator.subscribe(lambda events: neighbours.update_roster(replica.state))
             log.info("taking part", extra={"node": name, "applied": replica.state.applied})
             try:
                 await coordinator.run()
@@ -140,7 +140,7 @@ async def _open_ports(
     coordinator: Coordinator,
     clock: SystemClock,
     rng: SystemRandomSource,
-    doorkeeper: Doorkeeper,
+    authorizer: Authorizer,
     papers: Papers,
     parts: AsyncExitStack,
 ) -> tuple[Server, HttpServer]:
@@ -157,7 +157,7 @@ async def _open_ports(
         credentials=papers.api_credentials(),
         connections_max=limits.api,
         heartbeat_ms=config.timing.heartbeat_ms,
-        doorkeeper=doorkeeper,
+        authorizer=authorizer,
         config=config,
         around=spans.around if spans else None,
     )
@@ -167,10 +167,10 @@ async def _open_ports(
         address=own.http,
         call=server.calls.ask,
         tls=papers.pages,
-        knows=doorkeeper.look if config.security.pages is not Pages.OPEN else None,
-        admit=doorkeeper.admit,
+        knows=authorizer.look if config.security.pages is not Pages.OPEN else None,
+        admit=authorizer.admit,
         connections_max=limits.http,
-        signing=Signing(doorkeeper, server.calls.ask, clock, rng, host=own.http.rpartition(":")[0]),
+        signing=Signing(authorizer, server.calls.ask, clock, rng, host=own.http.rpartition(":")[0]),
     )
     parts.push_async_callback(http.close)
     server.discovery.on_stale_term = http.metrics.stale_term
@@ -184,9 +184,9 @@ async def _open_ports(
     return server, http
 
 
-def _doorkeeper(config: Config, clock: SystemClock) -> Doorkeeper:
+def _authorizer(config: Config, clock: SystemClock) -> Authorizer:
     nodes, security = [node.name for node in config.nodes], config.security
-    return Doorkeeper(clock, nodes, security.access, insecure=security.insecure)
+    return Authorizer(clock, nodes, security.access, insecure=security.insecure)
 
 
 async def _unless(removed: asyncio.Future[None], run: Coroutine[None, None, None]) -> None:
@@ -305,7 +305,7 @@ async def _connect(
     name = coordinator.name
 
     def connected(peer: NodeName) -> None:
-        neighbours.met(peer)
+        neighbours.peer_connected(peer)
         coordinator.connected(peer)
 
     def unwanted(reason: str) -> None:
@@ -321,7 +321,7 @@ async def _connect(
         on_message=coordinator.receive,
         on_connected=connected,
         on_disconnected=coordinator.disconnected,
-        on_hello=neighbours.judge,
+        on_hello=neighbours.check_peer,
         on_removed=unwanted,
         tls=papers.links(),
     )

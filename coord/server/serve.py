@@ -25,18 +25,18 @@ from coord.server.admin.scheduler import Keeper
 from coord.server.admin.submit import Wishes
 from coord.server.discovery import DiscoveryService
 from coord.server.member.outbox import WAITING_MAX
-from coord.server.member.renewals import Renewals
 from coord.server.member.service import MemberService
 from coord.server.monitoring.ack_latency import Acks
 from coord.server.monitoring.health import SERVICES, HealthService
-from coord.server.monitoring.prober import Prober
+from coord.server.monitoring.probes import Prober
 from coord.server.monitoring.timing import Recheck
 from coord.server.rpc.admission import Admission
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import Calls
 from coord.server.rpc.headers import Headers
 from coord.server.rpc.interceptor import Around, Gate, endpoints_elsewhere
+from coord.server.rpc.renewals import Renewals
 from coord.server.rpc.transport import Handler, create_server
 
 GOODBYE_MS: Final = 300
@@ -89,23 +89,23 @@ async def start_server(
     connections_max: int = API_MAX,
     heartbeat_ms: int = 0,
     waiting_max: int = WAITING_MAX,
-    doorkeeper: Doorkeeper | None = None,
+    authorizer: Authorizer | None = None,
     config: Config | None = None,
     around: Around | None = None,
 ) -> Server:
     """Serves `coordinator` at `address` (host:port; port 0: the kernel chooses).
 
     `heartbeat_ms`: what members are told; 0: a third of their lease. `waiting_max`: news that a
-    member's connection may be behind. `credentials`: None: no TLS. `doorkeeper`: who may
+    member's connection may be behind. `credentials`: None: no TLS. `authorizer`: who may
     call; None: everybody. `config`: what its certificate is compared with, as the nodes are
     measured; None: with nothing. `around`: goes around every method. Raises ConfigError if the
     address cannot be bound.
     """
     headers, acks = Headers(coordinator), Acks(coordinator, clock)
-    doorkeeper = doorkeeper or Doorkeeper(clock, insecure=True)
+    authorizer = authorizer or Authorizer(clock, insecure=True)
     admission, groups = Admission(), GroupCache()
     renewals = Renewals(coordinator, admission.clock, heartbeat_ms)
-    gate = Gate(coordinator, rng, doorkeeper, admission, renewals, around)
+    gate = Gate(coordinator, rng, authorizer, admission, renewals, around)
     members = MemberService(
         coordinator,
         headers,

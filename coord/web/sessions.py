@@ -62,13 +62,15 @@ class Known(Protocol):
 
 
 class Doors(Protocol):
-    """Who may do what; see `coord.server.rpc.auth.Doorkeeper`."""
+    """Who may do what; see `coord.server.rpc.auth.Authorizer`."""
 
-    def pass_for(self, token: str, certificate: Mapping[str, Any] | None) -> Callable[[], Any]: ...
+    def caller_resolver(
+        self, token: str, certificate: Mapping[str, Any] | None
+    ) -> Callable[[], Any]: ...
 
     def admit(self, method: str, caller: Any) -> None: ...
 
-    def may(self, method: str, caller: Any) -> bool: ...
+    def is_allowed(self, method: str, caller: Any) -> bool: ...
 
 
 Act = Callable[[str, bytes, str], Awaitable[bytes]]
@@ -108,7 +110,7 @@ class Signing:
 
     def _nobody(self, request: web.Request) -> web.Response:
         try:
-            self._doors.pass_for(token_in(request), certificate_of(request))
+            self._doors.caller_resolver(token_in(request), certificate_of(request))
         except (Unauthenticated, PermissionDenied):
             needed = True
         else:
@@ -120,7 +122,7 @@ class Signing:
         # Where the pages need a token, the browser has one already and sends it along.
         token = str(body.get("token", "")) or token_in(request)
         try:
-            known = self._doors.pass_for(token, certificate_of(request))
+            known = self._doors.caller_resolver(token, certificate_of(request))
         except Unauthenticated as error:
             raise PermissionDenied(error.message if token else "a token is needed") from None
         if not known().identity:
@@ -178,7 +180,7 @@ class Signing:
         return session.known()
 
     def _told(self, known: Known) -> web.Response:
-        may = [method for method in ACTIONS if self._doors.may(SERVICE + method, known)]
+        may = [method for method in ACTIONS if self._doors.is_allowed(SERVICE + method, known)]
         role = known.role.name.lower()
         return web.json_response(
             {"signed_in": True, "name": known.identity, "role": role, "may": may}

@@ -20,7 +20,7 @@ from coord.core.ids import GroupName, LogIndex, MemberId, NodeName, SessionId, S
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import UNHEARD
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
-from coord.daemon.gc_tuning import loading, spare_pauses
+from coord.daemon.gc_tuning import gc_disabled, tune_gc
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.node.coordinator import Coordinator
@@ -84,7 +84,7 @@ class Filled:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        with loading():
+        with gc_disabled():
             self.replica.begin()
         loop = asyncio.create_task(self.coordinator.run())
         try:
@@ -247,6 +247,6 @@ async def grow(node: Filled, sessions: int) -> dict[str, float]:
 if __name__ == "__main__":
     place, number, began = sys.argv[1:]
     filled = Filled(Path(place))
-    spare_pauses()
+    tune_gc()
     task = start(filled, int(number), int(began)) if filled.saved else grow(filled, int(number))
     print(json.dumps(asyncio.run(task)))

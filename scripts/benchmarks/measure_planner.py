@@ -12,7 +12,7 @@ from coord.core.leases import LeaseClock
 from coord.core.planning.planner import Decision, Planner
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Settings, State
-from coord.daemon.gc_tuning import spare_pauses
+from coord.daemon.gc_tuning import tune_gc
 
 GROUPS, MEMBERS = 1_000, 5
 LEASE_MS = 1_000
@@ -76,7 +76,7 @@ async def measure(quick: bool) -> dict[str, float]:
             leader.do(Open(request_id="", opening=opening))
     leader.work()
     leader.passes_ms.clear()
-    spare_pauses()  # As every node does.
+    tune_gc()  # As every node does.
 
     leader.planner.start(leader.view)
     whole_ms = leader.work()

@@ -9,10 +9,10 @@ from coord.config import config_digest, load
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node
 from coord.core.state import State
-from coord.daemon.admission import Admission
+from coord.daemon.join_guard import JoinGuard
 from coord.daemon.peers import Addresses, Neighbours
 from coord.errors import ConfigError
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
@@ -28,8 +28,8 @@ class Links:
 
 
 def neighbours(**how: bool) -> Neighbours:
-    admission = Admission(MemoryDisk(), [N2, N3], first_start=True, **how)
-    found = Neighbours(CONFIG, N1, admission, Doorkeeper(SystemClock(), insecure=True), b"one")
+    admission = JoinGuard(MemoryDisk(), [N2, N3], first_start=True, **how)
+    found = Neighbours(CONFIG, N1, admission, Authorizer(SystemClock(), insecure=True), b"one")
     found.links = Links()  # type: ignore[assignment]
     return found
 
@@ -50,7 +50,7 @@ def test_a_node_that_joins_knows_no_list_and_compares_no_file() -> None:
 def test_from_the_first_change_on_nobody_compares_files() -> None:
     mine, state = neighbours(), State()
     state.roster = mine.founders().with_node(Node(name=N4, peer="h4:1"))
-    mine.follow(state)
+    mine.update_roster(state)
     assert (mine.hello.epoch, mine.hello.config_digest) == (1, b"")
     assert mine.links.addresses[N4] == "h4:1"  # type: ignore[attr-defined]
 
@@ -60,23 +60,23 @@ def test_nodes_that_all_lost_power_know_each_other_by_their_logs() -> None:
     by the oldest one they refused whoever had been replaced."""
     mine, state = neighbours(), State()
     old, new = peer_pb2.Hello(incarnation=b"old"), peer_pb2.Hello(incarnation=b"new")
-    assert mine.judge(N2, old) is None
-    assert mine.judge(N2, new) is not None
+    assert mine.check_peer(N2, old) is None
+    assert mine.check_peer(N2, new) is not None
     replaced = mine.founders().with_node(Node(name=N2, peer="h9:1"))
-    mine.recall(replaced.with_voter(N2, b"new"), LogIndex(7))
-    mine.follow(state)
-    assert mine.judge(N2, new) is None
-    assert mine.judge(N2, old) is not None
+    mine.set_roster_from_log(replaced.with_voter(N2, b"new"), LogIndex(7))
+    mine.update_roster(state)
+    assert mine.check_peer(N2, new) is None
+    assert mine.check_peer(N2, old) is not None
     assert mine.links.addresses[N2]  # type: ignore[attr-defined]
 
 
 def test_a_list_that_was_never_committed_counts_no_more_once_the_state_is_past_it() -> None:
     mine, state = neighbours(), State()
-    mine.recall(mine.founders().without_node(N2), LogIndex(7))
+    mine.set_roster_from_log(mine.founders().without_node(N2), LogIndex(7))
     assert N2 not in mine.links.addresses  # type: ignore[attr-defined]
     assert mine.links.removed == ()  # type: ignore[attr-defined]
     state.applied = LogIndex(7)
-    mine.follow(state)
+    mine.update_roster(state)
     assert N2 in mine.links.addresses  # type: ignore[attr-defined]
 
 
@@ -91,4 +91,4 @@ def test_a_node_that_is_too_old_for_the_cluster_says_so() -> None:
     new = mine.founders().with_node(Node(name=N4))
     state.roster = type(new)(epoch=1, level=FEATURE_LEVEL + 1, nodes=new.nodes)
     with pytest.raises(ConfigError, match="upgrade this node"):
-        mine.follow(state)
+        mine.update_roster(state)

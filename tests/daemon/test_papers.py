@@ -10,7 +10,7 @@ from coord.config import Config, load
 from coord.config.certs import create_authority, issue, renew
 from coord.daemon.credentials import Links, Papers
 from coord.errors import Unauthenticated
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.system import SystemClock
 
 TEXT = """
@@ -38,9 +38,9 @@ class Running:
         self.file.write_text(TEXT)
         create_authority(folder)
         issue(folder, "n1", hosts=["127.0.0.1"])
-        self.doorkeeper = Doorkeeper(SystemClock(), ["n1"])
+        self.authorizer = Authorizer(SystemClock(), ["n1"])
         read: Callable[[], Config] = lambda: load(self.file)  # noqa: E731
-        self.papers = Papers(read(), "n1", self.doorkeeper, read)
+        self.papers = Papers(read(), "n1", self.authorizer, read)
         self.links: list[Links] = []
         self.papers.on_links = self.links.append
 
@@ -70,12 +70,12 @@ def test_files_that_do_not_fit_leave_the_old_ones_in_force(
 
 
 def test_callers_change_with_the_file_unless_it_is_wrong(node: Running) -> None:
-    known = node.doorkeeper._callers
+    known = node.authorizer._callers
     node.file.write_text(TEXT + ANNA)
     node.papers.reload()
-    assert list(node.doorkeeper._callers) == ["anna"] != list(known)
+    assert list(node.authorizer._callers) == ["anna"] != list(known)
     node.file.write_text("[access")
     node.papers.reload()
-    assert list(node.doorkeeper._callers) == ["anna"]
+    assert list(node.authorizer._callers) == ["anna"]
     with pytest.raises(Unauthenticated):
-        node.doorkeeper.bearer("Bearer anna")
+        node.authorizer.bearer("Bearer anna")

@@ -4,10 +4,10 @@ from coord.api.v1.member_pb2 import Beat
 from coord.core.ids import Handle, LogIndex
 from coord.core.planning.ranking import FAILED, HEALTHY, Report
 from coord.node.heartbeats import REMINDERS_AT_ONCE, Gathering
-from coord.server.member.decode import report_of
+from coord.server.member.decode import decode_report
 
 MEMBER, INDEX = Handle(1), LogIndex(1)
-ILL, PLAIN = Report(health=FAILED), report_of(Beat())
+ILL, PLAIN = Report(health=FAILED), decode_report(Beat())
 
 
 def told(gathering: Gathering) -> dict[int, int]:

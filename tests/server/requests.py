@@ -15,7 +15,7 @@ from coord.config.access import Access, Role, token_digest
 from coord.core.commands import Open, PutAppointment
 from coord.core.schedule import Appointment
 from coord.core.state import LINEAGE_LEVEL, Opening
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from tests.server.one_node import OneNode
 from tests.server.service import TIMEOUT_S
 
@@ -119,9 +119,9 @@ def populated():
 async def protected(serving, node=None) -> AsyncIterator[SimpleNamespace]:
     """A server that knows the callers in ACCESS by a token equal to their name."""
     node = node or populated()
-    doorkeeper = Doorkeeper(node.clock, ["n1"], ACCESS)
-    async with serving(node, doorkeeper=doorkeeper) as world:
-        world.doorkeeper = doorkeeper
+    authorizer = Authorizer(node.clock, ["n1"], ACCESS)
+    async with serving(node, authorizer=authorizer) as world:
+        world.authorizer = authorizer
         yield world
 
 

@@ -17,7 +17,7 @@ from coord.config.access import Access, Role, token_digest
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import TooMuch
-from coord.server.rpc.auth import CALLS_BURST, RPCS, Doorkeeper
+from coord.server.rpc.auth import CALLS_BURST, RPC_PERMISSIONS, Authorizer
 from coord.server.rpc.transport import server_credentials
 from tests.server.one_node import OneNode
 from tests.server.service import Service
@@ -34,8 +34,8 @@ ENTRIES = [
 ]
 
 
-def keeper(node: OneNode) -> Doorkeeper:
-    return Doorkeeper(node.clock, ["n1", "n2"], ENTRIES)
+def keeper(node: OneNode) -> Authorizer:
+    return Authorizer(node.clock, ["n1", "n2"], ENTRIES)
 
 
 def token(name: str) -> dict[str, Any]:
@@ -66,12 +66,12 @@ def test_every_rpc_says_who_may_call_it() -> None:
         for service in file.DESCRIPTOR.services_by_name.values()
     ]
     rpcs = {f"/{s.full_name}/{method.name}" for s in services for method in s.methods}
-    assert rpcs == set(RPCS)
+    assert rpcs == set(RPC_PERMISSIONS)
 
 
 async def test_each_role_may_do_its_own(serving: Any, one_node: Any) -> None:
     node = one_node()
-    async with serving(node, doorkeeper=keeper(node)) as world:
+    async with serving(node, authorizer=keeper(node)) as world:
         allowed = {
             name: [
                 await code(call(request, **token(name))) is not grpc.StatusCode.PERMISSION_DENIED
@@ -94,7 +94,7 @@ async def test_each_role_may_do_its_own(serving: Any, one_node: Any) -> None:
 
 async def test_without_a_token_that_is_known_nobody_gets_in(serving: Any, one_node: Any) -> None:
     node = one_node()
-    async with serving(node, doorkeeper=keeper(node)) as world:
+    async with serving(node, authorizer=keeper(node)) as world:
         ask = world.admin.GetStatus
         for shown in ({}, token("eve"), {"metadata": (("authorization", "ada"),)}):
             asked = ask(admin_pb2.GetStatusRequest(), **shown)
@@ -104,7 +104,7 @@ async def test_without_a_token_that_is_known_nobody_gets_in(serving: Any, one_no
 async def test_a_member_joins_its_own_groups_only(serving: Any, one_node: Any) -> None:
     node = one_node()
     node.create("payments")
-    async with serving(node, doorkeeper=keeper(node)) as world:
+    async with serving(node, authorizer=keeper(node)) as world:
         await Known(world.members, "gateway").join("payments", "a")
         stranger = Known(world.members, "ledger")
         wish = member_pb2.Open(group="payments", member="b", request_id="b")
@@ -116,7 +116,7 @@ async def test_a_member_joins_its_own_groups_only(serving: Any, one_node: Any) -
 async def test_nobody_speaks_for_another_one_s_session(serving: Any, one_node: Any) -> None:
     node = one_node()
     node.create("payments")
-    async with serving(node, doorkeeper=keeper(node)) as world:
+    async with serving(node, authorizer=keeper(node)) as world:
         opened = await Known(world.members, "gateway").join("payments", "a")
         thief = Known(world.members, "ledger")
         await thief.beat(opened.session_id)
@@ -140,7 +140,7 @@ async def test_a_certificate_tells_nodes_from_clients(
     node = one_node()
     own = Identity(ca_file, *files["n1"], ca, *papers["n1"])
     credentials = server_credentials(lambda: own, require_client_cert=True)
-    async with serving(node, credentials=credentials, doorkeeper=keeper(node)) as world:
+    async with serving(node, credentials=credentials, authorizer=keeper(node)) as world:
         told = {}
         for name, (own_cert, own_key) in papers.items():
             shown = grpc.ssl_channel_credentials(ca, own_key, own_cert)

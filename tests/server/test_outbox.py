@@ -8,7 +8,7 @@ import pytest
 from coord.core.commands import Open
 from coord.core.state import Opening, Session
 from coord.server.member.outbox import Outbox
-from coord.server.member.roles import Roles
+from coord.server.member.roles import RoleEncoder
 from coord.server.rpc.headers import Headers
 
 
@@ -21,7 +21,7 @@ def node(one_node: Any) -> Any:
 
 @pytest.fixture
 def outbox(node: Any) -> Outbox:
-    return Outbox(Headers(node), Roles(node), waiting_max=3)
+    return Outbox(Headers(node), RoleEncoder(node), waiting_max=3)
 
 
 def member(node: Any, name: str) -> Session:

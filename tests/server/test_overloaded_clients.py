@@ -12,7 +12,7 @@ from coord.agent.witness.registry import Ward
 from coord.agent.witness.reporter import Reporter
 from coord.errors import PermissionDenied, TooMuch, Unavailable
 from coord.server.member.sessions import Sessions
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.system import SystemClock
 from tests.server.requests import PRIMARY, SECRET, STANDBY, populated
 
@@ -34,7 +34,7 @@ def refusing(monkeypatch, owner, name, refusals):
 @pytest.fixture
 def overloaded(serving, monkeypatch):
     @asynccontextmanager
-    async def start(owner=Doorkeeper, name="know", refusals=REFUSALS):
+    async def start(owner=Authorizer, name="know", refusals=REFUSALS):
         refusing(monkeypatch, owner, name, refusals)
         async with serving(populated()) as world:
             yield world.node, [f"127.0.0.1:{world.server.port}"]
@@ -42,7 +42,7 @@ def overloaded(serving, monkeypatch):
     return start
 
 
-@pytest.mark.parametrize("refused_by", [(Doorkeeper, "know"), (Sessions, "open")])
+@pytest.mark.parametrize("refused_by", [(Authorizer, "know"), (Sessions, "open")])
 async def test_a_member_joins(overloaded, refused_by):
     async with (
         overloaded(*refused_by) as (node, endpoints),

@@ -10,8 +10,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from coord.core.events import GroupChanged
 from coord.core.ids import GroupName
-from coord.server.monitoring.prober import SILENT_MS, USUALLY_MS, Prober, between_ms
-from coord.server.monitoring.probes import look_at
+from coord.server.monitoring.probes import SILENT_MS, USUALLY_MS, Prober, between_ms, look_at
 
 Wait = Callable[[Callable[[], Any]], Awaitable[None]]
 TIMEOUT_MS = 5_000

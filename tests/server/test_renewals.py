@@ -5,7 +5,7 @@ import pytest
 from coord.api.v1 import member_pb2
 from coord.core.commands import Open
 from coord.core.state import Opening
-from coord.server.member.renewals import Renewals
+from coord.server.rpc.renewals import Renewals
 
 
 @pytest.fixture

@@ -1,9 +1,9 @@
-"""coord.server.member.turns: thousands are written to, and the loop is never deaf for long."""
+"""coord.server.member.outbox: thousands are written to, and the loop is never deaf for long."""
 
 import asyncio
 from functools import partial
 
-from coord.server.member.turns import AT_ONCE, Turns
+from coord.server.member.outbox import AT_ONCE, Turns
 
 
 async def test_all_are_served_once_and_in_order_with_others_in_between() -> None:

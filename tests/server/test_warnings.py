@@ -9,7 +9,7 @@ from coord.core.commands import Note, Open, SetPause
 from coord.core.ids import GroupName, MemberId, SessionId
 from coord.core.planning.ranking import Report
 from coord.core.state import FailoverMode, Opening
-from coord.server.admin.shown import members_told
+from coord.server.admin.queries import members_told
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 
 DAY_MS = 86_400_000

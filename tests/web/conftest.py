@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 from coord.config.access import Access, Role, token_digest
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http
@@ -23,7 +23,7 @@ class Port:
     api: FakeApi
     server: HttpServer
     client: aiohttp.ClientSession
-    doors: Doorkeeper
+    doors: Authorizer
 
     async def get(self, path: str, method: str = "GET", **headers: str) -> tuple[int, str]:
         """Status and text."""
@@ -45,7 +45,7 @@ async def _serving(
     """Otto may act there, Vera may only look. `insecure`: everybody may act. `closed`:
     pages need a token."""
     node, api = FakeNode(), FakeApi()
-    doors = Doorkeeper(SystemClock(), (), STAFF, insecure=insecure)
+    doors = Authorizer(SystemClock(), (), STAFF, insecure=insecure)
     signing = Signing(doors, api, SystemClock(), SimRandomSource("pages"), host="n1.internal")
     if closed:
         options |= {"knows": doors.look, "admit": doors.admit}

@@ -63,8 +63,8 @@ async def test_reading_routes_call_only_rpcs_that_a_viewer_may_call(serving):
         assert {route for route in routes if route[0] not in READS} == WRITES
         for route in routes - WRITES:
             await request_status(port, *route)
-        rights = {access.RPCS[signing.SERVICE + method] for method, _ in port.api.asked}
-        assert rights == {access.Right.SEE}
+        rights = {access.RPC_PERMISSIONS[signing.SERVICE + method] for method, _ in port.api.asked}
+        assert rights == {access.Permission.READ}
 
 
 async def test_every_rpc_is_refused_as_an_action_of_a_viewer_or_an_unknown_caller(serving):

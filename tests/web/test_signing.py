@@ -13,7 +13,7 @@ from coord.config.access import Access, Role
 from coord.config.certs import create_authority, issue
 from coord.config.tls import Identity
 from coord.errors import PermissionDenied, Unauthenticated
-from coord.server.rpc.auth import Doorkeeper
+from coord.server.rpc.auth import Authorizer
 from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import start_http
@@ -135,7 +135,7 @@ async def test_a_browser_that_shows_its_certificate_types_nothing(tmp_path: Path
     paths = [*issue(tmp_path, "n1", hosts=["127.0.0.1"]), *issue(tmp_path, "otto", kind="client")]
     files = [ca, *paths[:2]]
     own = Identity(*files, *(path.read_bytes() for path in files))
-    doors = Doorkeeper(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
+    doors = Authorizer(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
     signing = Signing(doors, FakeApi(), SystemClock(), SimRandomSource("pages"), host="")
     server = await start_http(
         FakeNode(),
@@ -165,12 +165,12 @@ async def test_a_browser_that_shows_its_certificate_types_nothing(tmp_path: Path
 
 
 def test_a_certificate_signs_in_too_and_a_role_that_was_taken_away_is_gone_at_once() -> None:
-    doors = Doorkeeper(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
+    doors = Authorizer(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
     shown = {"subjectAltName": (("URI", "coord:client:otto"),), "subject": ()}
-    known = doors.pass_for("", shown)
+    known = doors.caller_resolver("", shown)
     assert known().role is Role.OPERATOR
     with pytest.raises(PermissionDenied):
-        doors.pass_for("", {"subject": ((("commonName", "eve"),),)})
+        doors.caller_resolver("", {"subject": ((("commonName", "eve"),),)})
     with pytest.raises(Unauthenticated):
         doors.look("\udcff", None)  # What a header has that is no text.
     doors.renew([])

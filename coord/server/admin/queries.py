@@ -5,26 +5,35 @@
 import asyncio
 import hashlib
 import heapq
-from collections.abc import Coroutine
+from collections import defaultdict
+from collections.abc import Callable, Coroutine
 from itertools import islice
 from typing import Any, Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
-from coord.core.ids import NOBODY, GroupName
+from coord.core.ids import NOBODY, GroupName, Handle
 from coord.core.invariants import check
+from coord.core.planning.ranking import UNHEARD, Candidate, objection_to, why_unfit
 from coord.core.state import Group, State
 from coord.errors import NotFound
-from coord.node.port import Coordinator
+from coord.node.port import Coordinator, MemberFacts
 from coord.ports import Clock
 from coord.server.admin.drills import drills_noted
 from coord.server.admin.node_status import nodes_told, violations_between
-from coord.server.admin.shown import members_told
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 from coord.server.monitoring.timing import Recheck
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
-from coord.wire.api import audit_told, delays_told, length, transition_told
+from coord.wire.api import (
+    audit_told,
+    delays_told,
+    departed_told,
+    length,
+    member_told,
+    transition_told,
+)
+from coord.wire.replication import encode_replication
 from coord.wire.schedule import appointments_told
 from coord.wire.states import encode_state
 
@@ -223,3 +232,52 @@ def group_named(state: State, name: str) -> Group:
         known = ", ".join(sorted(state.groups)[:8]) or "none yet"
         raise NotFound(f"there is no group '{name[:100]}' (groups: {known})", group=name[:100])
     return group
+
+
+HEALTH: Final = (
+    types_pb2.HEALTH_HEALTHY,
+    types_pb2.HEALTH_DEGRADED,
+    types_pb2.HEALTH_FAILED,
+)
+Facts = Callable[[Handle], MemberFacts | None]
+"""What the leader knows of a live session beyond the replicated state."""
+
+
+def members_told(state: State, group: Group, facts: Facts) -> list[types_pb2.Member]:
+    """Everyone the group remembers: owners first, then who lives, then who has gone."""
+    owned: dict[Handle, list[int]] = defaultdict(list)
+    for place, slot in enumerate(group.slots):
+        owned[slot.owner].append(place)
+    members = state.members.get(group.name, {}).values()
+    facts_of = {member.session: facts(member.session) for member in members if member.session}
+    furthest = max([group.progress or -1, *(f.report.progress for f in facts_of.values() if f)])
+    told = []
+    for member in members:
+        session = state.sessions.get(member.session)
+        if session is None:
+            told.append(departed_told(member))
+            continue
+        live = member_told(member, session, owned.get(session.handle, []))
+        known = facts_of[session.handle]
+        if known is not None:
+            _add(live, known)
+        report = known.report if known else UNHEARD
+        candidate = Candidate(session=session, report=report, load=len(live.slots))
+        live.ineligible = objection_to(state, group.spec, candidate, furthest)
+        if not live.slots:
+            live.unfit = why_unfit(group, report)
+        told.append(live)
+    told.sort(key=lambda member: (not member.slots, not member.role, member.id))
+    return told
+
+
+def _add(told: types_pb2.Member, known: MemberFacts) -> None:
+    told.health = HEALTH[known.report.health]
+    told.detail = known.report.detail
+    if known.report.progress >= 0:
+        told.progress = known.report.progress
+    if replication := encode_replication(known.report.replication):
+        told.replication.CopyFrom(types_pb2.Replication(**replication))
+    told.probe = known.probe
+    told.silent_for.CopyFrom(length(known.silent_ms))
+    told.lease_left.CopyFrom(length(known.lease_left_ms))

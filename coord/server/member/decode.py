@@ -14,7 +14,7 @@ from coord.wire.replication import decode_replication
 HEALTH: Final = {types_pb2.HEALTH_DEGRADED: 1, types_pb2.HEALTH_FAILED: 2}
 
 
-def report_of(beat: member_pb2.Beat) -> Report:
+def decode_report(beat: member_pb2.Beat) -> Report:
     """Most members say nothing but that they live: those share one report."""
     has_progress = beat.HasField("progress")
     health = HEALTH.get(beat.health, 0)
@@ -28,7 +28,7 @@ def report_of(beat: member_pb2.Beat) -> Report:
     )
 
 
-def taken_of(beat: member_pb2.Beat) -> Sequence[tuple[SlotIndex, Term]]:
+def decode_taken(beat: member_pb2.Beat) -> Sequence[tuple[SlotIndex, Term]]:
     """Reads no entry: the node first compares their number with the session's group. Raises
     InvalidArgument if no group has so many slots."""
     taken = beat.taken

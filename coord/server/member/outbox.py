@@ -11,7 +11,7 @@ progress at a time, so heartbeats are read between them.
 """
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -19,8 +19,7 @@ from coord.api.v1 import member_pb2
 from coord.core.ids import LogIndex, SessionId, SlotIndex, Term
 from coord.core.state import Session
 from coord.errors import CoordError, TooMuch
-from coord.server.member.roles import Roles, release
-from coord.server.member.turns import Turns
+from coord.server.member.roles import RoleEncoder, release_to_proto
 from coord.server.rpc.headers import Headers
 from coord.wire.api import TEXT_MAX, length
 
@@ -31,13 +30,43 @@ its sessions open at once; 3 MB."""
 Response = member_pb2.SessionResponse
 
 
+AT_ONCE: Final = 100
+"""Connections in one turn of the loop: about 10 ms."""
+
+
+class Turns:
+    """First come, first served. Nobody stands in line twice: it is as long as there are streams."""
+
+    def __init__(self) -> None:
+        self._line: OrderedDict[Callable[[], None], None] = OrderedDict()
+        self._due = False
+
+    def add(self, write: Callable[[], None]) -> None:
+        self._line[write] = None
+        self._go_on()
+
+    def _go_on(self) -> None:
+        if self._line and not self._due:
+            self._due = True
+            asyncio.get_running_loop().call_soon(self._serve)
+
+    def _serve(self) -> None:
+        try:
+            for _ in range(min(AT_ONCE, len(self._line))):
+                write = self._line.popitem(last=False)[0]
+                write()
+        finally:  # One that fails keeps nobody waiting.
+            self._due = False
+            self._go_on()
+
+
 class Outbox:
     """The outgoing half of one Session stream; a `MemberStream` for the node."""
 
     def __init__(
         self,
         headers: Headers,
-        roles: Roles,
+        roles: RoleEncoder,
         *,
         heartbeat_ms: int = 0,
         waiting_max: int = WAITING_MAX,
@@ -94,7 +123,7 @@ class Outbox:
     def release_asked(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
-        self.ask(release(session, slot, term, timeout_ms, reason))
+        self.ask(release_to_proto(session, slot, term, timeout_ms, reason))
 
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
         self._acks.pop(session, None)
@@ -129,7 +158,7 @@ class Outbox:
 
     def begin(self, session: Session) -> None:
         self._expected.discard(session.id)
-        self._put(self._lives, Response(opened=opened(session, self._heartbeat_ms)))
+        self._put(self._lives, Response(opened=opened_to_proto(session, self._heartbeat_ms)))
         self.roles_due(session)
 
     def roles_due(self, session: Session) -> None:
@@ -203,7 +232,7 @@ class Outbox:
             response = self._lives.popleft()
         elif self._roles_due:
             session = self._roles_due.pop(next(iter(self._roles_due)))
-            response = Response(roles=self._roles.of(session))
+            response = Response(roles=self._roles.encode(session))
         elif self._asks:
             response = self._asks.popleft()
         else:
@@ -212,7 +241,7 @@ class Outbox:
         return response
 
 
-def opened(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
+def opened_to_proto(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
     """`heartbeat_ms` as configured; 0, or more than a third of the lease: a third of the lease, so
     that two heartbeats in a row may be lost."""
     third_ms = session.ttl_ms // 3

@@ -19,12 +19,12 @@ SLOTS_TOLD: Final = 16
 """Members of larger groups are told their own slots only, as the public API promises."""
 
 
-class Roles:
+class RoleEncoder:
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
         self._sorted: dict[GroupName, _Sorted] = {}
 
-    def of(self, session: Session) -> member_pb2.Roles:
+    def encode(self, session: Session) -> member_pb2.Roles:
         """Whole, with the index it was read at; owns nothing once the session has ended."""
         told = self._owned(session)
         told.mark = _mark(told)
@@ -45,14 +45,14 @@ class Roles:
             told.slots.extend(slots.told)
         return told
 
-    def asked_of(self, session: Session) -> list[member_pb2.ReleaseRequested]:
+    def pending_releases(self, session: Session) -> list[member_pb2.ReleaseRequested]:
         """What the owner was asked to give up, for a member that may not have heard it."""
         slots = self._slots_of(session.group)
         if slots is None:
             return []
         timeout_ms = slots.group.spec.release_timeout_ms
         return [
-            release(session, place, slot.term, timeout_ms, slot.release.reason)
+            release_to_proto(session, place, slot.term, timeout_ms, slot.release.reason)
             for place, slot in slots.asked.get(session.handle, ())
             if slot.release is not None
         ]
@@ -96,7 +96,7 @@ class _Sorted:
         )
 
 
-def release(
+def release_to_proto(
     session: Session, slot: SlotIndex, term: int, timeout_ms: int, reason: str
 ) -> member_pb2.ReleaseRequested:
     return member_pb2.ReleaseRequested(

@@ -26,18 +26,17 @@ from coord.errors import CoordError, InvalidArgument, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
-from coord.server.member.decode import report_of, taken_of
-from coord.server.member.outbox import WAITING_MAX, Outbox, overflow
+from coord.server.member.decode import decode_report, decode_taken
+from coord.server.member.outbox import WAITING_MAX, Outbox, Turns, overflow
 from coord.server.member.registry import SESSIONS_MAX, Lines
-from coord.server.member.renewals import Renewals
-from coord.server.member.roles import Roles
+from coord.server.member.roles import RoleEncoder
 from coord.server.member.sessions import Sessions
-from coord.server.member.turns import Turns
 from coord.server.member.unary import Desk
 from coord.server.monitoring.ack_latency import Acks
 from coord.server.rpc.admission import LARGE_BYTES, Admission
 from coord.server.rpc.headers import Headers
 from coord.server.rpc.interceptor import Context, handler_timeout_ms, parse
+from coord.server.rpc.renewals import Renewals
 from coord.server.rpc.validation import validate_request
 
 log = RateLimitedLog(logging.getLogger("coord.server.members"))
@@ -80,7 +79,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._heartbeat_ms = heartbeat_ms
         self._waiting_max = waiting_max
         self._acks = acks or Acks(coordinator, clock)
-        self._roles = Roles(coordinator)
+        self._roles = RoleEncoder(coordinator)
         self._turns = Turns()
         self._lines = Lines(coordinator)
         self._sessions = Sessions(coordinator, clock, rng)
@@ -270,7 +269,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             if not carries(outbox, session):
                 self._attach(session, outbox, beat.roles_mark)
             try:
-                note(session, sequence, report_of(beat), taken_of(beat))
+                note(session, sequence, decode_report(beat), decode_taken(beat))
             except TooMuch:
                 # Nobody takes heartbeats at present. The next ones will count from when they are
                 # sent, so there is nothing to keep, and nothing to say.
@@ -291,7 +290,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
                 outbox.roles_known(known)
             else:
                 outbox.roles_due(known)
-            for asked in self._roles.asked_of(known):
+            for asked in self._roles.pending_releases(known):
                 outbox.ask(asked)
 
     # ---- what is rare ----

@@ -79,11 +79,11 @@ class Sessions:
             begun = state.sessions.get(outcome.handle)
         else:
             known = state.members.get(opening.group, {}).get(opening.member)
-            if known and known.queued and _same_process(known.queued, opening):
+            if known and known.queued and is_same_process(known.queued, opening):
                 check_owner(known.queued)
                 return known.queued.id
             begun = state.session_of(opening.group, opening.member)
-            if begun and not _same_process(begun, opening):
+            if begun and not is_same_process(begun, opening):
                 begun = None
         if begun is not None:
             check_owner(begun)
@@ -255,7 +255,7 @@ class Sessions:
         return found
 
 
-def _same_process(known: Opening | Session, asking: Opening) -> bool:
+def is_same_process(known: Opening | Session, asking: Opening) -> bool:
     """Whether a session that had to wait for its predecessor is the asker's, who may have asked at
     another node before and got another id there. The request id is the same, or we were not here;
     the incarnation excludes a second process that knows the member's resume token as well."""

@@ -22,10 +22,10 @@ from coord.errors import (
 )
 from coord.node.port import Coordinator
 from coord.server.member import outbox
-from coord.server.member.decode import report_of, taken_of
+from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.ownership import required_identity
 from coord.server.member.registry import Lines
-from coord.server.member.roles import Roles
+from coord.server.member.roles import RoleEncoder
 from coord.server.member.sessions import Sessions
 from coord.server.rpc.headers import Headers
 
@@ -44,7 +44,7 @@ class Desk:
         *,
         lines: Lines,
         sessions: Sessions,
-        roles: Roles,
+        roles: RoleEncoder,
         heartbeat_ms: int,
     ) -> None:
         self._coordinator = coordinator
@@ -75,7 +75,7 @@ class Desk:
                     accepted = await self._sessions.open(request.open, timeout_ms)
                     done = "the session was accepted"
                     begun = await self._begun(accepted)
-                    response.opened.CopyFrom(outbox.opened(begun, self._heartbeat_ms))
+                    response.opened.CopyFrom(outbox.opened_to_proto(begun, self._heartbeat_ms))
                     session = begun.id
                 if request.HasField("released"):
                     await self._sessions.release(request.released)
@@ -111,8 +111,8 @@ class Desk:
         state = self._coordinator.state
         known = state.sessions.get(state.handles.get(session, NOBODY))
         if known is not None:
-            response.roles.CopyFrom(self._roles.of(known))
-            response.release_requested.extend(self._roles.asked_of(known))
+            response.roles.CopyFrom(self._roles.encode(known))
+            response.release_requested.extend(self._roles.pending_releases(known))
 
     async def _begun(self, begun: Session | SessionId) -> Session:
         if isinstance(begun, Session):
@@ -129,7 +129,7 @@ class Desk:
         """The sequence that was committed: this heartbeat's, or a newer one's."""
         # All callers share this stream: being attached says nothing about the present one.
         self._attach(session)
-        self._coordinator.beat(session, beat.sequence, report_of(beat), taken_of(beat))
+        self._coordinator.beat(session, beat.sequence, decode_report(beat), decode_taken(beat))
         return await self._news(session, beat.sequence)
 
     def _attach(self, session: SessionId) -> None:

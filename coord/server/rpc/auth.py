@@ -22,21 +22,21 @@ from coord.ports import Clock
 Context: TypeAlias = "grpc.aio.ServicerContext[Any, Any]"
 
 
-class Right(Enum):
+class Permission(Enum):
     """What an rpc asks of its caller."""
 
-    SEE = "see"
+    READ = "see"
     JOIN = "join"
     """Take part as a member; which group, `Caller.may_join` judges."""
-    STEER = "steer"
-    RULE = "rule"
+    OPERATE = "steer"
+    ADMINISTER = "rule"
 
 
-RIGHTS: Final = {
-    Role.VIEWER: frozenset({Right.SEE}),
-    Role.MEMBER: frozenset({Right.SEE, Right.JOIN}),
-    Role.OPERATOR: frozenset({Right.SEE, Right.STEER}),
-    Role.ADMIN: frozenset(Right),
+ROLE_PERMISSIONS: Final = {
+    Role.VIEWER: frozenset({Permission.READ}),
+    Role.MEMBER: frozenset({Permission.READ, Permission.JOIN}),
+    Role.OPERATOR: frozenset({Permission.READ, Permission.OPERATE}),
+    Role.ADMIN: frozenset(Permission),
 }
 
 REQUEST_BYTES_MAX: Final = 256 * 1024
@@ -44,41 +44,41 @@ REQUEST_BYTES_MAX: Final = 256 * 1024
 BEATS_BYTES_MAX: Final = 4 * 1024 * 1024
 """For members: one message may carry the heartbeats of thousands."""
 
-RPCS: Final[dict[str, Right]] = {
-    "/coord.api.v1.MemberService/Session": Right.JOIN,
-    "/coord.api.v1.MemberService/Heartbeat": Right.JOIN,
-    "/coord.api.v1.MemberService/Witness": Right.JOIN,
-    "/coord.api.v1.MemberService/Heirs": Right.JOIN,
-    "/coord.api.v1.DiscoveryService/GetPrimary": Right.SEE,
-    "/coord.api.v1.DiscoveryService/ListMembers": Right.SEE,
-    "/coord.api.v1.DiscoveryService/Watch": Right.SEE,
-    "/coord.api.v1.DiscoveryService/CheckTerm": Right.SEE,
-    "/coord.api.v1.AdminService/GetStatus": Right.SEE,
-    "/coord.api.v1.AdminService/GetGroup": Right.SEE,
-    "/coord.api.v1.AdminService/ListGroups": Right.SEE,
-    "/coord.api.v1.AdminService/Explain": Right.SEE,
-    "/coord.api.v1.AdminService/ListTransitions": Right.SEE,
-    "/coord.api.v1.AdminService/ListDrills": Right.SEE,
-    "/coord.api.v1.AdminService/ListAppointments": Right.SEE,
-    "/coord.api.v1.AdminService/ListAudit": Right.SEE,
-    "/coord.api.v1.AdminService/CreateGroup": Right.STEER,
-    "/coord.api.v1.AdminService/UpdateGroup": Right.STEER,
-    "/coord.api.v1.AdminService/DeleteGroup": Right.STEER,
-    "/coord.api.v1.AdminService/Drain": Right.STEER,
-    "/coord.api.v1.AdminService/Undrain": Right.STEER,
-    "/coord.api.v1.AdminService/RemoveMember": Right.STEER,
-    "/coord.api.v1.AdminService/Switchover": Right.STEER,
-    "/coord.api.v1.AdminService/Failover": Right.STEER,
-    "/coord.api.v1.AdminService/Pause": Right.STEER,
-    "/coord.api.v1.AdminService/Resume": Right.STEER,
-    "/coord.api.v1.AdminService/RunDrill": Right.STEER,
-    "/coord.api.v1.AdminService/Schedule": Right.STEER,
-    "/coord.api.v1.AdminService/CancelAppointment": Right.STEER,
-    "/coord.api.v1.AdminService/TransferLeadership": Right.STEER,
+RPC_PERMISSIONS: Final[dict[str, Permission]] = {
+    "/coord.api.v1.MemberService/Session": Permission.JOIN,
+    "/coord.api.v1.MemberService/Heartbeat": Permission.JOIN,
+    "/coord.api.v1.MemberService/Witness": Permission.JOIN,
+    "/coord.api.v1.MemberService/Heirs": Permission.JOIN,
+    "/coord.api.v1.DiscoveryService/GetPrimary": Permission.READ,
+    "/coord.api.v1.DiscoveryService/ListMembers": Permission.READ,
+    "/coord.api.v1.DiscoveryService/Watch": Permission.READ,
+    "/coord.api.v1.DiscoveryService/CheckTerm": Permission.READ,
+    "/coord.api.v1.AdminService/GetStatus": Permission.READ,
+    "/coord.api.v1.AdminService/GetGroup": Permission.READ,
+    "/coord.api.v1.AdminService/ListGroups": Permission.READ,
+    "/coord.api.v1.AdminService/Explain": Permission.READ,
+    "/coord.api.v1.AdminService/ListTransitions": Permission.READ,
+    "/coord.api.v1.AdminService/ListDrills": Permission.READ,
+    "/coord.api.v1.AdminService/ListAppointments": Permission.READ,
+    "/coord.api.v1.AdminService/ListAudit": Permission.READ,
+    "/coord.api.v1.AdminService/CreateGroup": Permission.OPERATE,
+    "/coord.api.v1.AdminService/UpdateGroup": Permission.OPERATE,
+    "/coord.api.v1.AdminService/DeleteGroup": Permission.OPERATE,
+    "/coord.api.v1.AdminService/Drain": Permission.OPERATE,
+    "/coord.api.v1.AdminService/Undrain": Permission.OPERATE,
+    "/coord.api.v1.AdminService/RemoveMember": Permission.OPERATE,
+    "/coord.api.v1.AdminService/Switchover": Permission.OPERATE,
+    "/coord.api.v1.AdminService/Failover": Permission.OPERATE,
+    "/coord.api.v1.AdminService/Pause": Permission.OPERATE,
+    "/coord.api.v1.AdminService/Resume": Permission.OPERATE,
+    "/coord.api.v1.AdminService/RunDrill": Permission.OPERATE,
+    "/coord.api.v1.AdminService/Schedule": Permission.OPERATE,
+    "/coord.api.v1.AdminService/CancelAppointment": Permission.OPERATE,
+    "/coord.api.v1.AdminService/TransferLeadership": Permission.OPERATE,
     # The file can speak for every member's session.
-    "/coord.api.v1.AdminService/Backup": Right.RULE,
-    "/coord.api.v1.AdminService/AddNode": Right.RULE,
-    "/coord.api.v1.AdminService/RemoveNode": Right.RULE,
+    "/coord.api.v1.AdminService/Backup": Permission.ADMINISTER,
+    "/coord.api.v1.AdminService/AddNode": Permission.ADMINISTER,
+    "/coord.api.v1.AdminService/RemoveNode": Permission.ADMINISTER,
 }
 """Every rpc of coord. One that is missing here is refused to everybody, and a test fails."""
 
@@ -128,7 +128,7 @@ class _Use:
     at_s: float
 
 
-class Doorkeeper:
+class Authorizer:
     """Knows callers by their papers, and keeps count of what each takes."""
 
     def __init__(
@@ -147,7 +147,7 @@ class Doorkeeper:
         """One for each entry and node, so it cannot grow."""
         self.renew(entries)
 
-    def know_nodes(self, nodes: Iterable[str]) -> None:
+    def set_nodes(self, nodes: Iterable[str]) -> None:
         """The cluster has these now."""
         self._nodes = frozenset(nodes)
 
@@ -208,12 +208,14 @@ class Doorkeeper:
         return self._callers[name]
 
     def look(self, token: str, certificate: Mapping[str, Any] | None) -> Caller:
-        """Who wants to look at a page that is not for everybody. Raises as `pass_for`."""
+        """Who wants to look at a page that is not for everybody. Raises as `caller_resolver`."""
         if not (token or certificate):
             raise Unauthenticated("this page is for those with a token")
-        return self.pass_for(token, certificate)()
+        return self.caller_resolver(token, certificate)()
 
-    def pass_for(self, token: str, certificate: Mapping[str, Any] | None) -> Callable[[], Caller]:
+    def caller_resolver(
+        self, token: str, certificate: Mapping[str, Any] | None
+    ) -> Callable[[], Caller]:
         """For somebody who signs in on a page, by a token or (without one) by the certificate that
         their browser showed, as `ssl` describes it. The pass tells who they are each time it is
         asked, or raises as this does: Unauthenticated, PermissionDenied. So a role that was taken
@@ -238,19 +240,19 @@ class Doorkeeper:
 
     def admit(self, method: str, caller: Caller) -> None:
         """Raises PermissionDenied, or TooMuch if this caller asks too often."""
-        right = RPCS.get(method)
-        if not self.may(method, caller):
+        right = RPC_PERMISSIONS.get(method)
+        if not self.is_allowed(method, caller):
             raise PermissionDenied(
                 f"'{caller.identity}' is {caller.role.name.lower()} here, and may not call "
                 f"{method.rpartition('/')[2]}",
                 identity=caller.identity,
                 role=caller.role.name.lower(),
             )
-        if caller.identity and right is not Right.JOIN:
+        if caller.identity and right is not Permission.JOIN:
             self._count_call(caller.identity)
 
-    def may(self, method: str, caller: Caller) -> bool:
-        return RPCS.get(method) in RIGHTS[caller.role]
+    def is_allowed(self, method: str, caller: Caller) -> bool:
+        return RPC_PERMISSIONS.get(method) in ROLE_PERMISSIONS[caller.role]
 
     def _count_call(self, identity: str) -> None:
         now_s = self._clock.engine_s()
@@ -264,4 +266,4 @@ class Doorkeeper:
 
 def most_bytes(method: str) -> int:
     """How long a request may be."""
-    return BEATS_BYTES_MAX if RPCS.get(method) is Right.JOIN else REQUEST_BYTES_MAX
+    return BEATS_BYTES_MAX if RPC_PERMISSIONS.get(method) is Permission.JOIN else REQUEST_BYTES_MAX

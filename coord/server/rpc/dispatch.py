@@ -17,7 +17,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause
 from coord.node.port import Coordinator
 from coord.server.rpc.admission import Admission
-from coord.server.rpc.auth import RPCS, Right
+from coord.server.rpc.auth import RPC_PERMISSIONS, Permission
 from coord.server.rpc.cache import ReplyCache
 from coord.server.rpc.interceptor import (
     ARRIVED_S,
@@ -51,7 +51,9 @@ ON_LEADER: Final = frozenset(
 WITHOUT_LEADER: Final = frozenset(
     {"GetStatus", "GetGroup", "ListGroups", "ListMembers", "ListAppointments"}
 )
-READS: Final = frozenset(path.rpartition("/")[2] for path in RPCS if RPCS[path] is Right.SEE)
+READS: Final = frozenset(
+    path.rpartition("/")[2] for path in RPC_PERMISSIONS if RPC_PERMISSIONS[path] is Permission.READ
+)
 TIMEOUT_MS: Final = 60_000
 """For callers without a deadline of their own."""
 LEADER_MS: Final = 2_000

@@ -32,10 +32,17 @@ from coord.limits.quota import Quota
 from coord.limits.scheduler import WAIT_MAX_S, LoopShare
 from coord.node.port import Coordinator
 from coord.ports import RandomSource
-from coord.server.member.renewals import Renewals
 from coord.server.rpc.admission import LARGE_BYTES, Admission
-from coord.server.rpc.auth import CALLER, RPCS, Doorkeeper, Right, calling, most_bytes
+from coord.server.rpc.auth import (
+    CALLER,
+    RPC_PERMISSIONS,
+    Authorizer,
+    Permission,
+    calling,
+    most_bytes,
+)
 from coord.server.rpc.auth import Context as Context
+from coord.server.rpc.renewals import Renewals
 from coord.server.rpc.transport import Handler
 from coord.server.rpc.validation import validate_request
 
@@ -76,7 +83,7 @@ class Gate:
         self,
         coordinator: Coordinator,
         rng: RandomSource,
-        keeper: Doorkeeper,
+        keeper: Authorizer,
         admission: Admission,
         renewals: Renewals,
         around: Around | None = None,
@@ -124,9 +131,9 @@ class Gate:
 
     def _describe(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> _Method:
         path = f"/{descriptor.containing_service.full_name}/{descriptor.name}"
-        admission, right = self._admission, RPCS.get(path)
+        admission, right = self._admission, RPC_PERMISSIONS.get(path)
         public, streams = not path.startswith("/coord."), descriptor.server_streaming
-        if right is Right.JOIN:
+        if right is Permission.JOIN:
             quota = admission.sessions if streams else admission.member_calls
         elif streams:
             quota = admission.public_streams if public else admission.watches
@@ -140,7 +147,7 @@ class Gate:
             streams_requests=descriptor.client_streaming,
             streams_responses=streams,
             quota=quota,
-            share=admission.reads if public or right is Right.SEE else admission.commands,
+            share=admission.reads if public or right is Permission.READ else admission.commands,
         )
 
     async def _serve(self, method: _Method, context: Context) -> "bytes | _Status | None":

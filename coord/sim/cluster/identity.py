@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node, Roster
 from coord.core.state import State
-from coord.daemon.admission import Admission
+from coord.daemon.join_guard import JoinGuard
 from coord.engine.storage.identity import Identity, open_identity
 from coord.errors import StorageError
 from coord.ports import Disk, RandomSource
@@ -26,7 +26,7 @@ DOUBTED = -5
 class Papers:
     """Of one machine, until it gets another node."""
 
-    admission: Admission
+    admission: JoinGuard
     identity: Identity
 
     def __init__(
@@ -62,7 +62,7 @@ class Papers:
             disk, rng, cluster_id=self._cluster_id, node=self._name, create=True
         )
         # Whoever installs a cluster vouches for its nodes once.
-        self.admission = Admission(
+        self.admission = JoinGuard(
             disk, self._others, first_start=not self._started, joins=self._joins
         )
         if not self.admission.admitted.is_set():
@@ -90,7 +90,7 @@ class Papers:
 
     def objection(self, hello: peer_pb2.Hello, state: State) -> str | None:
         """Why there is no link with whoever says this."""
-        self.admission.follow(state, Roster)
+        self.admission.update_roster(state, Roster)
         if hello.incarnation in state.roster.removed:
             return "it was removed from the cluster"
-        return self.admission.judge(NodeName(hello.node), hello)
+        return self.admission.check_peer(NodeName(hello.node), hello)

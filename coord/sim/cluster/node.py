@@ -150,7 +150,7 @@ class SimNode:
         self.replica.judge.planner = planner = WatchedPlanner()
         planner.found = self._watcher.found
         self.replica.begin()
-        self.papers.admission.recall(*self.engine.roster)
+        self.papers.admission.set_roster_from_log(*self.engine.roster)
 
     def crash(self, *, power: bool) -> None:
         """The process dies; with `power`, what its disk had not synced is up to chance."""

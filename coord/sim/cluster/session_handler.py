@@ -13,10 +13,10 @@ from coord.core.ids import NOBODY, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
 from coord.errors import CoordError, SessionLost, named
 from coord.node.port import Coordinator, MemberStream
-from coord.server.member.decode import report_of, taken_of
-from coord.server.member.outbox import opened
-from coord.server.member.roles import Roles, release
-from coord.server.member.sessions import _same_process
+from coord.server.member.decode import decode_report, decode_taken
+from coord.server.member.outbox import opened_to_proto
+from coord.server.member.roles import RoleEncoder, release_to_proto
+from coord.server.member.sessions import is_same_process
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.watched import MemberWatcher
 from coord.sim.env.rng import SimRandomSource
@@ -37,7 +37,7 @@ class SessionHandler(MemberStream):
         self._rng = rng
         self._watcher = watcher
         self._send = send
-        self._roles = Roles(cast(Coordinator, node.replica))  # It reads only `state`.
+        self._roles = RoleEncoder(cast(Coordinator, node.replica))  # It reads only `state`.
         self._expected: set[SessionId] = set()
         self._received: dict[SessionId, int] = {}
         """The newest heartbeat that came over this stream. Later ones are not acknowledged here."""
@@ -65,10 +65,10 @@ class SessionHandler(MemberStream):
         session, state = SessionId(beat.session_id), self._node.replica.state
         self._node.waiters.attach(state, session, self)
         if session not in self._received and session in state.handles:
-            for asked in self._roles.asked_of(state.sessions[state.handles[session]]):
+            for asked in self._roles.pending_releases(state.sessions[state.handles[session]]):
                 self._send(Response(release_requested=asked))
         self._received[session] = beat.sequence
-        self._node.replica.beat(session, beat.sequence, report_of(beat), taken_of(beat))
+        self._node.replica.beat(session, beat.sequence, decode_report(beat), decode_taken(beat))
 
     def _submit(self, command: Transfer) -> None:
         request_id = f"member/{self._rng.token(12).hex()}"
@@ -96,7 +96,7 @@ class SessionHandler(MemberStream):
         if outcome.handle == NOBODY:
             known = state.members.get(opening.group, {}).get(opening.member)
             both = known.queued if known else None, state.session_of(opening.group, opening.member)
-            found = next((one for one in both if one and _same_process(one, opening)), None)
+            found = next((one for one in both if one and is_same_process(one, opening)), None)
         if found is None:
             return SessionLost("the session of this request has ended")
         self._expected.add(found.id)
@@ -110,8 +110,8 @@ class SessionHandler(MemberStream):
     def opened(self, session: Session) -> None:
         if session.id in self._expected:
             self._expected.remove(session.id)
-            self._send(Response(opened=opened(session, 0)))
-        self._send(Response(roles=self._roles.of(session)))
+            self._send(Response(opened=opened_to_proto(session, 0)))
+        self._send(Response(roles=self._roles.encode(session)))
 
     def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
         for session, sequence in acks:
@@ -122,12 +122,14 @@ class SessionHandler(MemberStream):
                 self._send(response)
 
     def roles_changed(self, session: Session, index: int) -> None:
-        self._send(Response(roles=self._roles.of(session)))
+        self._send(Response(roles=self._roles.encode(session)))
 
     def release_asked(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
-        self._send(Response(release_requested=release(session, slot, term, timeout_ms, reason)))
+        self._send(
+            Response(release_requested=release_to_proto(session, slot, term, timeout_ms, reason))
+        )
 
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
         closed = member_pb2.Closed(session_id=session, cause=cause, reason=reason)

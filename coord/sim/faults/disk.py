@@ -97,7 +97,7 @@ def _greet(sim: Trouble, node: SimNode, *, met: bool) -> None:
             continue
         accepted = other.welcomes(node.papers.hello())
         if accepted and node.papers.objection(other.hello(), State()) is None:
-            node.papers.admission.met(other.name)
+            node.papers.admission.peer_connected(other.name)
     node.start()
     if met and node.alive and not node.papers.admission.joins:
         sim.checkers.found(f"{node.name} takes part, though its disk was emptied")

@@ -11,7 +11,7 @@ from hashlib import sha256
 from typing import Any
 
 from coord.core.ids import NodeName
-from coord.daemon.admission import Admission
+from coord.daemon.join_guard import JoinGuard
 from coord.engine.raft import stepper
 from coord.engine.raft import validation as guard
 from coord.engine.raft.election import Elections, Rounds
@@ -120,11 +120,11 @@ def anybody_stands(patches: Patches) -> None:
 
 
 def emptied_disks_take_part(patches: Patches) -> None:
-    def judge(original: Callable[..., Any], self: Admission, peer: Any, hello: Any) -> str | None:
+    def judge(original: Callable[..., Any], self: JoinGuard, peer: Any, hello: Any) -> str | None:
         reason: str | None = original(self, peer, hello)
         return None if reason and "another data directory" in reason else reason
 
-    patches.around(Admission, "judge", judge)
+    patches.around(JoinGuard, "check_peer", judge)
 
 
 def rolled_back_believed(patches: Patches) -> None:

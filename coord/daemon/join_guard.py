@@ -36,7 +36,7 @@ NAME = "admission"
 NEW = "admission.new"
 
 
-class Admission:
+class JoinGuard:
     """What this node knows about its peers' directories, on disk before it is acted upon."""
 
     def __init__(
@@ -87,14 +87,14 @@ class Admission:
         """What this node tells the others about how it began; nothing once it takes part."""
         return b"" if self.admitted.is_set() else self._origin
 
-    def recall(self, roster: Roster, index: LogIndex) -> None:
+    def set_roster_from_log(self, roster: Roster, index: LogIndex) -> None:
         """At the start: the list that the log has at `index`, committed or not. The state comes to
         it only under a leader, whom nodes that refused each other by an older list would never
         elect."""
         if roster.epoch:
             self.roster, self._recalled = roster, index
 
-    def follow(self, state: State, founders: Callable[[], Roster]) -> bool:
+    def update_roster(self, state: State, founders: Callable[[], Roster]) -> bool:
         """Takes up the list of nodes that was applied. True: it is another one. `founders` has the
         nodes that no list names yet."""
         self._feature_level = state.feature_level
@@ -106,7 +106,7 @@ class Admission:
         self.roster = state.roster if state.roster.epoch else founders()
         return True
 
-    def judge(self, peer: NodeName, hello: peer_pb2.Hello) -> str | None:
+    def check_peer(self, peer: NodeName, hello: peer_pb2.Hello) -> str | None:
         """A reason to refuse this peer, or None. Remembers who it is before it is answered."""
         if hello.origin and self.origin not in (b"", hello.origin):
             return (
@@ -151,7 +151,7 @@ class Admission:
         """Of its data directory, as far as this node knows."""
         return node.incarnation or bytes.fromhex(self._known.get(_key(node.name, node.since), ""))
 
-    def met(self, peer: NodeName) -> None:
+    def peer_connected(self, peer: NodeName) -> None:
         """A link stands: both sides have accepted each other."""
         self._met.add(peer)
         if not self.admitted.is_set() and not self.missing:

@@ -1,0 +1,133 @@
+"""Who may take part: a node that lost its disk must not come back under its old name."""
+
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+
+from coord.core.ids import NodeName
+from coord.core.nodes import Node, founders
+from coord.daemon.join_guard import NAME, JoinGuard
+from coord.errors import StorageError
+from coord.sim.env.disk import MemoryDisk
+from coord.store.v1 import peer_pb2
+
+OTHERS = [NodeName("n2"), NodeName("n3")]
+
+
+def hello(incarnation: bytes = b"first") -> peer_pb2.Hello:
+    return peer_pb2.Hello(incarnation=incarnation)
+
+
+def test_a_new_node_takes_part_once_it_has_met_all_others():
+    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    assert admission.missing == OTHERS
+    admission.peer_connected(OTHERS[0])
+    assert not admission.admitted.is_set()
+    admission.peer_connected(OTHERS[1])
+    assert admission.admitted.is_set()
+
+
+def test_later_it_starts_alone():
+    disk = MemoryDisk()
+    first = JoinGuard(disk, OTHERS, first_start=False)
+    for peer in OTHERS:
+        first.peer_connected(peer)
+    assert JoinGuard(disk, OTHERS, first_start=False).admitted.is_set()
+
+
+def test_an_operator_can_vouch_for_it_and_a_single_node_needs_nobody():
+    assert JoinGuard(MemoryDisk(), OTHERS, first_start=True).admitted.is_set()
+    assert JoinGuard(MemoryDisk(), [], first_start=False).admitted.is_set()
+
+
+def test_a_peer_with_another_directory_than_before_is_refused_also_after_a_restart():
+    disk = MemoryDisk()
+    admission = JoinGuard(disk, OTHERS, first_start=False)
+    assert admission.check_peer(OTHERS[0], hello()) is None
+    assert admission.check_peer(OTHERS[0], hello()) is None
+    disk.crash(type("Dice", (), {"fraction": lambda self: 0.9})())
+    again = JoinGuard(disk, OTHERS, first_start=False)
+    assert "forgotten what it promised" in (again.check_peer(OTHERS[0], hello(b"second")) or "")
+
+
+def test_a_damaged_file_is_not_taken_for_a_new_one():
+    disk = MemoryDisk()
+    disk.append(NAME, b"{half")
+    with pytest.raises(StorageError, match="damaged"):
+        JoinGuard(disk, OTHERS, first_start=False)
+
+
+def test_one_flipped_bit_is_noticed_wherever_it_is():
+    disk = MemoryDisk()
+    JoinGuard(disk, OTHERS, first_start=True).check_peer(OTHERS[0], hello())
+    for place in range(disk.size(NAME)):
+        damaged = disk.copy()
+        damaged.flip(NAME, place)
+        with suppress(StorageError):
+            again = JoinGuard(damaged, OTHERS, first_start=False)
+            assert again.check_peer(OTHERS[0], hello()) is None
+            assert again.check_peer(OTHERS[0], hello(b"second")) is not None
+
+
+def test_a_peer_that_cannot_be_noted_is_refused_until_it_can():
+    disk = MemoryDisk()
+    admission = JoinGuard(disk, OTHERS, first_start=True)
+    disk.failing = {"append"}
+    for _ in range(2):
+        assert "cannot be noted" in (admission.check_peer(OTHERS[0], hello()) or "")
+    disk.failing = set()
+    assert admission.check_peer(OTHERS[0], hello()) is None
+    assert (
+        JoinGuard(disk, OTHERS, first_start=False).check_peer(OTHERS[0], hello(b"second"))
+        is not None
+    )
+
+
+def test_who_founded_the_cluster_is_remembered_whatever_the_file_says_later():
+    disk = MemoryDisk()
+    first = JoinGuard(disk, OTHERS, first_start=False)
+    for peer in OTHERS:
+        first.peer_connected(peer)
+    assert JoinGuard(disk, [NodeName("n9")], first_start=False).others == set(OTHERS)
+
+
+def test_a_node_that_joins_waits_for_nobody_founds_nothing_and_stays_so():
+    disk = MemoryDisk()
+    assert JoinGuard(disk, OTHERS, first_start=False, joins=True).admitted.is_set()
+    again = JoinGuard(disk, OTHERS, first_start=False)
+    assert again.joins
+    assert not again.others
+
+
+def test_a_replaced_node_is_known_by_its_new_directory_only():
+    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    name = OTHERS[0]
+    assert admission.check_peer(name, hello()) is None
+    admission.roster = founders(OTHERS).with_node(Node(name=name))
+    assert admission.check_peer(name, hello(b"second")) is None
+    assert "node replace n2" in (admission.check_peer(name, hello()) or "")
+    admission.roster = admission.roster.with_voter(name, b"third")
+    assert admission.check_peer(name, hello(b"second")) is not None
+
+
+def test_whoever_has_a_newer_list_of_nodes_knows_better_who_belongs_to_it():
+    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    assert admission.check_peer(OTHERS[0], hello()) is None
+    newer = peer_pb2.Hello(incarnation=b"second", epoch=3)
+    assert admission.check_peer(OTHERS[0], newer) is None
+
+
+def test_a_new_node_that_meets_a_cluster_which_has_changed_its_nodes_joins_it():
+    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    assert admission.check_peer(OTHERS[0], peer_pb2.Hello(incarnation=b"first", epoch=1)) is None
+    assert admission.admitted.is_set()
+    assert admission.joins
+
+
+def test_a_peer_that_is_too_old_for_the_cluster_is_told_to_be_upgraded():
+    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    admission.roster = replace(founders(OTHERS), epoch=1, level=2)
+    assert "upgrade it" in (admission.check_peer(OTHERS[0], hello()) or "")
+    current = peer_pb2.Hello(incarnation=b"first", feature_level=2)
+    assert admission.check_peer(OTHERS[0], current) is None
