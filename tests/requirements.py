@@ -1,0 +1,69 @@
+"""What tests need from the system, and what happens when it is missing.
+
+A test declares a requirement with `@pytest.mark.needs(name, ...)`; a fixture calls `require(name)`.
+A missing requirement skips the test with the reason. With COORD_REQUIRE_ALL=1, as in CI, it fails.
+"""
+
+import os
+import shutil
+import subprocess
+from functools import cache
+from glob import glob
+
+import pytest
+
+PROGRAMS = {
+    # Name: (program, Debian package).
+    "arping": ("arping", "iputils-arping"),
+    "chromium": ("chromium", "chromium"),
+    "haproxy": ("haproxy", "haproxy"),
+    "ip": ("ip", "iproute2"),
+    "mariadb": ("mariadbd", "mariadb-server"),
+    "ping": ("ping", "iputils-ping"),
+    "postgres": ("initdb", "postgresql"),
+    "promtool": ("promtool", "prometheus"),
+    "redis": ("redis-server", "redis-server"),
+    "systemd": ("systemd-analyze", "systemd"),
+}
+
+
+def require(*names):
+    for name in names:
+        if reason := _why_missing(name):
+            unavailable(reason)
+
+
+def unavailable(reason):
+    """Ends a test that cannot run on this system."""
+    if os.environ.get("COORD_REQUIRE_ALL"):
+        pytest.fail(f"{reason} (COORD_REQUIRE_ALL is set)", pytrace=False)
+    pytest.skip(reason)
+
+
+def find_program(name):
+    """Also looks in the directories that Debian leaves out of a user's PATH."""
+    postgres = sorted(glob("/usr/lib/postgresql/*/bin"), reverse=True)
+    return shutil.which(name, path=os.pathsep.join([os.environ["PATH"], "/usr/sbin", *postgres]))
+
+
+@cache
+def _why_missing(name):
+    if name == "namespaces":
+        script = "ip link add a type veth peer name b && mount -t tmpfs none /tmp"
+        error = _error_in_namespaces(script)
+        return error and f"needs network and mount namespaces: {error}"
+    if name == "fuse":
+        error = _error_in_namespaces(": <>/dev/fuse")
+        return error and f"needs FUSE: {error}"
+    program, package = PROGRAMS[name]
+    return "" if find_program(program) else f"needs {program}: apt-get install {package}"
+
+
+def _error_in_namespaces(script):
+    user = ["--user", "--map-root-user"] if os.geteuid() else []
+    command = ["unshare", *user, "--net", "--mount", "sh", "-c", f"PATH=$PATH:/usr/sbin; {script}"]
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    except OSError as error:
+        return str(error)
+    return done.stderr.strip() or "failed" if done.returncode else ""
