@@ -141,14 +141,14 @@ BY_NAME: dict[str, type[CoordError]] = {kind.__name__: kind for kind in _tree(Co
 BY_REASON: dict[str, type[CoordError]] = {reason_of(kind): kind for kind in _tree(CoordError)}
 
 
-def named(name: str, message: str, **facts: object) -> CoordError:
+def error_from_name(name: str, message: str, **facts: object) -> CoordError:
     """The error whose class is called `name`, as stored in a command's outcome."""
     return BY_NAME.get(name, CoordError)(message, **facts)
 
 
 def rejected_at(index: int, name: str, message: str) -> CoordError:
     """A rejection that is in the log. It holds for every attempt with the same request id."""
-    return named(name, message, log_index=index)
+    return error_from_name(name, message, log_index=index)
 
 
 def settles_request(error: CoordError) -> bool:
@@ -162,10 +162,12 @@ def after_change(done: str, **facts: object) -> Iterator[None]:
     try:
         yield
     except (Rejected, Unavailable) as error:
-        raise OutcomeUnknown(f"{done}, but the next step failed: {cause(error)}", **facts) from None
+        raise OutcomeUnknown(
+            f"{done}, but the next step failed: {cause_text(error)}", **facts
+        ) from None
 
 
-def cause(error: Exception) -> str:
+def cause_text(error: Exception) -> str:
     """The message without its claim that nothing changed, for quoting in an OutcomeUnknown."""
     return str(error).partition("; nothing was changed")[0]
 
@@ -180,8 +182,10 @@ _UNRELIABLE = (
 text identifies them, so newer nodes must not use it for an Unavailable."""
 
 
-def corrected(error: CoordError) -> CoordError:
+def correct_legacy_error(error: CoordError) -> CoordError:
     """What another node's error means for a request that changes something."""
     if isinstance(error, Unavailable) and any(text in error.message for text in _UNRELIABLE):
-        return OutcomeUnknown(f"{cause(error)}; the request may still take effect", **error.facts)
+        return OutcomeUnknown(
+            f"{cause_text(error)}; the request may still take effect", **error.facts
+        )
     return error

@@ -104,7 +104,7 @@ def steady_ns() -> tuple[int, int]:
     return _boot_ns(), _raw_ns()
 
 
-def birth_of(pid: int | str = "self") -> int | None:
+def process_start_time(pid: int | str = "self") -> int | None:
     """When a process began, in the kernel's own ticks since boot: with it a pid names one process
     for ever. None if there is no such process (any more), or the system does not tell."""
     try:
@@ -156,9 +156,9 @@ class ServiceManager:
         self._address = environment.get("NOTIFY_SOCKET", "").replace("@", "\0", 1)
         watched_us = environment.get("WATCHDOG_USEC", "")
         self.watchdog_s = int(watched_us) / 2_000_000 if watched_us.isdecimal() else None
-        """How often to `tell(WATCHDOG="1")`, at half the time after which systemd kills."""
+        """How often to `notify(WATCHDOG="1")`, at half the time after which systemd kills."""
 
-    def tell(self, **facts: str) -> None:
+    def notify(self, **facts: str) -> None:
         """Such as READY="1", STATUS="..."; never fails: that nobody listens harms nobody."""
         if not self._address:
             return
@@ -283,7 +283,7 @@ THREAD_S = 10
 """A thread begins within milliseconds, also on a busy machine."""
 
 
-def started_threads(count: int, name: str) -> ThreadPoolExecutor:
+def start_thread_pool(count: int, name: str) -> ThreadPoolExecutor:
     """Threads that run from now on, not from when they are needed: then there may be no room for
     them. Raises Fatal if there is none now.
 
@@ -319,7 +319,7 @@ def _end_without_thread(*_: object) -> None:
     os._exit(1)
 
 
-def return_memory() -> None:
+def trim_memory() -> None:
     """Gives free memory back to the system: what a large snapshot took for a moment stays with the
     process otherwise."""
     with suppress(Exception):  # Only glibc has it, and a sandbox may forbid what ctypes needs.

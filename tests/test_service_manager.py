@@ -12,13 +12,13 @@ def test_systemd_hears_what_it_is_told(tmp_path: Path) -> None:
         systemd.settimeout(20)
         told = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "10000000"}
         manager = ServiceManager(told)
-        manager.tell(READY="1", STATUS="well")
+        manager.notify(READY="1", STATUS="well")
         assert systemd.recv(100) == b"READY=1\nSTATUS=well"
         assert manager.watchdog_s == 5
 
 
 def test_without_systemd_nobody_is_told(tmp_path: Path) -> None:
     manager = ServiceManager({})
-    manager.tell(READY="1")
+    manager.notify(READY="1")
     assert manager.watchdog_s is None
-    ServiceManager({"NOTIFY_SOCKET": str(tmp_path / "gone")}).tell(READY="1")
+    ServiceManager({"NOTIFY_SOCKET": str(tmp_path / "gone")}).notify(READY="1")

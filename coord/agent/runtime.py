@@ -30,7 +30,7 @@ from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import Company
 from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
-from coord.system import SystemClock, SystemRandomSource, birth_of
+from coord.system import SystemClock, SystemRandomSource, process_start_time
 
 if TYPE_CHECKING:
     from coord.agent.http_server import HttpServer
@@ -148,7 +148,9 @@ class Keeper:
         try:
             # The member's own registration, which comes through the socket, finds this one: it
             # lasts until the guardian says that the program has ended, too.
-            holders = {pid: birth_of(pid) or 0 for pid in (os.getpid(), processes.guardian)}
+            holders = {
+                pid: process_start_time(pid) or 0 for pid in (os.getpid(), processes.guardian)
+            }
             secret = str(held.epitaph["ward"]["secret"]) if held else ""
             own = self._witness.guard(identity.group, identity.id, holders, secret)
             processes.set_epitaph(epitaph_of(own, self._plan))

@@ -20,7 +20,7 @@ from coord.errors import (
     TooMuch,
     Unauthenticated,
     Unavailable,
-    corrected,
+    correct_legacy_error,
 )
 
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
@@ -157,7 +157,7 @@ def error_of(failure: grpc.aio.AioRpcError, *, changing: bool = False) -> CoordE
                 info = error_details_pb2.ErrorInfo()
                 if detail.Unpack(info) and info.domain == "coord":
                     error = BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
-                    return corrected(error) if changing else error
+                    return correct_legacy_error(error) if changing else error
     if details.startswith(NEVER_SENT) and HUNG_UP in details:
         details += " (if the nodes speak TLS, pass tls=coord.Tls(ca=..., cert=..., key=...))"
     kind = _BY_CODE.get(failure.code(), CoordError)

@@ -12,9 +12,9 @@ import asyncio
 import json
 from typing import Any
 
-from coord.errors import CoordError, Unavailable, named
+from coord.errors import CoordError, Unavailable, error_from_name
 from coord.logqueue import sdk_logger
-from coord.system import birth_of
+from coord.system import process_start_time
 
 log = sdk_logger("coord.client")
 
@@ -41,7 +41,7 @@ async def ask(socket: str, question: str, **facts: object) -> dict[str, Any]:
     if not isinstance(answer, dict):
         raise Unavailable(f"what answers at {socket} is no coord-agent", socket=socket)
     if "error" in answer:
-        raise named(str(answer["error"]), str(answer.get("message", "")))
+        raise error_from_name(str(answer["error"]), str(answer.get("message", "")))
     return answer
 
 
@@ -49,7 +49,9 @@ async def register(socket: str, group: str, member: str) -> str:
     """This process's witness, to be named when a session opens; nothing if there is no agent. That
     costs speed after a crash, no safety."""
     try:
-        answer = await ask(socket, "register", group=group, member=member, birth=birth_of())
+        answer = await ask(
+            socket, "register", group=group, member=member, birth=process_start_time()
+        )
         return str(answer["witness"])
     except (CoordError, KeyError) as error:
         log.warning("%s/%s has no witness: %s", group, member, error)
@@ -58,4 +60,4 @@ async def register(socket: str, group: str, member: str) -> str:
 
 async def entrust(socket: str, witness: str, pid: int) -> None:
     """From now on the witness waits for this process's end, too. Raises CoordError."""
-    await ask(socket, "entrust", witness=witness, pid=pid, birth=birth_of(pid))
+    await ask(socket, "entrust", witness=witness, pid=pid, birth=process_start_time(pid))

@@ -21,7 +21,7 @@ from coord.config.schema import (
 )
 from coord.config.tables import Notes, Table, shown_ms
 from coord.config.timing import certify, told
-from coord.core.fsm.admin import LEASE_MIN_MS, problems
+from coord.core.fsm.admin import LEASE_MIN_MS, validate_spec
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import GroupSpec
 from coord.errors import ConfigError, Finding
@@ -134,7 +134,7 @@ def _config(top: Table, folder: Path, notes: Notes) -> Config | None:
         warnings=tuple(notes.warnings),
     )
     for table, (_, spec) in groups:
-        for problem in problems(spec, config.settings):
+        for problem in validate_spec(spec, config.settings):
             words = re.findall(r"\w+", problem)
             table.wrong(next((word for word in words if word in table), "name"), problem)
     if not notes.errors:

@@ -16,9 +16,9 @@ from coord.config.schema import Config, Machines
 from coord.core.ids import GroupName
 from coord.core.leases import (
     PPM,
+    expiry_wait_ms,
     holder_deadline_ms,
     idle_tick_ms,
-    judge_wait_ms,
     stall_step_ms,
 )
 from coord.core.state import GroupSpec
@@ -134,7 +134,7 @@ def _nodes(config: Config, machines: Machines) -> list[Line]:
     timing = config.timing
     shortest, longest = timing.election_min_ms, timing.election_max_ms
     period_ms = append_period_ms(shortest)
-    step_ms = stall_step_ms(judge_wait_ms(timing.lease_default_ms, timing.max_clock_drift_ppm))
+    step_ms = stall_step_ms(expiry_wait_ms(timing.lease_default_ms, timing.max_clock_drift_ppm))
     slow_ms = period_ms + machines.busy_ms + machines.fsync_ms + machines.round_trip_ms
     return [
         Line(
@@ -185,7 +185,7 @@ class _Lease:
         self._path = path
         self._drift_ppm = drift = config.timing.max_clock_drift_ppm
         self._holder_ms = holder_deadline_ms(0, lease_ms, drift)
-        self._judge_ms = judge_wait_ms(lease_ms, drift)
+        self._judge_ms = expiry_wait_ms(lease_ms, drift)
         self._heartbeat_ms = config.timing.heartbeat_ms or lease_ms // 3
         self._window_ms = min(max(lease_ms // WINDOW_SHARE, WINDOW_MIN_MS), WINDOW_MAX_MS)
         trip_ms, fsync_ms = machines.round_trip_ms, machines.fsync_ms

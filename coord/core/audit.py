@@ -24,13 +24,13 @@ def digest_of(entry: Audit) -> bytes:
     return found.digest()
 
 
-def appended(log: tuple[Audit, ...], entry: Audit) -> tuple[Audit, ...]:
+def append_entry(log: tuple[Audit, ...], entry: Audit) -> tuple[Audit, ...]:
     """The log with one more entry, chained to the last."""
     chained = replace(entry, previous=digest_of(log[-1]) if log else b"")
     return log[1 - AUDIT_KEPT :] + (chained,)  # noqa: RUF005 -- unpacking would copy it once more
 
 
-def broken_at(log: Sequence[Audit]) -> Audit | None:
+def find_broken_link(log: Sequence[Audit]) -> Audit | None:
     """The first entry that does not follow the one before it; None: the chain is whole."""
     for before, entry in pairwise(log):
         if entry.previous != digest_of(before):

@@ -40,7 +40,7 @@ class Renewed:
     index: LogIndex
     handles: tuple[Handle, ...]
     sequences: tuple[int, ...]
-    unheeded: tuple[Handle, ...]
+    not_renewed: tuple[Handle, ...]
     """Handles that were not renewed: ended, or refused."""
 
 

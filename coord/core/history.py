@@ -16,12 +16,14 @@ COMMON_VERDICTS = 1024
 """Groups share verdicts, too, where their members have the same names: a hundred hosts' worth."""
 
 
-def appended(history: tuple[Transition, ...], transition: Transition) -> tuple[Transition, ...]:
+def append_transition(
+    history: tuple[Transition, ...], transition: Transition
+) -> tuple[Transition, ...]:
     """With one more at the end, and without the oldest if there are too many."""
     return (*history, *_sharing(history[-1:], (transition,)))[-HISTORY_PER_GROUP:]
 
 
-def restored(transitions: Iterable[Transition]) -> tuple[Transition, ...]:
+def load_history(transitions: Iterable[Transition]) -> tuple[Transition, ...]:
     """A group's transitions as they were read from a snapshot."""
     return tuple(_sharing((), transitions))
 

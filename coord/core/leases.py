@@ -24,7 +24,7 @@ STALL_STEP_MIN_MS, STALL_STEP_MAX_MS = 50, 250
 IDLE_TICK_MAX_MS = 100
 
 STALLS_KEPT = 100
-STALLS_TOLD_MS = 600_000
+STALL_WINDOW_MS = 600_000
 """A machine that was busy an hour ago is nobody's worry now."""
 
 
@@ -34,7 +34,7 @@ def holder_deadline_ms(sent_at_ms: int, ttl_ms: int, drift_ppm: int) -> MonoMs:
 
 
 @lru_cache  # All sessions of one lease then share the number.
-def judge_wait_ms(ttl_ms: int, drift_ppm: int) -> int:
+def expiry_wait_ms(ttl_ms: int, drift_ppm: int) -> int:
     """How long a node waits, on its own clock, from holding a session's newest renewal until it may
     propose the session's end."""
     return -(-ttl_ms * (PPM + drift_ppm) // PPM)
@@ -93,12 +93,12 @@ class LeaseClock:
 
     def stalls_ms(self) -> list[int]:
         """How long this node stood still, each time in the last ten minutes."""
-        return [ms for at_ms, ms in self._stalls if self.now_ms - at_ms < STALLS_TOLD_MS]
+        return [ms for at_ms, ms in self._stalls if self.now_ms - at_ms < STALL_WINDOW_MS]
 
     def opened(
         self, handle: Handle, index: LogIndex, held_ms: MonoMs, ttl_ms: int, drift_ppm: int
     ) -> None:
-        wait_ms = judge_wait_ms(ttl_ms, drift_ppm)
+        wait_ms = expiry_wait_ms(ttl_ms, drift_ppm)
         if not self._waits:
             self._usual_ms = wait_ms
         elif wait_ms != self._usual_ms:

@@ -97,12 +97,12 @@ class Roster:
         return replace(self, epoch=self.epoch + 1, nodes=nodes)
 
 
-def founders(names: Iterable[NodeName]) -> Roster:
+def initial_roster(names: Iterable[NodeName]) -> Roster:
     """Of a cluster that has never changed its nodes."""
     return Roster(nodes=tuple(Node(name=name) for name in sorted(set(names))))
 
 
-def objection(old: Roster, new: Roster) -> str:
+def why_invalid_change(old: Roster, new: Roster) -> str:
     """Why `new` may not follow `old`; empty: it may."""
     names = [node.name for node in new.nodes]
     if new.epoch != old.epoch + 1:

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from coord.core.commands import Progress
 from coord.core.ids import NOBODY, GroupName, Handle
-from coord.core.planning.ranking import UNHEARD, Report
+from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import GRANT_RULES_LEVEL, State
 
 
@@ -37,7 +37,7 @@ class OwnerProgress:
             if group is None:
                 continue
             owners = {slot.owner for slot in group.slots if slot.term}
-            reported = [(reports.get(owner, UNHEARD).progress, owner) for owner in owners]
+            reported = [(reports.get(owner, NO_REPORT).progress, owner) for owner in owners]
             progress, owner = max(reported, default=(-1, NOBODY))
             if progress < 0:
                 continue

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
-from coord.core.time_windows import STEPS_MAX, Hours, first_moment, hours
+from coord.core.time_windows import STEPS_MAX, TimeWindow, find_allowed_time, parse_window
 
 APPOINTMENTS_MAX = 2_000
 """In one cluster: a drill and a switchover for each of a thousand groups."""
@@ -17,7 +17,7 @@ LATE_MS = 600_000
 """A switchover that could not be begun for so long after its time is not wanted any more."""
 
 
-class Act(IntEnum):
+class ScheduledAction(IntEnum):
     SWITCHOVER = 0
     DRILL = 1
 
@@ -29,7 +29,7 @@ class Appointment:
     id: str = ""
     """Given by the state machine; never reused."""
     group: GroupName
-    act: Act = Act.SWITCHOVER
+    act: ScheduledAction = ScheduledAction.SWITCHOVER
     kind: str = ""
     """Of a drill: "switchover", "crash" or "freeze"."""
     slot: SlotIndex = SlotIndex(0)
@@ -52,10 +52,10 @@ class Appointment:
 
 def due_at_ms(appointment: Appointment, now_ms: int, steps: int = STEPS_MAX) -> WallMs | None:
     """When it will be kept, seen from `now_ms`; None: not within `steps` looks at its hours."""
-    return first_moment(
+    return find_allowed_time(
         max(appointment.due_ms, now_ms),
-        [hours(text) for text in appointment.within],
-        [hours(text) for text in appointment.blocked],
+        [parse_window(text) for text in appointment.within],
+        [parse_window(text) for text in appointment.blocked],
         steps,
     )
 
@@ -70,10 +70,12 @@ def next_due_ms(appointment: Appointment, now_ms: int) -> WallMs:
     return WallMs(now_ms + appointment.every_ms - early_ms)
 
 
-def objection(appointment: Appointment, now_ms: int) -> str:
+def why_invalid(appointment: Appointment, now_ms: int) -> str:
     """What is wrong with a new appointment; empty: nothing."""
     try:
-        every: list[Hours] = [hours(t) for t in (*appointment.within, *appointment.blocked)]
+        every: list[TimeWindow] = [
+            parse_window(t) for t in (*appointment.within, *appointment.blocked)
+        ]
     except ValueError as error:
         return str(error)
     if len(every) > 32:

@@ -10,7 +10,7 @@ OUTAGES = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.ASSERTED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Delays:
+class DelayStats:
     """Of all failovers that the history knows. Times in ms."""
 
     failovers: int = 0
@@ -21,7 +21,7 @@ class Delays:
     worst_ms: int = 0
 
 
-def delays(history: Iterable[Transition], objective_ms: int) -> Delays:
+def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayStats:
     """Planned hand-overs do not count, nor what no new owner has acknowledged."""
     found = sorted(
         transition.delay_ms
@@ -31,8 +31,8 @@ def delays(history: Iterable[Transition], objective_ms: int) -> Delays:
         and any(move.new for move in transition.moves)
     )
     if not found:
-        return Delays()
-    return Delays(
+        return DelayStats()
+    return DelayStats(
         failovers=len(found),
         within_objective=sum(delay_ms <= objective_ms for delay_ms in found),
         median_ms=int(percentile(found, 50)),

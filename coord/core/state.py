@@ -315,7 +315,7 @@ LINEAGE_LEVEL = 3
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""
-MOVES_TOLD = 64
+MOVES_RECORDED = 64
 """A transition of a ten-thousand-slot group is recorded by its first moves and their number."""
 HISTORY_PER_GROUP = 200
 DRILL = "drill"
@@ -343,7 +343,7 @@ class State:
     last_handle: int = 0
     groups: dict[GroupName, Group] = field(default_factory=dict)
     members: dict[GroupName, Mapping[MemberId, Member]] = field(default_factory=dict)
-    """To be changed by `members_to_change` only: pictures share them."""
+    """To be changed by `mutable_members` only: pictures share them."""
     sessions: dict[Handle, Session] = field(default_factory=dict)
     """Live ones only."""
     handles: dict[SessionId, Handle] = field(default_factory=dict)
@@ -373,7 +373,7 @@ class State:
     )
     """Those of `members` that no picture has."""
 
-    def members_to_change(self, group: GroupName) -> dict[MemberId, Member]:
+    def mutable_members(self, group: GroupName) -> dict[MemberId, Member]:
         """The group's members, for an entry that is being applied. An empty group is made."""
         own = self.unshared.get(group)
         if own is None or own is not self.members.get(group):

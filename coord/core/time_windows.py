@@ -27,7 +27,7 @@ _WEEKLY = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Hours:
+class TimeWindow:
     weekdays: frozenset[int]
     """0: Monday."""
     from_ms: int = 0
@@ -46,7 +46,7 @@ class Hours:
 
 
 @lru_cache(maxsize=4096)
-def hours(text: str) -> Hours:
+def parse_window(text: str) -> TimeWindow:
     """Raises ValueError with what can be written."""
     wrong = ValueError(
         f'"{text[:60]}" are no hours: write for example "Sat 02:00-04:00", "Mon-Fri", '
@@ -60,18 +60,18 @@ def hours(text: str) -> Hours:
             raise wrong from None
         if not 0 <= between[0] <= between[1]:
             raise wrong
-        return Hours(frozenset(range(7)), first_day=between[0], last_day=between[1])
+        return TimeWindow(frozenset(range(7)), first_day=between[0], last_day=between[1])
     found = _WEEKLY.fullmatch(text.strip().lower())
     if found is None or not found[0]:
         raise wrong
     try:
         weekdays = _weekdays(found["days"]) if found["days"] else frozenset(range(7))
         if found["from"] is None:
-            return Hours(weekdays)
+            return TimeWindow(weekdays)
         from_ms, to_ms = _time(found["from"]), _time(found["to"])
     except ValueError:
         raise wrong from None
-    return Hours(weekdays, from_ms, to_ms if to_ms > from_ms else to_ms + DAY_MS)
+    return TimeWindow(weekdays, from_ms, to_ms if to_ms > from_ms else to_ms + DAY_MS)
 
 
 def _weekdays(text: str) -> frozenset[int]:
@@ -90,8 +90,11 @@ def _time(text: str) -> int:
     return (hour * 60 + minute) * MINUTE_MS
 
 
-def first_moment(
-    from_ms: int, within: Sequence[Hours], blocked: Sequence[Hours], steps: int = STEPS_MAX
+def find_allowed_time(
+    from_ms: int,
+    within: Sequence[TimeWindow],
+    blocked: Sequence[TimeWindow],
+    steps: int = STEPS_MAX,
 ) -> WallMs | None:
     """The first moment from `from_ms` on that lies in one of `within` (none: always) and in none of
     `blocked`."""
@@ -113,7 +116,7 @@ def first_moment(
     return None
 
 
-def _lasting(those: Sequence[Hours], at_ms: int) -> int | None:
+def _lasting(those: Sequence[TimeWindow], at_ms: int) -> int | None:
     """Until when the latest of those that last now does; None: none lasts."""
     day = at_ms // DAY_MS
     ends = [

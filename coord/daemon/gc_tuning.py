@@ -4,7 +4,7 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from coord.system import return_memory
+from coord.system import trim_memory
 
 
 def tune_gc() -> None:
@@ -31,4 +31,4 @@ def gc_disabled() -> Iterator[None]:
     finally:
         gc.freeze()
         gc.enable()
-        return_memory()
+        trim_memory()

@@ -24,7 +24,7 @@ from coord.daemon.logs import configure_logging
 from coord.daemon.wiring import coord_version, start_node
 from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
-from coord.system import ServiceManager, started_threads
+from coord.system import ServiceManager, start_thread_pool
 
 log = logging.getLogger("coord.daemon")
 
@@ -123,7 +123,7 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     try:
-        loop.set_default_executor(started_threads(THREADS, "coordd"))
+        loop.set_default_executor(start_thread_pool(THREADS, "coordd"))
         stderr.capture()
         config = load(path)
         for warning in config.warnings:
@@ -141,7 +141,7 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
     async with node:
         loop.add_signal_handler(signal.SIGHUP, node.reload)
         # Now, not when the node takes part: for that it may have to wait for the others.
-        manager.tell(READY="1", STATUS=f"node {name} of cluster {config.cluster.name}")
+        manager.notify(READY="1", STATUS=f"node {name} of cluster {config.cluster.name}")
         pinging = loop.create_task(_ping(manager))
         stopping = loop.create_task(stop.wait())
         await asyncio.wait({stopping, node.failure}, return_when=asyncio.FIRST_COMPLETED)
@@ -149,7 +149,7 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
             stopping.cancel()
             return _failed(node.failure.exception())
         log.info("leaving", extra={"node": name})
-        manager.tell(STOPPING="1")
+        manager.notify(STOPPING="1")
         await node.drain()
         pinging.cancel()
     log.info("stopped", extra={"node": name})
@@ -159,7 +159,7 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
 async def _ping(manager: ServiceManager) -> None:
     """Shows that the event loop turns. A node that hangs for good is started anew."""
     while manager.watchdog_s is not None:
-        manager.tell(WATCHDOG="1")
+        manager.notify(WATCHDOG="1")
         await asyncio.sleep(manager.watchdog_s)
 
 

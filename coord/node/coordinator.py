@@ -35,7 +35,7 @@ from coord.node.taken import check_taken
 from coord.node.waiters import Waiters
 from coord.ports import RandomSource
 from coord.store.v1 import peer_pb2
-from coord.system import return_memory, started_threads
+from coord.system import start_thread_pool, trim_memory
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 
@@ -95,8 +95,8 @@ class Coordinator(Steering):
         self._saving: set[asyncio.Task[None]] = set()
         self._wake = Alarm()
         # One thread for the journal, one for snapshots: neither waits for the other.
-        self._journal_thread = started_threads(1, "journal")
-        self._snapshot_thread = started_threads(1, "snapshot")
+        self._journal_thread = start_thread_pool(1, "journal")
+        self._snapshot_thread = start_thread_pool(1, "snapshot")
         self._state_check = StateCheck(
             self,
             self._snapshot_thread,
@@ -193,7 +193,7 @@ class Coordinator(Steering):
 
         def write() -> None:
             self._engine.save(Image(capture.index, capture.raft_term, encode_state(capture.state)))
-            return_memory()
+            trim_memory()
 
         try:
             await asyncio.get_running_loop().run_in_executor(self._snapshot_thread, write)

@@ -5,7 +5,7 @@ Only the leader has the members' reports. It sends its conclusion with each node
 """
 
 from coord.core.ids import Handle
-from coord.core.planning.ranking import UNHEARD, why_unfit
+from coord.core.planning.ranking import NO_REPORT, why_unfit
 from coord.core.state import State
 from coord.engine.port import RaftRole
 from coord.node.leader import Judge
@@ -25,7 +25,7 @@ class Fitness:
             return False
         if not self._judge.has_report(handle):
             return handle in self._unfit
-        report = self._judge.reports.get(handle, UNHEARD)
+        report = self._judge.reports.get(handle, NO_REPORT)
         return bool(why_unfit(state.groups[session.group], report))
 
     def publish(self, state: State, report: peer_pb2.NodeReport) -> None:

@@ -6,7 +6,14 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from coord.core.ids import NodeName
-from coord.errors import CoordError, NotLeader, OutcomeUnknown, Unavailable, corrected, named
+from coord.errors import (
+    CoordError,
+    NotLeader,
+    OutcomeUnknown,
+    Unavailable,
+    correct_legacy_error,
+    error_from_name,
+)
 from coord.store.v1 import peer_pb2
 
 log = logging.getLogger("coord.node")
@@ -62,7 +69,9 @@ class Calls:
         if waiter is None or waiter.done():
             return
         if answer.error:
-            waiter.set_exception(corrected(named(answer.error, answer.message)))
+            waiter.set_exception(
+                correct_legacy_error(error_from_name(answer.error, answer.message))
+            )
         else:
             waiter.set_result(answer.response)
 

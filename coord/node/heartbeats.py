@@ -15,7 +15,7 @@ from coord.core.commands import Renew, Taken
 from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.ids import Handle, LogIndex, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
-from coord.core.planning.ranking import UNHEARD, Report
+from coord.core.planning.ranking import NO_REPORT, Report
 from coord.errors import InvalidArgument, TooMuch
 from coord.store.v1 import peer_pb2
 from coord.wire.api import NUMBER_MAX
@@ -93,7 +93,7 @@ class Gathering:
         if self._heard.get(handle) != sequence - 1 or handle in self._unconfirmed:
             self._news[handle] = None
         self.pending[handle] = self._heard[handle] = sequence
-        known = self._reports.get(handle, UNHEARD)
+        known = self._reports.get(handle, NO_REPORT)
         if known is not report and known != report:
             self._reports[handle] = report
             self._news[handle] = None
@@ -126,7 +126,7 @@ class Gathering:
             self.since_ms = now_ms
         for handle in self._news:
             if handle in self._heard:
-                sequence, report = self._heard[handle], self._reports.get(handle, UNHEARD)
+                sequence, report = self._heard[handle], self._reports.get(handle, NO_REPORT)
                 beats.reports.add(
                     handle=handle,
                     report=peer_pb2.Report(
@@ -175,7 +175,7 @@ class Gathering:
         old one. Older heartbeats than `young_ms` are dropped: their members have sent newer."""
         self._reminders = []
         for handle, sequence in self._heard.items():
-            if self._reports.get(handle, UNHEARD) is UNHEARD:
+            if self._reports.get(handle, NO_REPORT) is NO_REPORT:
                 self._reminders.append(handle)
             elif handle in renewed and renewed[handle][1] <= sequence:
                 self._news[handle] = None
@@ -232,8 +232,8 @@ def window_ms(shortest_lease_ms: int | None) -> int:
 def report_of(message: peer_pb2.Report) -> Report:
     """Most members say nothing but that they live: those share one."""
     said = message.health or message.detail or message.HasField("replication")
-    if message.progress == UNHEARD.progress and not said:
-        return UNHEARD
+    if message.progress == NO_REPORT.progress and not said:
+        return NO_REPORT
     return Report(
         health=message.health,
         detail=message.detail,

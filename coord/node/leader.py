@@ -27,7 +27,7 @@ from coord.core.ids import (
 from coord.core.leases import LeaseClock
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.planning.planner import Planner
-from coord.core.planning.ranking import UNHEARD, Probe, Report, why_unfit
+from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
 from coord.core.state import Group, Settings, State
@@ -215,16 +215,16 @@ class Judge:
             return
         self._report_sequence[session.handle] = message.sequence
         known, report = self.reports.get(handle), report_of(message)
-        if known is None and report is UNHEARD:
+        if known is None and report is NO_REPORT:
             return  # As it is taken to be, and as most are.
         self.reports[session.handle] = report
         group = state.groups[session.group]
-        if bool(why_unfit(group, report)) != bool(why_unfit(group, known or UNHEARD)):
+        if bool(why_unfit(group, report)) != bool(why_unfit(group, known or NO_REPORT)):
             self.fitness_changed = True
             self.planner.touch(session.group)
         if known is None or known.health != report.health:
             self.planner.touch(session.group)
-        if report.progress != (known or UNHEARD).progress:
+        if report.progress != (known or NO_REPORT).progress:
             self._progress.changed(session.group)
             if group.spec.max_lag:
                 self.planner.progressed(session.group, self._leases.now_ms)
@@ -244,10 +244,10 @@ class Judge:
             return None
         probe = self._probes.get(session)
         return MemberFacts(
-            report=self.reports.get(session, UNHEARD),
+            report=self.reports.get(session, NO_REPORT),
             silent_ms=silent_ms,
             lease_left_ms=self._leases.left_ms(session),
-            probe=probe.told if probe else "",
+            probe=probe.detail if probe else "",
         )
 
     def _note_taken(self, state: State, taken: peer_pb2.TakenSlot, now_ms: int) -> None:
@@ -366,7 +366,7 @@ class Judge:
         self._looked_ms = self._leases.now_ms
         self._complete_requests(view, now_ms)
         for decision in self.planner.plan(view):
-            self.sentences.append(decision.sentence)
+            self.sentences.append(decision.message)
             self._note_decision(decision.command, now_ms)
             for part in _entries(decision.command):
                 self._propose(part)

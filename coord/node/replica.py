@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from math import ceil
 
 from coord.core.events import Answered, Ended, Event, Opened, Passed, Renewed
-from coord.core.fsm.machine import apply, seal
+from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import LogIndex, MonoMs, NodeName, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import Report
@@ -22,7 +22,7 @@ from coord.errors import (
     BrokenInvariant,
     CoordError,
     StorageError,
-    named,
+    error_from_name,
 )
 from coord.node.effects import Capture, Effects
 from coord.node.founding import check_agreed, check_level
@@ -228,7 +228,8 @@ class Replica:
                     self.judge.barriers(talk.forward.barriers)
                 case "declined":
                     self._was_declined(
-                        talk.declined.request_id, named(talk.declined.error, talk.declined.message)
+                        talk.declined.request_id,
+                        error_from_name(talk.declined.error, talk.declined.message),
                     )
                 case "strangers":
                     self._strangers += [SessionId(id_) for id_ in talk.strangers.session_ids]
@@ -344,7 +345,7 @@ class Replica:
         founded = bool(self.state.settings.cluster_id)
         self._applied_bytes += len(entry.command)
         events = apply(self.state, entry.index, command)
-        seal(self.state, entry.command, events)
+        update_digest(self.state, entry.command, events)
         if not founded:
             check_agreed(self.state.settings, self._settings)
         check_level(self.state.feature_level)
@@ -356,10 +357,10 @@ class Replica:
         """Keeps lease clock and waiting lists in step with the state."""
         for event in events:
             match event:
-                case Renewed(index, handles, _, unheeded):
+                case Renewed(index, handles, _, not_renewed):
                     self.leases.renewed(handles, index, held_ms)
                     at_ms = self._now_ms() - (self.leases.now_ms - held_ms)
-                    self._gathering.written(at_ms, handles, unheeded)
+                    self._gathering.written(at_ms, handles, not_renewed)
                 case Opened(session):
                     self.leases.opened(
                         session.handle,

@@ -8,7 +8,7 @@ from coord.core.commands import AskRelease, Command, Transfer
 from coord.core.events import Event
 from coord.core.ids import GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests as wishes
-from coord.core.planning.explain import about_member, explain
+from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.view import View
 from coord.core.state import Outcome, State
 from coord.node.handover import moved
@@ -80,7 +80,7 @@ class Steering(ABC):
 
     def explain(self, group: GroupName, what_if: str = "", member: str = "") -> Explanation:
         view = self._view()
-        account = about_member(view, group, member) if member else explain(view, group, what_if)
+        account = explain_member(view, group, member) if member else explain(view, group, what_if)
         return Explanation(
             summary=account.summary,
             verdicts=tuple((v.member, v.accepted, v.reason) for v in account.verdicts),

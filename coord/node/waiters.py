@@ -210,7 +210,7 @@ class Waiters:
                 acks[found.stream].append((found.id, sequence))
         for stream, told in acks.items():
             stream.acked(told)
-        for handle in renewed.unheeded:
+        for handle in renewed.not_renewed:
             found = known.get(handle)
             if found is not None:
                 session = state.sessions.get(handle)

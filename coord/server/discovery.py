@@ -17,7 +17,7 @@ from coord.server.rpc.dispatch import TIMEOUT_MS, Call, Calls
 from coord.server.rpc.headers import Headers
 from coord.server.rpc.interceptor import Context, caller, handler_timeout_ms
 from coord.server.watch import Feed
-from coord.wire.api import slot_told
+from coord.wire.api import slot_to_proto
 
 CONFIRM_MS: Final = 5_000
 
@@ -43,7 +43,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         check_slot(group, slot)
         now = group.slots[slot]
         return discovery_pb2.GetPrimaryResponse(
-            header=self._headers.now(), slot=slot_told(slot, now, state.sessions.get(now.owner))
+            header=self._headers.now(), slot=slot_to_proto(slot, now, state.sessions.get(now.owner))
         )
 
     async def ListMembers(

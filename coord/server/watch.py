@@ -18,7 +18,7 @@ from coord.errors import TooMuch
 from coord.node.port import Coordinator
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.headers import Headers
-from coord.wire.api import transition_told
+from coord.wire.api import transition_to_proto
 
 WAITING_MAX: Final = 100
 """Messages that a watcher may be behind; at the fastest that is two seconds of changes."""
@@ -190,6 +190,6 @@ class Feed:
                 if name in state.groups
             ],
             deleted_groups=[name for name in names if name not in state.groups],
-            transitions=[transition_told(transition) for transition in transitions],
+            transitions=[transition_to_proto(transition) for transition in transitions],
             complete=complete,
         ).SerializeToString()

@@ -23,7 +23,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from coord.core.events import Event, Moved, Renewed, TakenOver
-from coord.core.fsm.transfers import eligible
+from coord.core.fsm.transfers import is_eligible
 from coord.core.ids import GroupName
 from coord.core.replication import Replication, SyncMode
 from coord.core.state import Cause, Group, Transition
@@ -223,7 +223,7 @@ class Metrics:
         match event:
             case Renewed():
                 self._counts["coord_heartbeats_committed_total"] += len(event.handles)
-                self._counts["coord_heartbeats_refused_total"] += len(event.unheeded)
+                self._counts["coord_heartbeats_refused_total"] += len(event.not_renewed)
             case Moved() if _took_over(event.transition):
                 self._transitions[event.transition.group, event.transition.cause] += 1
             case TakenOver() if event.transition.cause != Cause.VACANT:
@@ -299,7 +299,7 @@ def _of_group(coordinator: Coordinator, group: Group) -> Iterator[Reading]:
     members = state.members.get(group.name, {}).values()
     live = [(m, state.sessions[m.session]) for m in members if m.session in state.sessions]
     unfit = {s.handle for _, s in live if coordinator.is_unfit(s.handle)} - owners
-    fit = [s for _, s in live if eligible(state, s) and s.handle not in unfit]
+    fit = [s for _, s in live if is_eligible(state, s) and s.handle not in unfit]
     yield "coord_sessions", labels, len(live)
     yield "coord_standbys", labels, sum(s.handle not in owners for s in fit)
     yield "coord_standbys_unfit", labels, len(unfit)

@@ -21,7 +21,7 @@ from coord.core.ids import (
     SessionId,
     WallMs,
 )
-from coord.core.slo import delays
+from coord.core.slo import summarize_delays
 from coord.core.state import (
     Audit,
     Cause,
@@ -77,19 +77,19 @@ _CHOICES: Final = {
 # ---- times ----
 
 
-def length(ms: float) -> Duration:
+def duration_to_proto(ms: float) -> Duration:
     """Clamped like `moment`."""
     ms = max(-DURATION_MAX_MS, min(ms, DURATION_MAX_MS))
     return Duration(seconds=int(ms // 1000), nanos=int(ms % 1000 * 1_000_000))
 
 
-def moment(at_ms: int) -> Timestamp:
+def timestamp_to_proto(at_ms: int) -> Timestamp:
     """`at_ms`: since 1970, UTC. Clamped: earlier versions stored times that JSON cannot show."""
     at_ms = max(0, min(at_ms, LATEST_MS))
     return Timestamp(seconds=at_ms // 1000, nanos=at_ms % 1000 * 1_000_000)
 
 
-def milliseconds(told: Duration) -> int:
+def duration_from_proto(told: Duration) -> int:
     """Whole ones: what is finer is dropped."""
     return int(told.seconds * 1000 + told.nanos // 1_000_000)
 
@@ -113,7 +113,7 @@ def check_text(what: str, text: str) -> None:
         )
 
 
-def opening_from(wish: member_pb2.Open, session: SessionId) -> Opening:
+def opening_from_proto(wish: member_pb2.Open, session: SessionId) -> Opening:
     """What a member says about itself, for the session id that it will get."""
     check_name("group", wish.group)
     check_name("member", wish.member)
@@ -150,7 +150,7 @@ def opening_from(wish: member_pb2.Open, session: SessionId) -> Opening:
     )
 
 
-def spec_from(told: types_pb2.GroupSpec) -> GroupSpec:
+def spec_from_proto(told: types_pb2.GroupSpec) -> GroupSpec:
     """What is left out takes the record's default.
 
     Whether the whole can hold (a lease above the cluster's longest, an objective below the lease)
@@ -171,7 +171,7 @@ def spec_from(told: types_pb2.GroupSpec) -> GroupSpec:
 
 
 def _length_asked(name: str, told: Duration) -> int:
-    ms = milliseconds(told)
+    ms = duration_from_proto(told)
     if not 0 <= ms <= LONGEST_MS:
         raise InvalidArgument(f"{name}: 0 to {LONGEST_MS} ms, not {ms}", field=name)
     return ms
@@ -189,24 +189,24 @@ def _choice_asked(name: str, kind: Any, number: int) -> Any:
 # ---- what is shown ----
 
 
-def cause_told(cause: Cause) -> str:
+def cause_to_proto(cause: Cause) -> str:
     """One lower-case word: "expired", "switchover"."""
     return cause.name.lower()
 
 
-def spec_told(spec: GroupSpec) -> types_pb2.GroupSpec:
-    """Every field explicitly, so that `spec_from` gives the same record back."""
+def spec_to_proto(spec: GroupSpec) -> types_pb2.GroupSpec:
+    """Every field explicitly, so that `spec_from_proto` gives the same record back."""
     told = types_pb2.GroupSpec(slots=spec.slots)
     for name in _PLAIN:
         setattr(told, name, getattr(spec, name))
     for public, private in _DURATIONS.items():
-        getattr(told, public).CopyFrom(length(getattr(spec, private)))
+        getattr(told, public).CopyFrom(duration_to_proto(getattr(spec, private)))
     for name in _CHOICES:
         setattr(told, name, int(getattr(spec, name)) + 1)
     return told
 
 
-def slot_told(place: int, slot: Slot, owner: Session | None) -> types_pb2.Slot:
+def slot_to_proto(place: int, slot: Slot, owner: Session | None) -> types_pb2.Slot:
     """`owner`: the session behind `slot.owner`."""
     return types_pb2.Slot(**_slot_fields(place, slot, owner))
 
@@ -219,7 +219,7 @@ def _slot_fields(place: int, slot: Slot, owner: Session | None) -> dict[str, Any
         told["owner_address"] = owner.address
         told["granted_at"] = _moment_fields(slot.granted_at_ms)
     elif slot.term:
-        told["vacant_because"] = cause_told(slot.vacant_cause)
+        told["vacant_because"] = cause_to_proto(slot.vacant_cause)
         told["vacant_since"] = _moment_fields(slot.vacant_since_ms)
     if slot.release is not None:
         told["moving_to"] = slot.release.to or "*"
@@ -232,22 +232,22 @@ def _moment_fields(at_ms: int) -> dict[str, int]:
     return {"seconds": at_ms // 1000, "nanos": at_ms % 1000 * 1_000_000}
 
 
-def pause_told(pause: Pause) -> types_pb2.Pause:
+def pause_to_proto(pause: Pause) -> types_pb2.Pause:
     return types_pb2.Pause(
         reason=pause.reason,
         actor=pause.actor,
-        since=moment(pause.since_ms),
-        until=moment(pause.until_ms) if pause.until_ms else None,
+        since=timestamp_to_proto(pause.since_ms),
+        until=timestamp_to_proto(pause.until_ms) if pause.until_ms else None,
     )
 
 
-def group_told(state: State, group: Group) -> types_pb2.Group:
+def group_to_proto(state: State, group: Group) -> types_pb2.Group:
     """A group with its slots; members and warnings are the caller's to add."""
     told = types_pb2.Group(
         name=group.name,
-        spec=spec_told(group.spec),
+        spec=spec_to_proto(group.spec),
         generation=group.generation,
-        pause=None if group.pause is None else pause_told(group.pause),
+        pause=None if group.pause is None else pause_to_proto(group.pause),
         deleting=group.deleting,
     )
     add, sessions = told.slots.add, state.sessions
@@ -256,20 +256,20 @@ def group_told(state: State, group: Group) -> types_pb2.Group:
     return told
 
 
-def delays_told(state: State, group: Group) -> types_pb2.DelayRecord:
+def delays_to_proto(state: State, group: Group) -> types_pb2.DelayRecord:
     """How fast the group failed over so far."""
-    known = delays(state.history.get(group.name, ()), group.spec.objective_ms)
+    known = summarize_delays(state.history.get(group.name, ()), group.spec.objective_ms)
     return types_pb2.DelayRecord(
         failovers=known.failovers,
         within_objective=known.within_objective,
-        median=length(known.median_ms),
-        p90=length(known.p90_ms),
-        p99=length(known.p99_ms),
-        worst=length(known.worst_ms),
+        median=duration_to_proto(known.median_ms),
+        p90=duration_to_proto(known.p90_ms),
+        p99=duration_to_proto(known.p99_ms),
+        worst=duration_to_proto(known.worst_ms),
     )
 
 
-def departed_told(member: Member) -> types_pb2.Member:
+def departed_member_to_proto(member: Member) -> types_pb2.Member:
     """A member without a live session."""
     left = member.ended_cause in (Cause.CLOSED, Cause.REMOVED)
     return types_pb2.Member(
@@ -282,7 +282,7 @@ def departed_told(member: Member) -> types_pb2.Member:
     )
 
 
-def member_told(member: Member, session: Session, slots: Sequence[int]) -> types_pb2.Member:
+def member_to_proto(member: Member, session: Session, slots: Sequence[int]) -> types_pb2.Member:
     """A live member that owns `slots`. What only the leader knows (health, progress, lease left) is
     the caller's to add."""
     return types_pb2.Member(
@@ -295,10 +295,10 @@ def member_told(member: Member, session: Session, slots: Sequence[int]) -> types
         priority=session.priority,
         weight=session.weight,
         labels=dict(session.labels),
-        lease=length(session.ttl_ms),
+        lease=duration_to_proto(session.ttl_ms),
         drained=member.drained,
         slots=slots,
-        opened_at=moment(session.opened_at_ms),
+        opened_at=timestamp_to_proto(session.opened_at_ms),
         nofailover=session.nofailover,
         incarnation=session.incarnation,
         drillable=session.drillable,
@@ -306,38 +306,38 @@ def member_told(member: Member, session: Session, slots: Sequence[int]) -> types
     )
 
 
-def verdict_told(verdict: Verdict) -> types_pb2.Verdict:
+def verdict_to_proto(verdict: Verdict) -> types_pb2.Verdict:
     return types_pb2.Verdict(
         member=verdict.member, accepted=verdict.accepted, reason=verdict.reason
     )
 
 
-def transition_told(transition: Transition) -> types_pb2.Transition:
+def transition_to_proto(transition: Transition) -> types_pb2.Transition:
     known = transition.acknowledged_ms
     return types_pb2.Transition(
         index=transition.index,
         group=transition.group,
-        at=moment(transition.at_ms),
-        cause=cause_told(transition.cause),
+        at=timestamp_to_proto(transition.at_ms),
+        cause=cause_to_proto(transition.cause),
         moves=[
             types_pb2.Move(slot=move.slot, term=move.term, old_owner=move.old, new_owner=move.new)
             for move in transition.moves
         ],
         move_count=transition.move_count,
-        detect=length(transition.detect_ms),
-        decide=length(transition.decide_ms),
-        acknowledged=length(known) if known else None,
-        total=length(transition.delay_ms),
+        detect=duration_to_proto(transition.detect_ms),
+        decide=duration_to_proto(transition.decide_ms),
+        acknowledged=duration_to_proto(known) if known else None,
+        total=duration_to_proto(transition.delay_ms),
         evidence=transition.evidence,
         actor=transition.actor,
-        verdicts=[verdict_told(verdict) for verdict in transition.verdicts],
+        verdicts=[verdict_to_proto(verdict) for verdict in transition.verdicts],
     )
 
 
-def audit_told(entry: Audit) -> admin_pb2.AuditEntry:
+def audit_to_proto(entry: Audit) -> admin_pb2.AuditEntry:
     return admin_pb2.AuditEntry(
         index=entry.index,
-        at=moment(entry.at_ms),
+        at=timestamp_to_proto(entry.at_ms),
         actor=entry.actor,
         action=entry.action,
         target=entry.target,
@@ -346,7 +346,7 @@ def audit_told(entry: Audit) -> admin_pb2.AuditEntry:
     )
 
 
-def audit_from(told: admin_pb2.AuditEntry) -> Audit:
+def audit_from_proto(told: admin_pb2.AuditEntry) -> Audit:
     """The entry again, exactly: a reader can then check the chain for himself."""
     return Audit(
         index=LogIndex(told.index),

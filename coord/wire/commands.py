@@ -50,7 +50,7 @@ _SET_NODES = command_pb2.Command(set_nodes={}).SerializeToString()[:-1]
 """What every such command begins with: the field's number, which no other command has."""
 
 
-def roster_in(stored: bytes, start: int = 0) -> Roster | None:
+def peek_roster(stored: bytes, start: int = 0) -> Roster | None:
     """The list of nodes that the command at `start` sets; None for others, at next to no cost."""
     if not stored.startswith(_SET_NODES, start):
         return None

@@ -6,28 +6,34 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
-from coord.core.schedule import APPOINTMENTS_MAX, Act, Appointment, due_at_ms
+from coord.core.schedule import APPOINTMENTS_MAX, Appointment, ScheduledAction, due_at_ms
 from coord.core.state import State
 from coord.core.time_windows import DAY_MS, STEPS_MAX
 from coord.errors import InvalidArgument
-from coord.wire.api import LONGEST_MS, check_text, length, milliseconds, moment
+from coord.wire.api import (
+    LONGEST_MS,
+    check_text,
+    duration_from_proto,
+    duration_to_proto,
+    timestamp_to_proto,
+)
 
 LOOKUPS_MAX: Final = 4_000
 """Calendar steps times entries of `within` and `blocked`, to find a new appointment's time."""
 
 
-def appointment_from(asked: types_pb2.Appointment, now_ms: int) -> Appointment:
+def appointment_from_proto(asked: types_pb2.Appointment, now_ms: int) -> Appointment:
     """What an operator wants done later. Raises InvalidArgument; what its hours mean is judged by
     `core.agenda`."""
-    acts = {act.name.lower(): act for act in Act}
+    acts = {act.name.lower(): act for act in ScheduledAction}
     if asked.act not in acts:
         raise InvalidArgument(f"act: one of {', '.join(acts)}, not '{asked.act[:40]}'", field="act")
     for what in ("to", "reason"):
         check_text(what, getattr(asked, what))
-    every_ms = milliseconds(asked.every)
+    every_ms = duration_from_proto(asked.every)
     if not 0 <= every_ms <= LONGEST_MS:
         raise InvalidArgument(f"every: 0 to {LONGEST_MS} ms, not {every_ms}", field="every")
-    drill = acts[asked.act] is Act.DRILL
+    drill = acts[asked.act] is ScheduledAction.DRILL
     return Appointment(
         group=GroupName(asked.group),
         act=acts[asked.act],
@@ -42,7 +48,7 @@ def appointment_from(asked: types_pb2.Appointment, now_ms: int) -> Appointment:
     )
 
 
-def check_hours(appointment: Appointment, now_ms: int) -> None:
+def check_windows(appointment: Appointment, now_ms: int) -> None:
     """Raises InvalidArgument if the search for its time, which every node repeats, is too long."""
     entries = len(appointment.within) + len(appointment.blocked)
     steps = min(STEPS_MAX, LOOKUPS_MAX // max(1, entries))
@@ -76,7 +82,7 @@ def _next_time(appointment: Appointment, now_ms: int) -> WallMs | None:
     return last[now_ms]
 
 
-def appointment_told(
+def appointment_to_proto(
     appointment: Appointment, now_ms: int, waiting: str = ""
 ) -> types_pb2.Appointment:
     """`waiting`: why it has not begun although it is due."""
@@ -90,8 +96,8 @@ def appointment_told(
         to=appointment.to,
         reason=appointment.reason,
         actor=appointment.actor,
-        at=None if at_ms is None else moment(at_ms),
-        every=length(appointment.every_ms) if appointment.every_ms else None,
+        at=None if at_ms is None else timestamp_to_proto(at_ms),
+        every=duration_to_proto(appointment.every_ms) if appointment.every_ms else None,
         within=appointment.within,
         blocked=appointment.blocked,
         begun=bool(appointment.begun_ms),
@@ -99,12 +105,12 @@ def appointment_told(
     )
 
 
-def appointments_told(
+def appointments_to_proto(
     state: State, now_ms: int, group: str = "", waiting: Mapping[str, str] | None = None
 ) -> list[types_pb2.Appointment]:
     """Those of one group, or of all; the next first."""
     told = [
-        appointment_told(one, now_ms, (waiting or {}).get(one.id, ""))
+        appointment_to_proto(one, now_ms, (waiting or {}).get(one.id, ""))
         for one in state.appointments.values()
         if group in ("", one.group)
     ]

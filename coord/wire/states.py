@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from coord.core.history import restored
+from coord.core.history import load_history
 from coord.core.ids import GroupName, LogIndex
 from coord.core.nodes import Roster
 from coord.core.schedule import Appointment
@@ -151,7 +151,7 @@ def _state_of(message: record_pb2.State) -> State:
             if index != _NOT_RENEWED[0]
         },
         closed_places=dict(labels_back(message.closed_places)),
-        history={group: restored(transitions) for group, transitions in history.items()},
+        history={group: load_history(transitions) for group, transitions in history.items()},
         audit=tuple(map(codec(Audit).record_of, message.audit)),
         requests={answer.request_id: outcome(answer.outcome) for answer in message.requests},
         seeded=tuple(map(GroupName, message.seeded)),

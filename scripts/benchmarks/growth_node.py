@@ -18,7 +18,7 @@ from coord.core.commands import Ending, Grant, Open, PutGroup, Transfer
 from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, LogIndex, MemberId, NodeName, SessionId, SlotIndex
 from coord.core.nodes import Roster
-from coord.core.planning.ranking import UNHEARD
+from coord.core.planning.ranking import NO_REPORT
 from coord.core.state import Cause, GroupSpec, Opening, Settings, State
 from coord.daemon.gc_tuning import gc_disabled, tune_gc
 from coord.engine.raft.syncobj import SyncObjEngine
@@ -122,7 +122,7 @@ class Filled:
         sessions = iter(list(self.state.handles))
         while some := list(islice(sessions, BEATS_AT_ONCE)):
             for session in some:
-                self.coordinator.beat(session, sequence, UNHEARD)
+                self.coordinator.beat(session, sequence, NO_REPORT)
             await asyncio.sleep(BEATS_PAUSE_S)
         renewed = self.state.renewed
         await until(lambda: all(noted == sequence for _, noted in renewed.values()))

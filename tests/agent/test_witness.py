@@ -23,7 +23,7 @@ from coord.agent.witness.registry import Ward
 from coord.client.witness import entrust, register
 from coord.daemon.local import spawn
 from coord.errors import Conflict, NotFound, Unavailable
-from coord.system import SystemRandomSource, birth_of
+from coord.system import SystemRandomSource, process_start_time
 
 MEMBER = """
 import asyncio, os, sys, coord
@@ -50,7 +50,7 @@ class Sleepers:
         """pid -> birth"""
         sleeper = subprocess.Popen(["sleep", "1000"])
         self.all.append(sleeper)
-        return {sleeper.pid: birth_of(sleeper.pid) or 0}
+        return {sleeper.pid: process_start_time(sleeper.pid) or 0}
 
     def kill(self, holder: dict[int, int]) -> None:
         """Reaps it only at the end: a zombie has ended as well."""

@@ -8,10 +8,10 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.config import parse
 from coord.config.access import Role, token_digest
-from coord.core.audit import appended, digest_of
+from coord.core.audit import append_entry, digest_of
 from coord.core.ids import LogIndex, WallMs
 from coord.core.state import Audit
-from coord.wire.api import audit_told
+from coord.wire.api import audit_to_proto
 
 
 @pytest.fixture
@@ -20,13 +20,13 @@ def log(node) -> tuple[Audit, ...]:
     for number, actor in enumerate(("ada", "otto", "ada"), 1):
         at_ms = WallMs(1_700_000_000_123 + number)
         entry = Audit(index=LogIndex(number), at_ms=at_ms, actor=actor, action="pause")
-        found = appended(found, entry)
+        found = append_entry(found, entry)
     answer(node, found)
     return found
 
 
 def answer(node, log: tuple[Audit, ...]) -> None:
-    entries = [audit_told(entry) for entry in reversed(log)]
+    entries = [audit_to_proto(entry) for entry in reversed(log)]
     node.answers["ListAudit"] = admin_pb2.ListAuditResponse(entries=entries)
 
 

@@ -28,7 +28,7 @@ from coord.client.actions import (
     SendClose,
     SendReleased,
 )
-from coord.core.leases import judge_wait_ms
+from coord.core.leases import expiry_wait_ms
 
 LEASE_MS = 3000
 DRIFT_PPM = 10_000
@@ -88,7 +88,7 @@ class Coordinator:
 
     def judge(self) -> None:
         for known in list(self.sessions.values()):
-            if self.clock() >= known.renewed_ms + judge_wait_ms(LEASE_MS, DRIFT_PPM):
+            if self.clock() >= known.renewed_ms + expiry_wait_ms(LEASE_MS, DRIFT_PPM):
                 self.end(known.id, "expired")
 
     def end(self, session_id: bytes, cause: str) -> None:

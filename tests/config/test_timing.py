@@ -73,7 +73,7 @@ def test_two_members_never_both_believe(lease_ms: int, drift_ppm: int) -> None:
 
 
 def test_if_nodes_waited_too_short_nothing_would_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(timing, "judge_wait_ms", lambda ttl_ms, drift_ppm: ttl_ms)
+    monkeypatch.setattr(timing, "expiry_wait_ms", lambda ttl_ms, drift_ppm: ttl_ms)
     assert certify(SAMPLE, ()).overlap_ms == 30
     with pytest.raises(ConfigError, match="nobody is replaced while it may still believe"):
         check(SAMPLE, ())

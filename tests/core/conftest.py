@@ -7,7 +7,7 @@ import pytest
 from coord.core import invariants
 from coord.core.commands import Command, Found, Open, PutGroup, Release, Renew, Transfer
 from coord.core.events import Answered, Ended, Event, Opened, Renewed
-from coord.core.fsm.machine import apply, seal
+from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import (
     GroupName,
     Handle,
@@ -51,7 +51,7 @@ class Rules:
         self.index += 1
         self.log.append(command)
         events = apply(self.state, LogIndex(self.index), command)
-        seal(self.state, repr(command).encode(), events)
+        update_digest(self.state, repr(command).encode(), events)
         for event in events:
             match event:
                 case Opened(session):
@@ -130,7 +130,7 @@ class Rules:
             if not decisions:
                 return
             for decision in decisions:
-                self.sentences.append(decision.sentence)
+                self.sentences.append(decision.message)
                 self.do(decision.command)
         raise AssertionError(f"the planner finds no rest: {self.sentences[-3:]}")
 

@@ -9,7 +9,13 @@ from coord.core.commands import (
     Note,
     PutAppointment,
 )
-from coord.core.schedule import APPOINTMENTS_MAX, Act, Appointment, due_at_ms, next_due_ms
+from coord.core.schedule import (
+    APPOINTMENTS_MAX,
+    Appointment,
+    ScheduledAction,
+    due_at_ms,
+    next_due_ms,
+)
 from coord.core.state import DRILLS_KEPT
 
 DAY_MS = 86_400_000
@@ -34,7 +40,7 @@ def only(rules):
 
 
 def test_it_is_kept_once_although_two_leaders_try(pair):
-    schedule(pair, act=Act.DRILL, kind="crash", every_ms=7 * DAY_MS)
+    schedule(pair, act=ScheduledAction.DRILL, kind="crash", every_ms=7 * DAY_MS)
     one = only(pair)
     assert not keep(pair, one, "leader 1").error
     assert keep(pair, one, "leader 2").error == "Conflict"
@@ -42,7 +48,7 @@ def test_it_is_kept_once_although_two_leaders_try(pair):
 
 
 def test_what_comes_again_is_due_again_and_remembers_how_it_went(pair):
-    schedule(pair, act=Act.DRILL, kind="crash", every_ms=DAY_MS)
+    schedule(pair, act=ScheduledAction.DRILL, kind="crash", every_ms=DAY_MS)
     one = only(pair)
     keep(pair, one, "begin")
     keep(pair, one, "end", outcome="passed", next_ms=one.due_ms + DAY_MS)

@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.commands import Renew, Taken
 from coord.core.ids import SlotIndex, Term
-from coord.core.planning.explain import about_member, explain
+from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.ranking import Probe
 from coord.core.state import Failback, FailoverMode
 from coord.errors import InvalidArgument, NotFound
@@ -20,7 +20,7 @@ def three(rules, **spec):
 
 
 def why(rules, member):
-    return " ".join(about_member(rules.view, rules.group, member).summary)
+    return " ".join(explain_member(rules.view, rules.group, member).summary)
 
 
 def test_the_primary_is_told_with_its_term_and_its_reason(rules):
@@ -52,7 +52,7 @@ def test_a_member_that_is_gone_or_never_was_is_told_apart(rules):
     rules.pass_ms(1100, beating="ab")
     assert "c is not live (expired)" in why(rules, "c")
     with pytest.raises(NotFound, match="members: a, b, c"):
-        about_member(rules.view, rules.group, "d")
+        explain_member(rules.view, rules.group, "d")
 
 
 @pytest.mark.parametrize("loss", ["lose zone z1", "lose z1", "lose a", "lose zone-z1"])

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from coord.core.time_windows import first_moment, hours
+from coord.core.time_windows import find_allowed_time, parse_window
 
 THURSDAY = "2026-12-17T10:00"
 
@@ -12,7 +12,9 @@ THURSDAY = "2026-12-17T10:00"
 def first(at, within=(), blocked=()):
     """The first moment in ISO format; None: there is none."""
     at_ms = int(datetime.fromisoformat(f"{at}+00:00").timestamp() * 1000)
-    found = first_moment(at_ms, [hours(w) for w in within], [hours(b) for b in blocked])
+    found = find_allowed_time(
+        at_ms, [parse_window(w) for w in within], [parse_window(b) for b in blocked]
+    )
     return found and datetime.fromtimestamp(found / 1000, UTC).isoformat()[:16]
 
 
@@ -57,4 +59,4 @@ def test_hours_that_began_yesterday_still_last():
 )
 def test_what_are_no_hours_is_answered_with_what_could_be_written(text):
     with pytest.raises(ValueError, match="write for example"):
-        hours(text)
+        parse_window(text)

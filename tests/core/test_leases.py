@@ -9,8 +9,8 @@ from coord.core.leases import (
     STALL_STEP_MAX_MS,
     STALL_STEP_MIN_MS,
     LeaseClock,
+    expiry_wait_ms,
     holder_deadline_ms,
-    judge_wait_ms,
 )
 
 A, B = Handle(1), Handle(2)
@@ -28,14 +28,14 @@ def test_the_holder_stops_before_anyone_may_judge_it(ttl_ms, drift_ppm, share, d
     member_rate = 1 - abs(share) * drift_ppm / PPM
     node_rate = 1 + abs(share) * drift_ppm / PPM
     holder_stops = holder_deadline_ms(0, ttl_ms, drift_ppm) / member_rate
-    judge_acts = delay_ms + judge_wait_ms(ttl_ms, drift_ppm) / node_rate
+    judge_acts = delay_ms + expiry_wait_ms(ttl_ms, drift_ppm) / node_rate
     assert holder_stops <= judge_acts
 
 
 def test_the_arithmetic_rounds_to_the_safe_side():
     assert holder_deadline_ms(0, 999, 10_000) == 989  # 989.01
-    assert judge_wait_ms(999, 10_000) == 1009  # 1008.99
-    assert judge_wait_ms(1000, 0) == 1000
+    assert expiry_wait_ms(999, 10_000) == 1009  # 1008.99
+    assert expiry_wait_ms(1000, 0) == 1000
 
 
 def clock() -> LeaseClock:

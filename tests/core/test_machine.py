@@ -357,7 +357,7 @@ def test_a_copy_keeps_its_members_whatever_is_done_to_them_later(pair):
     pair.do(RemoveMember(request_id="", group=group, member=MemberId("a")))
     pair.do(DeleteGroup(request_id="", name=group))
     later = picture.copy()
-    later.members_to_change(group).clear()
+    later.mutable_members(group).clear()
     assert picture.members == known
 
 
@@ -366,9 +366,9 @@ def test_equal_logs_give_equal_states_and_digests(pair):
     replayed = State()
     for index, command in enumerate(pair.log, start=1):
         events = apply(replayed, LogIndex(index), command)
-        from coord.core.fsm.machine import seal
+        from coord.core.fsm.machine import update_digest
 
-        seal(replayed, repr(command).encode(), events)
+        update_digest(replayed, repr(command).encode(), events)
     assert replayed == pair.state
 
 

@@ -4,16 +4,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.core.ids import Handle, SlotIndex
-from coord.core.planning.placement import Seat, shares, spread, surplus
+from coord.core.planning.placement import Recipient, fair_shares, rebalance, spread
 
 seats_of = st.lists(st.tuples(st.integers(1, 300), st.integers(0, 40)), min_size=1, max_size=8).map(
-    lambda items: [Seat(Handle(i + 1), w, c) for i, (w, c) in enumerate(items)]
+    lambda items: [Recipient(Handle(i + 1), w, c) for i, (w, c) in enumerate(items)]
 )
 
 
 @given(slots=st.integers(0, 200), seats=seats_of)
 def test_shares_add_up_and_keep_capacities(slots, seats):
-    result = shares(slots, seats)
+    result = fair_shares(slots, seats)
     room = sum(seat.capacity or slots for seat in seats)
     assert sum(result.values()) == min(slots, room)
     assert all(not s.capacity or result[s.handle] <= s.capacity for s in seats)
@@ -38,9 +38,9 @@ def test_moving_the_surplus_once_is_enough(seats, owned):
         s.handle: [SlotIndex(next(slot)) for _ in range(min(n, s.capacity or n))]
         for s, n in zip(seats, owned, strict=False)
     }
-    for moved, to in surplus(slots_of, seats):
+    for moved, to in rebalance(slots_of, seats):
         giver = next(h for h, slots in slots_of.items() if moved in slots)
         assert giver != to
         slots_of[giver].remove(moved)
         slots_of[to].append(moved)
-    assert surplus(slots_of, seats) == []
+    assert rebalance(slots_of, seats) == []

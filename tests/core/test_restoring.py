@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from coord.core import invariants
-from coord.core.audit import broken_at
+from coord.core.audit import find_broken_link
 from coord.core.commands import Grant, Note, SetPause, Transfer
-from coord.core.fsm.restore import EPOCH_MAX, EPOCH_START_MS, epoch_at, restored
+from coord.core.fsm.restore import EPOCH_MAX, EPOCH_START_MS, epoch_at, restore_state
 from coord.core.ids import NOBODY, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests as wishes
 from coord.core.planning.explain import explain
@@ -25,7 +25,7 @@ LONGEST_MS = 60_600
 def in_a_new_cluster(state: State) -> Rules:
     """The restored state under a leader that has just begun."""
     rules = Rules()
-    rules.state = restored(state, "new", EPOCH)
+    rules.state = restore_state(state, "new", EPOCH)
     rules.index = rules.state.applied
     rules.planner.start(rules.view)
     return rules
@@ -33,26 +33,26 @@ def in_a_new_cluster(state: State) -> Rules:
 
 def test_groups_stay_and_authority_goes(pair: Rules) -> None:
     pair.do(SetPause(request_id="p", group=pair.group, paused=True, reason="upgrade", actor="ada"))
-    new = restored(pair.state, "new", EPOCH)
+    new = restore_state(pair.state, "new", EPOCH)
     assert invariants.check(new) == []
     assert not new.sessions
     assert new.groups[pair.group].pause is not None
     assert list(new.members[pair.group]) == ["a", "b"]
     last = new.history[pair.group][-1]
     assert (last.cause, last.moves[0].old, last.moves[0].new) == (Cause.RESTORED, "a", "")
-    assert broken_at(new.audit) is None
+    assert find_broken_link(new.audit) is None
     assert new.audit[-1].action == "restore"
 
 
 def test_the_backup_itself_is_left_alone(pair: Rules) -> None:
     before = encode_state(pair.state)
-    restored(pair.state, "new", EPOCH)
+    restore_state(pair.state, "new", EPOCH)
     assert encode_state(pair.state) == before
 
 
 def test_every_node_makes_the_same(pair: Rules) -> None:
-    assert encode_state(restored(pair.state, "new", EPOCH)) == encode_state(
-        restored(pair.state, "new", EPOCH)
+    assert encode_state(restore_state(pair.state, "new", EPOCH)) == encode_state(
+        restore_state(pair.state, "new", EPOCH)
     )
 
 
@@ -104,11 +104,11 @@ def test_new_terms_are_above_all_that_the_lost_cluster_can_have_granted(pair: Ru
 
 
 def test_restoring_twice_needs_a_later_epoch_and_another_cluster(pair: Rules) -> None:
-    once = restored(pair.state, "new", EPOCH)
+    once = restore_state(pair.state, "new", EPOCH)
     with pytest.raises(ValueError, match="epoch must be"):
-        restored(once, "newer", EPOCH)
+        restore_state(once, "newer", EPOCH)
     with pytest.raises(ValueError, match="is the id of the cluster"):
-        restored(once, "new", EPOCH + 1)
+        restore_state(once, "new", EPOCH + 1)
 
 
 def test_epochs_are_minutes_and_never_go_back() -> None:
@@ -120,7 +120,7 @@ def test_epochs_are_minutes_and_never_go_back() -> None:
 
 
 def test_deleted_groups_are_gone_and_empty_backups_can_be_restored() -> None:
-    new = restored(State(), "new", EPOCH)
+    new = restore_state(State(), "new", EPOCH)
     assert new.applied == LogIndex(1)
     assert not new.groups.get(GroupName("payments"))
 
@@ -129,10 +129,10 @@ def test_the_audit_log_tells_when_it_was_changed(pair: Rules) -> None:
     for number in range(3):
         pair.do(Note(request_id=f"n{number}", actor="ada", action="drill", outcome=str(number)))
     log = pair.state.audit
-    assert broken_at(log) is None
+    assert find_broken_link(log) is None
     forged = (*log[:-2], replace(log[-2], actor="bob"), log[-1])
-    assert broken_at(forged) == log[-1]
-    assert broken_at((*log[:-2], log[-1])) == log[-1]
+    assert find_broken_link(forged) == log[-1]
+    assert find_broken_link((*log[:-2], log[-1])) == log[-1]
 
 
 def test_who_declares_an_owner_dead_is_written_down(pair: Rules) -> None:

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from coord.core.ids import NodeName
-from coord.core.nodes import Node, founders
+from coord.core.nodes import Node, initial_roster
 from coord.daemon.join_guard import NAME, JoinGuard
 from coord.errors import StorageError
 from coord.sim.env.disk import MemoryDisk
@@ -104,7 +104,7 @@ def test_a_replaced_node_is_known_by_its_new_directory_only():
     admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
     name = OTHERS[0]
     assert admission.check_peer(name, hello()) is None
-    admission.roster = founders(OTHERS).with_node(Node(name=name))
+    admission.roster = initial_roster(OTHERS).with_node(Node(name=name))
     assert admission.check_peer(name, hello(b"second")) is None
     assert "node replace n2" in (admission.check_peer(name, hello()) or "")
     admission.roster = admission.roster.with_voter(name, b"third")
@@ -127,7 +127,7 @@ def test_a_new_node_that_meets_a_cluster_which_has_changed_its_nodes_joins_it():
 
 def test_a_peer_that_is_too_old_for_the_cluster_is_told_to_be_upgraded():
     admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
-    admission.roster = replace(founders(OTHERS), epoch=1, level=2)
+    admission.roster = replace(initial_roster(OTHERS), epoch=1, level=2)
     assert "upgrade it" in (admission.check_peer(OTHERS[0], hello()) or "")
     current = peer_pb2.Hello(incarnation=b"first", feature_level=2)
     assert admission.check_peer(OTHERS[0], current) is None

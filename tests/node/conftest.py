@@ -10,7 +10,7 @@ from coord.core import invariants
 from coord.core.commands import Command, Open, PutGroup
 from coord.core.events import Answered, Event, Renewed
 from coord.core.ids import GroupName, Handle, MemberId, NodeName, SessionId
-from coord.core.planning.ranking import UNHEARD, Report
+from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
 from coord.engine.port import Image
 from coord.engine.raft.syncobj import SyncObjEngine
@@ -223,7 +223,7 @@ class Replicas:
         )
 
     def beat(
-        self, node: OneNode, session: SessionId, sequence: int, report: Report = UNHEARD
+        self, node: OneNode, session: SessionId, sequence: int, report: Report = NO_REPORT
     ) -> None:
         node.replica.beat(session, sequence, report, ())
         node.due_ms = self.clock.ms

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import grpc
 
 from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
-from coord.core.nodes import FEATURE_LEVEL, founders
+from coord.core.nodes import FEATURE_LEVEL, initial_roster
 from coord.core.state import Group, Settings, Slot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
@@ -70,7 +70,7 @@ class Node:
             engine=self.engine,
             links=self,
             rng=SystemRandomSource(),
-            founders=lambda: founders(NAMES),
+            founders=lambda: initial_roster(NAMES),
             describe=lambda: peer_pb2.NodeReport(feature_level=FEATURE_LEVEL),
         )
 

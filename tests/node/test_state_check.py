@@ -2,12 +2,12 @@
 
 from dataclasses import replace
 
-from coord.core.nodes import Node, NodeRole, founders
+from coord.core.nodes import Node, NodeRole, initial_roster
 from coord.core.state import Outcome, State
 from coord.node.state_check import _digest, compare
 from coord.store.v1 import peer_pb2
 
-THREE = founders(["n1", "n2", "n3"])
+THREE = initial_roster(["n1", "n2", "n3"])
 
 
 def report(node, digests, level=3, incarnation=b"first"):

@@ -7,7 +7,7 @@ import pytest
 
 from coord.core.commands import Open, PutGroup
 from coord.core.events import Opened
-from coord.core.planning.ranking import UNHEARD
+from coord.core.planning.ranking import NO_REPORT
 from coord.core.state import GroupSpec, Opening
 from coord.errors import InvalidArgument
 from coord.node.heartbeats import Gathering
@@ -31,7 +31,7 @@ def test_the_leader_checks_the_sender_of_a_forwarded_heartbeat(replicas, leader,
     lagging, now_ms = Gathering(), replicas.clock.ms
     lagging.add_strange(SESSION, 9, identity)
     leader.replica.judge.merge(None, lagging.take(0), leader.replica.state, now_ms)
-    replicas.beat(leader, SESSION, 1, UNHEARD)
+    replicas.beat(leader, SESSION, 1, NO_REPORT)
     replicas.until(lambda: leader.replica.state.renewed[1][1] > 0, what="a renewal")
     assert replicas.acked(leader, SESSION)[:1] == acked
 
@@ -54,13 +54,13 @@ def test_a_running_node_passes_on_the_identity_and_checks_taken():
         async with running() as cluster:
             node = cluster.leader.coordinator
             node.attach(SESSION, Mock(), "other")
-            node.beat(SESSION, 1, UNHEARD)
+            node.beat(SESSION, 1, NO_REPORT)
             assert node._replica._gathering.take(0).strange[0].identity == "other"
 
             await node.submit(PutGroup(request_id="group", name="small", spec=GroupSpec()))
             opening = Opening(id=SESSION, group="small", member="a", identity="owner")
             await node.submit(Open(request_id="open", opening=opening))
             with pytest.raises(InvalidArgument, match="got 2 entries"):
-                node.beat(SESSION, 2, UNHEARD, [(0, 0), (0, 0)])
+                node.beat(SESSION, 2, NO_REPORT, [(0, 0), (0, 0)])
 
     asyncio.run(run())

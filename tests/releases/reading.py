@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from coord.core.fsm.machine import apply, seal
+from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import LogIndex
 from coord.engine.raft.syncobj import COMMAND
 from coord.engine.storage.journal import Journal
@@ -24,7 +24,7 @@ def state_on(folder: Path) -> bytes:
     for stored, index, _ in journal[:]:
         if index > snapshot.index and stored[:1] == COMMAND:
             events = apply(state, LogIndex(index), decode_command(stored[1:]))
-            seal(state, stored[1:], events)
+            update_digest(state, stored[1:], events)
         elif index > snapshot.index:
             state.applied = LogIndex(index)
     return encode_state(state)

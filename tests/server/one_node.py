@@ -24,7 +24,7 @@ from coord.core.events import (
 from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, Handle, LogIndex, NodeName, SessionId, SlotIndex, WallMs
 from coord.core.leases import LeaseClock
-from coord.core.nodes import Roster, founders
+from coord.core.nodes import Roster, initial_roster
 from coord.core.planning import explain
 from coord.core.planning import requests as wishes
 from coord.core.planning.planner import Planner
@@ -33,7 +33,7 @@ from coord.core.planning.ranking import Report as Told
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Outcome, Settings, State
 from coord.engine.port import EngineStatus, PeerStatus, RaftRole
-from coord.errors import NotLeader, TooMuch, Unavailable, named
+from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
 from coord.node.heartbeats import TAKEN_MAX
 from coord.node.port import Explanation, Header, MemberFacts, MemberStream, Report
 from coord.node.taken import check_taken
@@ -159,13 +159,13 @@ class OneNode:
                 self.leases.opened(session.handle, index, now_ms, ttl_ms, session.drift_ppm)
                 if stream := self.streams.get(session.id):
                     stream.opened(session)
-            case Renewed(_, handles, sequences, unheeded):
+            case Renewed(_, handles, sequences, not_renewed):
                 self.leases.renewed(handles, index, self.leases.now_ms)
                 for handle, sequence in zip(handles, sequences, strict=True):
                     session_id = sessions[Handle(handle)].id
                     if stream := self.streams.get(session_id):
                         stream.acked([(session_id, sequence)])
-                for handle in unheeded:
+                for handle in not_renewed:
                     refused = sessions[Handle(handle)]
                     self.streams[refused.id].closed(refused.id, "refused", refused.refused)
             case Ended(session, cause, reason):
@@ -216,7 +216,7 @@ class OneNode:
 
     @property
     def roster(self) -> Roster:
-        return self.state.roster if self.state.roster.epoch else founders([self.name])
+        return self.state.roster if self.state.roster.epoch else initial_roster([self.name])
 
     def nodes(self) -> Sequence[peer_pb2.NodeReport]:
         return self.reports
@@ -238,7 +238,7 @@ class OneNode:
             report=Report(health=said.health, detail=said.detail, progress=said.progress),
             silent_ms=self.leases.silent_ms(session),
             lease_left_ms=self.leases.left_ms(session),
-            probe=self.seen[session].told if session in self.seen else "",
+            probe=self.seen[session].detail if session in self.seen else "",
         )
 
     def note_probe(self, session: Handle, probe: Probe) -> None:
@@ -254,7 +254,7 @@ class OneNode:
         events = self.apply(command)
         [outcome] = [e.outcome for e in events if isinstance(e, Answered)]
         if outcome.error:
-            raise named(outcome.error, outcome.message)
+            raise error_from_name(outcome.error, outcome.message)
         return outcome
 
     async def confirm(self, *, timeout_ms: int = 5_000) -> None:
@@ -367,7 +367,7 @@ class OneNode:
         self._judge()
         view = self.view()
         account = (
-            explain.about_member(view, group, member)
+            explain.explain_member(view, group, member)
             if member
             else explain.explain(view, group, what_if)
         )

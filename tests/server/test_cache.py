@@ -48,7 +48,9 @@ async def test_a_cancelled_request_does_not_fail_those_that_share_its_reply():
 
 async def test_a_large_group_is_converted_once_per_change(serving, monkeypatch: pytest.MonkeyPatch):
     converted, convert = [], cache.group_told
-    monkeypatch.setattr(cache, "group_told", lambda *args: converted.append(1) or convert(*args))
+    monkeypatch.setattr(
+        cache, "group_to_proto", lambda *args: converted.append(1) or convert(*args)
+    )
     async with serving() as world:
         world.node.create("big", slots=1000)
 

@@ -13,7 +13,7 @@ from coord.agent.drivers.lineage_tracker import REFRESH_MS, LineageTracker
 from coord.agent.drivers.sync_state import SyncState
 from coord.api.v1 import admin_pb2, member_pb2
 from coord.core.commands import RaiseLevel
-from coord.core.fsm.restore import restored
+from coord.core.fsm.restore import restore_state
 from coord.core.planning.ranking import FAILED, Report
 from coord.errors import Conflict
 from coord.system import SystemClock
@@ -106,7 +106,7 @@ async def test_an_older_agent_and_a_restore_clear_the_record(serving, tmp_path):
     async with serving() as world:
         group = await Group(world, tmp_path).start()
         assert group.stored.lineage
-        assert restored(world.node.state, "other", 1).groups["g"].lineage is None
+        assert restore_state(world.node.state, "other", 1).groups["g"].lineage is None
         await group.client.name(0, group.term, "db", ())
         assert group.stored.lineage is None
 

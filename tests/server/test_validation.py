@@ -20,7 +20,7 @@ from coord.server.monitoring.probes import look_at
 from coord.server.rpc.validation import validate_request
 from coord.wire.commands import encode_command
 from coord.wire.json import to_json_dict
-from coord.wire.schedule import appointment_told
+from coord.wire.schedule import appointment_to_proto
 from coord.wire.states import decode_state, encode_state
 from tests.server.requests import CALLS, PRIMARY, SLOT, method_of, populated, request_for, send
 
@@ -202,7 +202,7 @@ def test_the_cached_time_of_an_appointment_follows_the_clock():
     appointment = Appointment(group="g", within=("02:00-04:00",))
     for hour in (1, 1.5, 3, 3.5, 5, 1, 27):
         now_ms = int(hour * 3_600_000)
-        shown = appointment_told(appointment, now_ms).at.ToMilliseconds()
+        shown = appointment_to_proto(appointment, now_ms).at.ToMilliseconds()
         assert shown == due_at_ms(appointment, now_ms)
 
 

@@ -25,7 +25,7 @@ def test_whatever_probes_say_the_same_members_get_the_same_slots(
 
     def probed(judge: Judge, state: State) -> View:
         seen = {
-            handle: Probe(well=rng.happens(0.5), told=f"tcp took {rng.whole(1, 999)} ms")
+            handle: Probe(ok=rng.happens(0.5), detail=f"tcp took {rng.whole(1, 999)} ms")
             for handle in state.sessions
         }
         return replace(view(judge, state), probes=seen)

@@ -4,7 +4,7 @@ from typing import Any
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.errors import Conflict
-from coord.wire.api import length, moment
+from coord.wire.api import duration_to_proto, timestamp_to_proto
 from tests.web.browser import Page, tab
 
 
@@ -13,9 +13,9 @@ def member(name: str, *slots: int, **said: Any) -> types_pb2.Member:
         id=name,
         role=types_pb2.ROLE_PRIMARY if slots else types_pb2.ROLE_STANDBY,
         slots=slots,
-        lease=length(60_000),
-        lease_left=length(50_000),
-        silent_for=length(100),
+        lease=duration_to_proto(60_000),
+        lease_left=duration_to_proto(50_000),
+        silent_for=duration_to_proto(100),
         **said,
     )
 
@@ -50,11 +50,11 @@ async def test_a_group_is_shown_with_its_primary_and_who_would_take_over(
             transitions=[
                 types_pb2.Transition(
                     group="payments",
-                    at=moment(1_700_000_000_000),
+                    at=timestamp_to_proto(1_700_000_000_000),
                     cause="expired",
                     moves=[types_pb2.Move(old_owner="gateway-2", new_owner="gateway-1")],
-                    detect=length(3000),
-                    total=length(3010),
+                    detect=duration_to_proto(3000),
+                    total=duration_to_proto(3010),
                 )
             ]
         )
@@ -149,7 +149,7 @@ async def test_an_operator_signs_in_and_hands_over_with_the_keyboard_alone(
         port.api.answers["ListDrills"] = admin_pb2.ListDrillsResponse()
         moved = types_pb2.Move(old_owner="gateway-1", new_owner="gateway-2", term=8)
         port.api.answers["Switchover"] = admin_pb2.SwitchoverResponse(
-            transition=types_pb2.Transition(moves=[moved], total=length(34))
+            transition=types_pb2.Transition(moves=[moved], total=duration_to_proto(34))
         )
         await look(page, port)
         await page.until("!document.getElementById('account').hidden")

@@ -15,7 +15,7 @@ from coord.limits.descriptors import HTTP_MAX
 from coord.limits.scheduler import BURST_S
 from coord.system import SystemClock
 from coord.web import admission, building, encoding, reads, sending
-from coord.wire.api import length
+from coord.wire.api import duration_to_proto
 from coord.wire.json import to_json_dict
 from tests.web.raw_client import TIMEOUT_S, connect, exchange, read_to_end, request
 
@@ -24,7 +24,7 @@ STATUS = request(b"GET /v1/status")
 
 
 def large_group(slots=2000):
-    member = types_pb2.Member(id="é", labels={"k": "v" * 3000}, lease_left=length(1500))
+    member = types_pb2.Member(id="é", labels={"k": "v" * 3000}, lease_left=duration_to_proto(1500))
     return types_pb2.Group(
         name="search",
         slots=[types_pb2.Slot(index=index, owner="a", term=7) for index in range(slots)],

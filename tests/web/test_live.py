@@ -13,7 +13,7 @@ from coord.core.events import GroupChanged
 from coord.core.ids import GroupName
 from coord.errors import Unavailable
 from coord.web import events as live
-from coord.wire.api import length
+from coord.wire.api import duration_to_proto
 
 TIMEOUT_S = 20
 
@@ -45,7 +45,9 @@ async def watching(port: Any) -> AsyncIterator[Stream]:
 
 
 def group(name: str, left_ms: int = 2000, **said: Any) -> types_pb2.Group:
-    member = types_pb2.Member(id="a", lease_left=length(left_ms), silent_for=length(10))
+    member = types_pb2.Member(
+        id="a", lease_left=duration_to_proto(left_ms), silent_for=duration_to_proto(10)
+    )
     return types_pb2.Group(name=name, members=[member], **said)
 
 

@@ -27,16 +27,16 @@ from coord.errors import InvalidArgument
 from coord.wire.api import (
     LABELS_MAX,
     LATEST_MS,
-    departed_told,
-    group_told,
-    length,
-    member_told,
-    milliseconds,
-    opening_from,
-    slot_told,
-    spec_from,
-    spec_told,
-    transition_told,
+    departed_member_to_proto,
+    duration_from_proto,
+    duration_to_proto,
+    group_to_proto,
+    member_to_proto,
+    opening_from_proto,
+    slot_to_proto,
+    spec_from_proto,
+    spec_to_proto,
+    transition_to_proto,
 )
 
 ID = SessionId(b"s" * 16)
@@ -57,7 +57,7 @@ def session() -> Session:
 
 
 def test_an_empty_spec_is_the_default_one() -> None:
-    assert spec_from(types_pb2.GroupSpec()) == GroupSpec()
+    assert spec_from_proto(types_pb2.GroupSpec()) == GroupSpec()
 
 
 @settings(max_examples=50, deadline=None)
@@ -76,7 +76,7 @@ def test_an_empty_spec_is_the_default_one() -> None:
     )
 )
 def test_a_spec_that_is_shown_and_sent_back_is_the_same(spec: GroupSpec) -> None:
-    assert spec_from(spec_told(spec)) == spec
+    assert spec_from_proto(spec_to_proto(spec)) == spec
 
 
 @pytest.mark.parametrize(
@@ -90,12 +90,12 @@ def test_a_spec_that_is_shown_and_sent_back_is_the_same(spec: GroupSpec) -> None
 )
 def test_a_spec_that_means_nothing_names_its_field(told: types_pb2.GroupSpec, field: str) -> None:
     with pytest.raises(InvalidArgument, match=field) as raised:
-        spec_from(told)
+        spec_from_proto(told)
     assert raised.value.facts == {"field": field}
 
 
 def test_an_opening_takes_defaults_and_gives_labels_an_order() -> None:
-    opening = opening_from(wish(labels={"b": "2", "a": "1"}), ID)
+    opening = opening_from_proto(wish(labels={"b": "2", "a": "1"}), ID)
     assert opening == Opening(
         id=ID,
         group=GroupName("payments"),
@@ -105,8 +105,8 @@ def test_an_opening_takes_defaults_and_gives_labels_an_order() -> None:
 
 
 def test_a_resume_token_is_taken_whole_or_not_at_all() -> None:
-    assert opening_from(wish(resume_token=b"r" * 16), ID).resume == b"r" * 16
-    assert opening_from(wish(resume_token=b"cut off"), ID).resume == b""
+    assert opening_from_proto(wish(resume_token=b"r" * 16), ID).resume == b"r" * 16
+    assert opening_from_proto(wish(resume_token=b"cut off"), ID).resume == b""
 
 
 @pytest.mark.parametrize(
@@ -125,18 +125,18 @@ def test_a_resume_token_is_taken_whole_or_not_at_all() -> None:
 )
 def test_an_opening_beyond_a_limit_names_its_field(given: dict[str, object], field: str) -> None:
     with pytest.raises(InvalidArgument, match=field) as raised:
-        opening_from(wish(**given), ID)
+        opening_from_proto(wish(**given), ID)
     assert raised.value.facts == {"field": field}
 
 
 @given(st.integers(0, LATEST_MS))
 def test_milliseconds_survive_the_way_out_and_back(ms: int) -> None:
-    assert milliseconds(length(ms)) == ms
+    assert duration_from_proto(duration_to_proto(ms)) == ms
 
 
 def test_a_slot_shows_its_owner_or_why_there_is_none() -> None:
     asked = ReleaseRequest(asked_at_ms=WallMs(2_000))
-    owned = slot_told(3, Slot(term=Term(5), owner=Handle(1), release=asked), session())
+    owned = slot_to_proto(3, Slot(term=Term(5), owner=Handle(1), release=asked), session())
     assert (owned.index, owned.term, owned.owner, owned.owner_address, owned.moving_to) == (
         3,
         5,
@@ -146,18 +146,18 @@ def test_a_slot_shows_its_owner_or_why_there_is_none() -> None:
     )
     assert owned.moving_since.ToMilliseconds() == 2_000
     left = Slot(term=Term(5), vacant_cause=Cause.EXPIRED, vacant_since_ms=WallMs(1_500))
-    vacant = slot_told(0, left, None)
+    vacant = slot_to_proto(0, left, None)
     assert (vacant.vacant_because, vacant.vacant_since.ToMilliseconds()) == ("expired", 1_500)
-    never = slot_told(0, Slot(), None)
+    never = slot_to_proto(0, Slot(), None)
     assert not never.vacant_because
     assert not never.HasField("vacant_since")
 
 
 def test_a_group_shows_whether_it_is_paused() -> None:
     group = Group(name=GroupName("payments"))
-    assert not group_told(State(), group).HasField("pause")
+    assert not group_to_proto(State(), group).HasField("pause")
     paused = Group(name=GroupName("payments"), pause=Pause(reason="upgrade", since_ms=WallMs(1500)))
-    told = group_told(State(), paused).pause
+    told = group_to_proto(State(), paused).pause
     assert (told.reason, told.since.ToMilliseconds(), told.HasField("until")) == (
         "upgrade",
         1500,
@@ -167,14 +167,19 @@ def test_a_group_shows_whether_it_is_paused() -> None:
 
 def test_members_show_whether_they_live_and_how_they_went() -> None:
     member = Member(id=MemberId("gateway-1"), session=Handle(1))
-    assert member_told(member, session(), [0]).role == types_pb2.ROLE_PRIMARY
-    assert member_told(member, session(), []).role == types_pb2.ROLE_STANDBY
-    assert departed_told(Member(id=MemberId("x"), ended_cause=Cause.EXPIRED)).state == "lost"
-    assert departed_told(Member(id=MemberId("x"), ended_cause=Cause.CLOSED)).state == "left"
+    assert member_to_proto(member, session(), [0]).role == types_pb2.ROLE_PRIMARY
+    assert member_to_proto(member, session(), []).role == types_pb2.ROLE_STANDBY
+    assert (
+        departed_member_to_proto(Member(id=MemberId("x"), ended_cause=Cause.EXPIRED)).state
+        == "lost"
+    )
+    assert (
+        departed_member_to_proto(Member(id=MemberId("x"), ended_cause=Cause.CLOSED)).state == "left"
+    )
 
 
 def test_a_transition_tells_its_delay_only_as_far_as_it_is_known() -> None:
     begun = Transition(index=LogIndex(1), group=GroupName("payments"), detect_ms=900, decide_ms=100)
-    told = transition_told(begun)
+    told = transition_to_proto(begun)
     assert told.total.ToMilliseconds() == 1000
     assert not told.HasField("acknowledged")

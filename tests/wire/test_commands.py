@@ -14,7 +14,7 @@ from coord.core.commands import Barrier, Command, Found, PutGroup, Renew, SetNod
 from coord.core.ids import GroupName
 from coord.core.state import GroupSpec, Settings
 from coord.store.v1 import command_pb2
-from coord.wire.commands import decode_command, encode_command, roster_in
+from coord.wire.commands import decode_command, encode_command, peek_roster
 
 KINDS = get_args(Command)
 
@@ -77,7 +77,7 @@ def test_a_list_of_nodes_is_told_from_everything_else_by_its_beginning(
 ) -> None:
     command = data.draw(any_of(kind))
     expected = command.roster if isinstance(command, SetNodes) else None
-    assert roster_in(b"\0" + encode_command(command), 1) == expected
+    assert peek_roster(b"\0" + encode_command(command), 1) == expected
 
 
 def test_equal_commands_are_equal_bytes() -> None:

@@ -23,7 +23,7 @@ from coord.errors import (
     OutcomeUnknown,
     TooMuch,
     Unavailable,
-    cause,
+    cause_text,
     settles_request,
 )
 from coord.ports import Clock
@@ -168,7 +168,7 @@ class SyncState:
             except grpc.aio.AioRpcError as failure:
                 error = error_of(failure, changing=changing)
                 in_doubt |= changing and isinstance(error, OutcomeUnknown)
-                trouble = f"{endpoint}: {cause(error)}"
+                trouble = f"{endpoint}: {cause_text(error)}"
                 if not isinstance(error, Unavailable | OutcomeUnknown | TooMuch):
                     # A Conflict always comes from the log, but older nodes do not mark it.
                     if not in_doubt or settles_request(error) or isinstance(error, Conflict):

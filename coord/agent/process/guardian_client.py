@@ -17,7 +17,7 @@ from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.procfs import kill_tree
 from coord.errors import StorageError
 from coord.ports import Clock
-from coord.system import birth_of, steady_ns
+from coord.system import process_start_time, steady_ns
 
 log = logging.getLogger("coord.agent")
 
@@ -52,10 +52,10 @@ async def take(folder: Path, timeout_ms: int, owner: int) -> int:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             with suppress(OSError):  # Only for the message below; the disk may be full.
                 os.ftruncate(lock, 0)
-                os.pwrite(lock, f"{owner} {birth_of(owner) or 0}".encode(), 0)
+                os.pwrite(lock, f"{owner} {process_start_time(owner) or 0}".encode(), 0)
             return lock
         holder = os.pread(lock, 64, 0).decode(errors="replace").split()
-        if len(holder) == 2 and str(birth_of(holder[0])) == holder[1]:
+        if len(holder) == 2 and str(process_start_time(holder[0])) == holder[1]:
             os.close(lock)
             raise StorageError(
                 f"another agent (process {holder[0]}) runs with the state folder {folder}. Two "

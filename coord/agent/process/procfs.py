@@ -9,13 +9,13 @@ from collections.abc import Container, Iterable
 from contextlib import suppress
 from functools import cache
 
-from coord.system import birth_of
+from coord.system import process_start_time
 
 SYS_PIDFD_OPEN = 434
 
 
 def open_process(pid: int, birth: int) -> int:
-    """A pidfd, which is readable once the process has exited. `birth`: see `system.birth_of`.
+    """A pidfd, which is readable once the process has exited. `birth`: see `system.process_start_time`.
 
     Raises ProcessLookupError if that process is certainly gone, another OSError if unknown.
     """
@@ -23,7 +23,7 @@ def open_process(pid: int, birth: int) -> int:
     try:
         _check_namespace()
         # Read after opening, so that it describes the process that the pidfd refers to.
-        found = birth_of(pid)
+        found = process_start_time(pid)
         if found == birth:
             return pidfd
         if (found and birth) or _exited(pidfd):
@@ -61,7 +61,7 @@ def may_work_in(pid: int, user: int, folder: os.PathLike[str]) -> bool:
         return False
     except PermissionError:
         return user != os.geteuid()
-    return alive(pid, birth_of(pid) or 0) is not False
+    return alive(pid, process_start_time(pid) or 0) is not False
 
 
 def orphans(running: Container[int]) -> list[int] | None:

@@ -9,9 +9,9 @@ from coord.cli.options import Settings, Verb
 from coord.cli.output.errors import FAILED
 from coord.cli.output.render import count, moment, table, timezone
 from coord.cli.rpc.endpoints import connect
-from coord.core.audit import broken_at, digest_of
+from coord.core.audit import digest_of, find_broken_link
 from coord.core.state import AUDIT_KEPT
-from coord.wire.api import audit_from
+from coord.wire.api import audit_from_proto
 
 
 @click.command(cls=Verb)
@@ -41,8 +41,8 @@ def audit(settings: Settings, limit: int, verify: bool) -> None:
     if not verify:
         settings.show(told, lines)
         return
-    log = [audit_from(entry) for entry in reversed(told.entries)]
-    broken = broken_at(log)
+    log = [audit_from_proto(entry) for entry in reversed(told.entries)]
+    broken = find_broken_link(log)
     newest = digest_of(log[-1]).hex() if log else ""
     if settings.as_json:
         where = None if broken is None else str(broken.index)

@@ -15,7 +15,7 @@ from coord.cli.options import Settings, Verb
 from coord.cli.output.errors import FAILED
 from coord.cli.output.render import WARN, paint, span_ms, wrapped
 from coord.config import Config, load
-from coord.core.fsm.restore import epoch_at, restored
+from coord.core.fsm.restore import epoch_at, restore_state
 from coord.core.ids import LogIndex
 from coord.core.state import State
 from coord.errors import ConfigError, StorageError
@@ -100,7 +100,7 @@ def begun(config: Config, state: State, epoch: int | None) -> State:
         )
     try:
         epoch = epoch or epoch_at(SystemClock().wall_ms(), former.epoch)
-        return restored(state, config.cluster.id, epoch, cluster_name=config.cluster.name)
+        return restore_state(state, config.cluster.id, epoch, cluster_name=config.cluster.name)
     except ValueError as error:
         raise ConfigError(f"this cannot be restored: {error}") from None
 

@@ -19,7 +19,14 @@ from google.protobuf.message import Message
 
 from coord.cli.rpc.channels import Links, Unreachable
 from coord.client.channel import error_of, metadata_for
-from coord.errors import CoordError, OutcomeUnknown, TooMuch, Unavailable, cause, settles_request
+from coord.errors import (
+    CoordError,
+    OutcomeUnknown,
+    TooMuch,
+    Unavailable,
+    cause_text,
+    settles_request,
+)
 
 Answer = TypeVar("Answer", bound=Message)
 Result = TypeVar("Result")
@@ -76,7 +83,9 @@ class Wish:
         """The error for when no node did it."""
         errors = [e for e in self.troubles.values() if not isinstance(e, Unreachable)]
         if self.in_doubt:
-            return self.unknown("; ".join(dict.fromkeys(map(cause, errors))) or "the node is gone")
+            return self.unknown(
+                "; ".join(dict.fromkeys(map(cause_text, errors))) or "the node is gone"
+            )
         if errors:
             kind = TooMuch if all(isinstance(e, TooMuch) for e in errors) else Unavailable
             return kind("; ".join(dict.fromkeys(map(str, errors))))
@@ -193,7 +202,7 @@ class Cluster:
                         if isinstance(error, TooMuch) and not settles_request(error):
                             wish.failed(endpoint, error)
                         elif wish.in_doubt and not settles_request(error):
-                            why = f"one attempt got no answer, and the next failed: {cause(error)}"
+                            why = f"one attempt got no answer, and the next failed: {cause_text(error)}"
                             raise wish.unknown(why) from None
                         else:
                             raise

@@ -17,7 +17,7 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.events import NodesChanged
-from coord.core.fsm.transaction import Working, rejected
+from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NOBODY, GroupName, WallMs
 from coord.core.spec import PROBES
 from coord.core.state import (
@@ -39,20 +39,20 @@ LEASE_MIN_MS = 200
 cluster's default may be shorter: that one is checked against the machines before a node starts."""
 
 
-def found(work: Working, command: Found) -> Outcome:
-    state = work.state
+def bootstrap(txn: Transaction, command: Found) -> Outcome:
+    state = txn.state
     if not state.settings.cluster_id:
         state.settings = command.settings
     for group in command.groups:
         if group.name in state.seeded:
             continue
         state.seeded = (*state.seeded, group.name)
-        if group.name not in state.groups and not problems(group.spec, state.settings):
-            _create(work, group.name, group.spec)
+        if group.name not in state.groups and not validate_spec(group.spec, state.settings):
+            _create(txn, group.name, group.spec)
     return Outcome()
 
 
-def problems(spec: GroupSpec, settings: Settings) -> list[str]:
+def validate_spec(spec: GroupSpec, settings: Settings) -> list[str]:
     """Everything that is wrong with a spec, in sentences. Empty: it can be used."""
     lease_ms = spec.lease_ms or settings.lease_default_ms
     checks = [
@@ -84,12 +84,12 @@ def problems(spec: GroupSpec, settings: Settings) -> list[str]:
         "drill_every_ms",
     )
     negative = [f"{name} must not be negative" for name in bounds if getattr(spec, name) < 0]
-    return [sentence for fine, sentence in checks if not fine] + negative
+    return [message for fine, message in checks if not fine] + negative
 
 
-def put_group(work: Working, command: PutGroup) -> Outcome:
-    state, name = work.state, command.name
-    wrong = problems(command.spec, state.settings)
+def put_group(txn: Transaction, command: PutGroup) -> Outcome:
+    state, name = txn.state, command.name
+    wrong = validate_spec(command.spec, state.settings)
     if wrong:
         return rejected("InvalidArgument", f"group '{name}': {'; '.join(wrong)}")
     known = state.groups.get(name)
@@ -102,8 +102,8 @@ def put_group(work: Working, command: PutGroup) -> Outcome:
             )
         if len(state.groups) >= GROUPS_MAX:
             return rejected("TooMuch", f"the cluster holds {GROUPS_MAX} groups, its limit")
-        _create(work, name, command.spec)
-        work.audit(command.actor, "group create", name)
+        _create(txn, name, command.spec)
+        txn.audit(command.actor, "group create", name)
         return Outcome(generation=1)
     if known is None or known.deleting:
         return rejected("NotFound", f"there is no group '{name}'")
@@ -118,33 +118,33 @@ def put_group(work: Working, command: PutGroup) -> Outcome:
         slots = slots[:-1]
     generation = known.generation + 1
     state.groups[name] = replace(known, spec=command.spec, slots=slots, generation=generation)
-    work.group_changed(name)
-    work.audit(command.actor, "group set", name)
+    txn.group_changed(name)
+    txn.audit(command.actor, "group set", name)
     return Outcome(generation=generation)
 
 
-def _create(work: Working, name: GroupName, spec: GroupSpec) -> None:
-    work.state.groups[name] = Group(
-        name=name, spec=spec, slots=(Slot(),) * spec.slots, created_at_ms=work.at_ms
+def _create(txn: Transaction, name: GroupName, spec: GroupSpec) -> None:
+    txn.state.groups[name] = Group(
+        name=name, spec=spec, slots=(Slot(),) * spec.slots, created_at_ms=txn.at_ms
     )
-    work.state.members[name] = {}
-    work.group_changed(name)
+    txn.state.members[name] = {}
+    txn.group_changed(name)
 
 
-def delete_group(work: Working, command: DeleteGroup) -> Outcome:
+def delete_group(txn: Transaction, command: DeleteGroup) -> Outcome:
     """Frees the name at once if nobody is there; else when the last session has ended."""
-    known = work.state.groups.get(command.name)
+    known = txn.state.groups.get(command.name)
     if known is None:
         return rejected("NotFound", f"there is no group '{command.name}'")
     if not known.deleting:
-        work.state.groups[command.name] = replace(known, deleting=True)
-        work.audit(command.actor, "group delete", command.name)
-    work.group_changed(command.name)
+        txn.state.groups[command.name] = replace(known, deleting=True)
+        txn.audit(command.actor, "group delete", command.name)
+    txn.group_changed(command.name)
     return Outcome()
 
 
-def set_pause(work: Working, command: SetPause) -> Outcome:
-    known = work.state.groups.get(command.group)
+def set_pause(txn: Transaction, command: SetPause) -> Outcome:
+    known = txn.state.groups.get(command.group)
     if known is None:
         return rejected("NotFound", f"there is no group '{command.group}'")
     pause = None
@@ -155,16 +155,16 @@ def set_pause(work: Working, command: SetPause) -> Outcome:
             since_ms=command.at_ms,
             until_ms=command.until_ms,
         )
-    work.state.groups[command.group] = replace(known, pause=pause)
-    work.group_changed(command.group)
+    txn.state.groups[command.group] = replace(known, pause=pause)
+    txn.group_changed(command.group)
     if command.actor:
         action = "pause" if command.paused else "resume"
-        work.audit(command.actor, action, command.group, command.reason or "done")
+        txn.audit(command.actor, action, command.group, command.reason or "done")
     return Outcome()
 
 
-def set_drain(work: Working, command: SetDrain) -> Outcome:
-    state = work.state
+def set_drain(txn: Transaction, command: SetDrain) -> Outcome:
+    state = txn.state
     reason = command.reason or "drained"
     action = "drain" if command.drained else "undrain"
     if command.place:
@@ -173,95 +173,95 @@ def set_drain(work: Working, command: SetDrain) -> Outcome:
         else:
             state.closed_places.pop(command.place, None)
         for name in state.groups:
-            work.group_changed(name)
-        work.audit(command.actor, action, command.place, command.reason or "done")
+            txn.group_changed(name)
+        txn.audit(command.actor, action, command.place, command.reason or "done")
         return Outcome()
     members = state.members.get(command.group, {})
     member = members.get(command.member)
     if member is None:
         return rejected("NotFound", f"group '{command.group}' has no member '{command.member}'")
     drained = replace(member, drained=reason if command.drained else "")
-    state.members_to_change(command.group)[command.member] = drained
-    work.group_changed(command.group)
+    state.mutable_members(command.group)[command.member] = drained
+    txn.group_changed(command.group)
     target = f"{command.group}/{command.member}"
-    work.audit(command.actor, action, target, command.reason or "done")
+    txn.audit(command.actor, action, target, command.reason or "done")
     return Outcome()
 
 
-def remove_member(work: Working, command: RemoveMember) -> Outcome:
-    member = work.state.members.get(command.group, {}).get(command.member)
+def remove_member(txn: Transaction, command: RemoveMember) -> Outcome:
+    member = txn.state.members.get(command.group, {}).get(command.member)
     if member is None:
         return rejected("NotFound", f"group '{command.group}' has no member '{command.member}'")
-    members = work.state.members_to_change(command.group)
+    members = txn.state.mutable_members(command.group)
     if member.session == NOBODY:
         del members[command.member]
     else:
         members[command.member] = replace(member, removing=True, queued=None)
-    work.group_changed(command.group)
-    work.audit(command.actor, "member remove", f"{command.group}/{command.member}")
+    txn.group_changed(command.group)
+    txn.audit(command.actor, "member remove", f"{command.group}/{command.member}")
     return Outcome()
 
 
-def put_appointment(work: Working, command: PutAppointment) -> Outcome:
-    wanted, appointments = command.appointment, work.state.appointments
-    group = work.state.groups.get(wanted.group)
+def put_appointment(txn: Transaction, command: PutAppointment) -> Outcome:
+    wanted, appointments = command.appointment, txn.state.appointments
+    group = txn.state.groups.get(wanted.group)
     if group is None or group.deleting:
         return rejected("NotFound", f"there is no group '{wanted.group}'")
     if not 0 <= wanted.slot < group.spec.slots:
         return rejected("NotFound", f"group '{wanted.group}' has no slot {wanted.slot}")
-    if wrong := agenda.objection(wanted, work.at_ms):
+    if wrong := agenda.why_invalid(wanted, txn.at_ms):
         return rejected("InvalidArgument", f"this cannot be scheduled: {wrong}")
     if len(appointments) >= agenda.APPOINTMENTS_MAX:
         return rejected("TooMuch", f"{agenda.APPOINTMENTS_MAX} appointments stand, the limit")
-    made = replace(wanted, id=str(work.index), begun_ms=WallMs(0), outcome="")
+    made = replace(wanted, id=str(txn.index), begun_ms=WallMs(0), outcome="")
     appointments[made.id] = made
-    work.group_changed(made.group)
-    work.audit(made.actor, f"schedule {made.act.name.lower()}", made.group, made.reason or "done")
+    txn.group_changed(made.group)
+    txn.audit(made.actor, f"schedule {made.act.name.lower()}", made.group, made.reason or "done")
     return Outcome()
 
 
-def keep_appointment(work: Working, command: KeepAppointment) -> Outcome:
+def advance_appointment(txn: Transaction, command: KeepAppointment) -> Outcome:
     """Begins it, or notes its outcome and when it is due again."""
-    known = work.state.appointments.get(command.id)
+    known = txn.state.appointments.get(command.id)
     ends = bool(command.outcome)
     if known is None or known.due_ms != command.due_ms or bool(known.begun_ms) != ends:
         return rejected("Conflict", f"appointment {command.id} was kept, or cancelled, meanwhile")
     if not ends:
-        kept = replace(known, begun_ms=WallMs(max(1, work.at_ms)))
+        kept = replace(known, begun_ms=WallMs(max(1, txn.at_ms)))
     else:
         kept = replace(known, begun_ms=WallMs(0), outcome=command.outcome, due_ms=command.next_ms)
     if ends and not command.next_ms:
-        del work.state.appointments[known.id]
+        del txn.state.appointments[known.id]
         what = f"scheduled {known.act.name.lower()}"
-        work.audit(known.actor, what, known.group, command.outcome)
+        txn.audit(known.actor, what, known.group, command.outcome)
     else:
-        work.state.appointments[known.id] = kept
-    work.group_changed(known.group)
+        txn.state.appointments[known.id] = kept
+    txn.group_changed(known.group)
     return Outcome()
 
 
-def drop_appointment(work: Working, command: DropAppointment) -> Outcome:
-    known = work.state.appointments.pop(command.id, None)
+def drop_appointment(txn: Transaction, command: DropAppointment) -> Outcome:
+    known = txn.state.appointments.pop(command.id, None)
     if known is None:
         return rejected("NotFound", f"there is no appointment '{command.id}'")
-    work.group_changed(known.group)
-    work.audit(command.actor, f"cancel {known.act.name.lower()}", known.group)
+    txn.group_changed(known.group)
+    txn.audit(command.actor, f"cancel {known.act.name.lower()}", known.group)
     return Outcome()
 
 
-def set_nodes(work: Working, command: SetNodes) -> Outcome:
+def set_nodes(txn: Transaction, command: SetNodes) -> Outcome:
     """Whether it may be is judged before it enters the log (`core.nodes.objection`)."""
-    work.state.roster = command.roster
-    work.events.append(NodesChanged(command.roster))
+    txn.state.roster = command.roster
+    txn.events.append(NodesChanged(command.roster))
     if command.action:
-        work.audit(command.actor, command.action, command.target)
+        txn.audit(command.actor, command.action, command.target)
     return Outcome()
 
 
-def note(work: Working, command: Note) -> Outcome:
-    work.audit(command.actor, command.action, command.target, command.outcome)
+def note(txn: Transaction, command: Note) -> Outcome:
+    txn.audit(command.actor, command.action, command.target, command.outcome)
     group = GroupName(command.target)
-    if command.action == DRILL and group in work.state.groups:
-        drills = (*work.state.drills.get(group, ()), work.state.audit[-1])
-        work.state.drills[group] = drills[-DRILLS_KEPT:]
+    if command.action == DRILL and group in txn.state.groups:
+        drills = (*txn.state.drills.get(group, ()), txn.state.audit[-1])
+        txn.state.drills[group] = drills[-DRILLS_KEPT:]
     return Outcome()

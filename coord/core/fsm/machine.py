@@ -49,7 +49,7 @@ from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Re
 from coord.core.fsm import admin as operators
 from coord.core.fsm import restore as restoring
 from coord.core.fsm import transfers
-from coord.core.fsm.transaction import Working, rejected
+from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
 from coord.core.progress import record_progress
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
@@ -66,13 +66,13 @@ def apply(state: State, index: LogIndex, command: Command) -> list[Event]:
         case Barrier():
             return [Passed(command.tokens)]
         case _:
-            return _once(state, index, command)
+            return _apply_once(state, index, command)
 
 
-def seal(state: State, command: bytes, events: list[Event]) -> None:
+def update_digest(state: State, command: bytes, events: list[Event]) -> None:
     """Chains one applied entry into the state's digest: equal digests, equal histories."""
     told = [
-        event if not isinstance(event, Renewed) else (len(event.handles), event.unheeded)
+        event if not isinstance(event, Renewed) else (len(event.handles), event.not_renewed)
         for event in events
     ]
     chained = hashlib.blake2b(state.digest, digest_size=16)
@@ -82,15 +82,15 @@ def seal(state: State, command: bytes, events: list[Event]) -> None:
     state.digest = chained.digest()
 
 
-def _once(state: State, index: LogIndex, command: Command) -> list[Event]:
+def _apply_once(state: State, index: LogIndex, command: Command) -> list[Event]:
     """Runs a command unless its request id was answered before; then only answers again."""
     request_id = getattr(command, "request_id", "")
     if request_id and (known := state.requests.get(request_id)) is not None:
         return [Answered(request_id, known)]
-    work = Working(state, index, getattr(command, "at_ms", 0))
-    step: Callable[[Working, Any], Outcome] = _STEPS[type(command)]
-    outcome = replace(step(work, command), index=index)
-    events = work.finish()
+    txn = Transaction(state, index, getattr(command, "at_ms", 0))
+    step: Callable[[Transaction, Any], Outcome] = _HANDLERS[type(command)]
+    outcome = replace(step(txn, command), index=index)
+    events = txn.finish()
     if request_id:
         # Lineage writes are frequent and idempotent: they must not evict other requests' outcomes.
         if not (isinstance(command, SetHeirs) and command.lineage):
@@ -106,16 +106,16 @@ def _renew(state: State, index: LogIndex, command: Renew) -> list[Event]:
     sessions, renewed = state.sessions, state.renewed
     handles: list[Handle] = []
     sequences: list[int] = []
-    unheeded: list[Handle] = []
+    not_renewed: list[Handle] = []
     for handle, sequence in zip(command.handles, command.sequences, strict=False):
         session = sessions.get(handle)
         if session is None or session.refused:
-            unheeded.append(handle)
+            not_renewed.append(handle)
             continue
         handles.append(session.handle)  # The same number, but one that is in memory anyway.
         sequences.append(sequence)
     renewed.update(zip(handles, zip(repeat(index), sequences), strict=True))
-    events: list[Event] = [Renewed(index, tuple(handles), tuple(sequences), tuple(unheeded))]
+    events: list[Event] = [Renewed(index, tuple(handles), tuple(sequences), tuple(not_renewed))]
     for reported in command.progress:
         record_progress(state, reported)
     for taken in command.taken:
@@ -144,27 +144,27 @@ def _taken_over(
     return None
 
 
-def _refuse(work: Working, command: Refuse) -> Outcome:
-    session = work.state.sessions.get(command.handle)
+def _refuse(txn: Transaction, command: Refuse) -> Outcome:
+    session = txn.state.sessions.get(command.handle)
     if session is None:
         return rejected("NotFound", "the session has ended already")
     if not session.refused:
         session = replace(session, refused=command.reason or "refused by an operator")
-        work.state.sessions[session.handle] = session
-        work.events.append(Refused(session))
-        work.group_changed(session.group)
+        txn.state.sessions[session.handle] = session
+        txn.events.append(Refused(session))
+        txn.group_changed(session.group)
     return Outcome(handle=session.handle)
 
 
-def _raise_level(work: Working, command: RaiseLevel) -> Outcome:
-    if command.level > work.state.feature_level:
-        work.state.feature_level = command.level
-        work.events.append(NodesChanged(work.state.roster))
+def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
+    if command.level > txn.state.feature_level:
+        txn.state.feature_level = command.level
+        txn.events.append(NodesChanged(txn.state.roster))
     return Outcome()
 
 
-_STEPS: dict[type, Callable[[Working, Any], Outcome]] = {
-    Found: operators.found,
+_HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
+    Found: operators.bootstrap,
     Open: transfers.open_session,
     Transfer: transfers.transfer,
     AskRelease: transfers.ask_release,
@@ -177,7 +177,7 @@ _STEPS: dict[type, Callable[[Working, Any], Outcome]] = {
     RemoveMember: operators.remove_member,
     Note: operators.note,
     PutAppointment: operators.put_appointment,
-    KeepAppointment: operators.keep_appointment,
+    KeepAppointment: operators.advance_appointment,
     DropAppointment: operators.drop_appointment,
     EndQuiet: restoring.end_quiet,
     SetNodes: operators.set_nodes,

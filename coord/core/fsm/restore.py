@@ -10,7 +10,7 @@ over, and two things keep the new cluster's apart from it:
   acknowledged has run out. It counts from when the new cluster has a leader, and from the beginning
   again with each further one: too long is safe.
 
-What the backup says about the members' data is stale as well: see `restore_objection`.
+What the backup says about the members' data is stale as well: see `why_blocked_by_restore`.
 
 It presumes that the lost cluster is stopped, or it would go on granting.
 """
@@ -18,9 +18,9 @@ It presumes that the lost cluster is stopped, or it would go on granting.
 from dataclasses import replace
 
 from coord.core.commands import EndQuiet
-from coord.core.fsm.transaction import Working
+from coord.core.fsm.transaction import Transaction
 from coord.core.ids import NOBODY, TERM_COUNTER_BITS, LogIndex, WallMs
-from coord.core.leases import judge_wait_ms
+from coord.core.leases import expiry_wait_ms
 from coord.core.nodes import Roster
 from coord.core.planning.view import View
 from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, State
@@ -45,7 +45,7 @@ def epoch_at(wall_ms: int, former: int) -> int:
     return epoch
 
 
-def restored(state: State, cluster_id: str, epoch: int, *, cluster_name: str = "") -> State:
+def restore_state(state: State, cluster_id: str, epoch: int, *, cluster_name: str = "") -> State:
     """What the new cluster begins with: every group, member, pause and record, and no authority.
 
     Equal arguments give equal states: each new node makes its own. Raises ValueError unless the
@@ -59,29 +59,29 @@ def restored(state: State, cluster_id: str, epoch: int, *, cluster_name: str = "
     new = state.copy()
     longest_ms = max([former.lease_max_ms, *(s.ttl_ms for s in new.sessions.values())])
     drift_ppm = max([former.drift_ppm, *(s.drift_ppm for s in new.sessions.values())])
-    new.quiet_ms = judge_wait_ms(longest_ms, drift_ppm)
+    new.quiet_ms = expiry_wait_ms(longest_ms, drift_ppm)
     name = cluster_name or former.cluster_name
     new.settings = replace(former, cluster_id=cluster_id, cluster_name=name, epoch=epoch)
     new.applied = LogIndex(state.applied + 1)
     new.roster = Roster()  # The new cluster's nodes are those that are made from the backup.
     # From the epoch, not from a clock: all nodes must write the same.
-    work = Working(new, new.applied, WallMs(EPOCH_START_MS + epoch * EPOCH_MS))
+    txn = Transaction(new, new.applied, WallMs(EPOCH_START_MS + epoch * EPOCH_MS))
     for group in new.members:
-        members = new.members_to_change(group)
+        members = new.mutable_members(group)
         for member in members.values():
             # Whoever waited for a session asks again.
             members[member.id] = replace(member, queued=None)
     for session in list(new.sessions.values()):
-        work.end(session, Cause.RESTORED)
-    work.audit("", "restore", cluster_id, f"from a backup of '{former.cluster_id}'")
-    work.finish()
-    new.groups = {group.name: _without_stale_facts(group) for group in new.groups.values()}
+        txn.end(session, Cause.RESTORED)
+    txn.audit("", "restore", cluster_id, f"from a backup of '{former.cluster_id}'")
+    txn.finish()
+    new.groups = {group.name: _drop_stale_data(group) for group in new.groups.values()}
     # A retry must not be told of a session that has ended here.
     new.requests = {wish: told for wish, told in new.requests.items() if not told.handle}
     return new
 
 
-def _without_stale_facts(group: Group) -> Group:
+def _drop_stale_data(group: Group) -> Group:
     """Any slot may have had another owner since the backup, and any standby may have fallen
     behind."""
     slots = tuple(
@@ -92,7 +92,7 @@ def _without_stale_facts(group: Group) -> Group:
     return replace(group, slots=slots, heirs=heirs, lineage=None)
 
 
-def restore_objection(view: View, group: Group) -> str:
+def why_blocked_by_restore(view: View, group: Group) -> str:
     """Why, because of a restore, this group gets no primary by itself; empty: it may."""
     state = view.state
     if state.quiet_ms:
@@ -109,11 +109,11 @@ def restore_objection(view: View, group: Group) -> str:
             f"was primary last, then: {command}"
         )
     if stale and group.spec.max_lag:
-        unused = view.furthest(group) < 0
+        unused = view.max_progress(group) < 0
         compared = {
             c.session.member
             for c in view.candidates(group)
-            if c.report.progress >= 0 or c.session.nofailover or (unused and not c.unheard)
+            if c.report.progress >= 0 or c.session.nofailover or (unused and not c.awaiting_report)
         }
         if missing := sorted(state.members[group.name].keys() - compared):
             return (
@@ -123,8 +123,8 @@ def restore_objection(view: View, group: Group) -> str:
     return ""
 
 
-def end_quiet(work: Working, command: EndQuiet) -> Outcome:
-    work.state.quiet_ms = 0
-    for group in work.state.groups:
-        work.group_changed(group)
+def end_quiet(txn: Transaction, command: EndQuiet) -> Outcome:
+    txn.state.quiet_ms = 0
+    for group in txn.state.groups:
+        txn.group_changed(group)
     return Outcome()

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from coord.core import history
-from coord.core.audit import appended
+from coord.core.audit import append_entry
 from coord.core.commands import Reasoning
 from coord.core.events import Ended, Event, GroupChanged, Moved, Opened, SlotsChanged
 from coord.core.ids import (
@@ -27,7 +27,7 @@ from coord.core.state import (
     DEPARTED_KEPT,
     GRANT_RULES_LEVEL,
     LINEAGE_LEVEL,
-    MOVES_TOLD,
+    MOVES_RECORDED,
     Audit,
     Cause,
     Member,
@@ -46,7 +46,7 @@ def rejected(error: str, message: str) -> Outcome:
     return Outcome(error=error, message=message)
 
 
-class Working:
+class Transaction:
     """The state under one entry's hands."""
 
     def __init__(self, state: State, index: LogIndex, at_ms: int) -> None:
@@ -152,7 +152,7 @@ class Working:
         state.sessions[session.handle] = session
         state.handles[session.id] = session.handle
         state.renewed[session.handle] = (self.index, 0)
-        members = state.members_to_change(opening.group)
+        members = state.mutable_members(opening.group)
         known = members.get(opening.member) or Member(id=opening.member)
         members[opening.member] = replace(
             known,
@@ -178,7 +178,7 @@ class Working:
                 self.vacate(session.group, SlotIndex(place), cause)
         self.events.append(Ended(session, cause, session.refused))
         self.group_changed(session.group)
-        members = state.members_to_change(session.group)
+        members = state.mutable_members(session.group)
         member = members[session.member]
         queued = member.queued
         members[session.member] = replace(
@@ -208,7 +208,7 @@ class Working:
         if len(departed) > DEPARTED_KEPT:
             departed.sort(key=lambda member: (member.ended_at_ms, member.id))
             for member in departed[: len(departed) - DEPARTED_KEPT]:
-                del self.state.members_to_change(group)[member.id]
+                del self.state.mutable_members(group)[member.id]
 
     # ---- telling ----
 
@@ -224,7 +224,7 @@ class Working:
             target=target,
             outcome=outcome,
         )
-        self.state.audit = appended(self.state.audit, entry)
+        self.state.audit = append_entry(self.state.audit, entry)
 
     def finish(self) -> list[Event]:
         """Writes the slots back, records the transitions, and returns everything there is to
@@ -278,7 +278,7 @@ class Working:
             group=group,
             at_ms=self.at_ms,
             cause=reason.cause,
-            moves=tuple(moves[:MOVES_TOLD]),
+            moves=tuple(moves[:MOVES_RECORDED]),
             move_count=len(moves),
             detect_ms=reason.detect_ms,
             decide_ms=reason.decide_ms,
@@ -287,7 +287,7 @@ class Working:
             verdicts=reason.verdicts,
         )
         past = self.state.history.get(group, ())
-        self.state.history[group] = history.appended(past, transition)
+        self.state.history[group] = history.append_transition(past, transition)
         self.events.append(Moved(transition))
 
 

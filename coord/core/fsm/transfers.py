@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning, SetHeirs, Transfer
 from coord.core.events import ReleaseAsked
-from coord.core.fsm.transaction import Working, rejected
+from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NOBODY, GroupName, Handle, SlotIndex, Term
 from coord.core.state import (
     GRANT_RULES_LEVEL,
@@ -25,8 +25,8 @@ GRANTS_PER_ENTRY = 3_000
 """With the longest group name, and a release of every slot beside them, these fit into 1 MiB."""
 
 
-def open_session(work: Working, command: Open) -> Outcome:
-    state, opening = work.state, command.opening
+def open_session(txn: Transaction, command: Open) -> Outcome:
+    state, opening = txn.state, command.opening
     group = state.groups.get(opening.group)
     if group is None or group.deleting:
         return rejected(
@@ -41,7 +41,7 @@ def open_session(work: Working, command: Open) -> Outcome:
     member = state.members.get(opening.group, {}).get(opening.member)
     live = state.sessions.get(member.session) if member else None
     if member is None or live is None:
-        return Outcome(handle=work.open(opening).handle)
+        return Outcome(handle=txn.open(opening).handle)
     if member.removing:
         return rejected(
             "Conflict",
@@ -50,8 +50,8 @@ def open_session(work: Working, command: Open) -> Outcome:
         )
     if opening.resume == live.id:
         waiting = replace(member, queued=opening)
-        state.members_to_change(opening.group)[opening.member] = waiting
-        work.group_changed(opening.group)
+        state.mutable_members(opening.group)[opening.member] = waiting
+        txn.group_changed(opening.group)
         return Outcome()
     where = " ".join(filter(None, (live.address, live.incarnation))) or "an unnamed place"
     return rejected(
@@ -78,21 +78,21 @@ def split(command: Transfer) -> list[Transfer]:
     return parts
 
 
-def transfer(work: Working, command: Transfer) -> Outcome:
+def transfer(txn: Transaction, command: Transfer) -> Outcome:
     """Releases, then endings, then grants. Each checks for itself that all is as it was judged."""
-    state = work.state
-    work.reasons = {reason.group: reason for reason in command.reasons}
+    state = txn.state
+    txn.reasons = {reason.group: reason for reason in command.reasons}
     judged = {}
     for grant in command.grants:
-        slot = work.slot(grant.group, grant.slot)
+        slot = txn.slot(grant.group, grant.slot)
         judged[grant.group, grant.slot] = slot and (slot.term, slot.owner)
 
     for release in command.releases:
         session = state.sessions.get(release.handle)
-        slot = work.slot(session.group, release.slot) if session else None
+        slot = txn.slot(session.group, release.slot) if session else None
         if session and slot and (slot.owner, slot.term) == (release.handle, release.term):
             cause = slot.release.cause if slot.release else Cause.RELEASED
-            work.vacate(session.group, release.slot, cause)
+            txn.vacate(session.group, release.slot, cause)
     for ending in command.endings:
         session = state.sessions.get(ending.handle)
         if session is None:
@@ -101,18 +101,18 @@ def transfer(work: Working, command: Transfer) -> Outcome:
             state.renewed[ending.handle][0] != ending.renewed_index
         ):
             continue  # It was renewed after it was judged: it lives.
-        work.end(session, ending.cause)
+        txn.end(session, ending.cause)
 
     granted = Term(0)
     owned: dict[GroupName, Counter[Handle]] = {}
     for grant in command.grants:
         if judged[grant.group, grant.slot] == (grant.judged_term, grant.judged_owner):
-            granted = _grant(work, grant, owned) or granted
-    _audit_order(work, command)
+            granted = _grant(txn, grant, owned) or granted
+    _audit_order(txn, command)
     return Outcome(term=granted)
 
 
-def _audit_order(work: Working, command: Transfer) -> None:
+def _audit_order(txn: Transaction, command: Transfer) -> None:
     """An operator who gives slots away at once, perhaps over a live owner's head, is written down.
     Who first asks the owner for them is when he asks."""
     asserted = all(ending.cause == Cause.ASSERTED for ending in command.endings)
@@ -120,42 +120,42 @@ def _audit_order(work: Working, command: Transfer) -> None:
         for reason in command.reasons:
             if reason.actor:
                 what = "failover, owner declared dead" if command.endings else "failover"
-                work.audit(reason.actor, what, reason.group, reason.evidence)
+                txn.audit(reason.actor, what, reason.group, reason.evidence)
 
 
-def _grant(work: Working, grant: Grant, owned: dict[GroupName, Counter[Handle]]) -> Term | None:
+def _grant(txn: Transaction, grant: Grant, owned: dict[GroupName, Counter[Handle]]) -> Term | None:
     """Grants if the slot is free by now and the successor may have it. `owned` caches, for one
     entry, how many slots the sessions with a capacity own."""
-    slot = work.slot(grant.group, grant.slot)
-    group = work.state.groups.get(grant.group)
-    to = work.state.sessions.get(work.successors.get(grant.to, grant.to))
-    if slot is None or group is None or to is None or work.state.quiet_ms:
+    slot = txn.slot(grant.group, grant.slot)
+    group = txn.state.groups.get(grant.group)
+    to = txn.state.sessions.get(txn.successors.get(grant.to, grant.to))
+    if slot is None or group is None or to is None or txn.state.quiet_ms:
         return None
     if slot.owner != NOBODY or group.deleting or grant.slot >= group.spec.slots:
         return None
     if to.group != grant.group or to.refused:
         return None
-    if not grant.forced and not eligible(work.state, to):
+    if not grant.forced and not is_eligible(txn.state, to):
         return None
-    if to.capacity and work.state.feature_level >= GRANT_RULES_LEVEL:
+    if to.capacity and txn.state.feature_level >= GRANT_RULES_LEVEL:
         # Two decisions that were in flight together may each have counted on the same room.
         if group.name not in owned:
-            owned[group.name] = Counter(one.owner for one in work.slots(group.name))
+            owned[group.name] = Counter(one.owner for one in txn.slots(group.name))
         if at_capacity(to, owned[group.name][to.handle]):
             return None
         owned[group.name][to.handle] += 1
-    return work.grant(grant.group, grant.slot, to, forced=grant.forced)
+    return txn.grant(grant.group, grant.slot, to, forced=grant.forced)
 
 
-def eligible(state: State, session: Session) -> bool:
+def is_eligible(state: State, session: Session) -> bool:
     """By replicated facts alone: may this session get slots without being forced?"""
-    return not replicated_objection(state, session)
+    return not why_ineligible_by_state(state, session)
 
 
-def replicated_objection(
+def why_ineligible_by_state(
     state: State, session: Session, load: int = 0, *, forced: bool = False
 ) -> str:
-    """The part of `succession.objection_to` that apply can check, for a session that has `load`
+    """The part of `succession.why_ineligible` that apply can check, for a session that has `load`
     slots. `forced`: only what an operator cannot overrule."""
     member = state.members[session.group][session.member]
     if session.refused:
@@ -168,9 +168,9 @@ def replicated_objection(
         return ""
     if member.drained:
         return f"it is drained ({member.drained})"
-    if place := closed_place(state, session):
+    if place := drained_place(state, session):
         return f"{place.replace(':', ' ')} is drained ({state.closed_places[place]})"
-    if disinherited(state, session):
+    if may_lack_data(state, session):
         if state.groups[session.group].heirs == UNKNOWN_HEIRS:
             return "it may lack commits made after the backup that coord was restored from"
         return "it may lack what the last primary promised to keep"
@@ -183,7 +183,7 @@ def at_capacity(session: Session, load: int) -> bool:
     return 0 < session.capacity <= load
 
 
-def loads(state: State, group: Group, free: Iterable[SlotIndex] = ()) -> Counter[Handle]:
+def count_slots(state: State, group: Group, free: Iterable[SlotIndex] = ()) -> Counter[Handle]:
     """How many slots each session owns or is being handed, not counting the `free` ones."""
     slots = list(group.slots)
     for place in sorted(set(free), reverse=True):
@@ -195,14 +195,14 @@ def loads(state: State, group: Group, free: Iterable[SlotIndex] = ()) -> Counter
     return found
 
 
-def disinherited(state: State, session: Session) -> bool:
+def may_lack_data(state: State, session: Session) -> bool:
     """Whether the group's last primary promised to keep what this member may lack."""
     heirs = state.groups[session.group].heirs
     return bool(heirs) and session.member not in heirs
 
 
-def set_heirs(work: Working, command: SetHeirs) -> Outcome:
-    slot, group = work.slot(command.group, command.slot), work.state.groups.get(command.group)
+def set_heirs(txn: Transaction, command: SetHeirs) -> Outcome:
+    slot, group = txn.slot(command.group, command.slot), txn.state.groups.get(command.group)
     if group is None or slot is None or slot.owner == NOBODY or slot.term != command.term:
         return rejected(
             "Conflict",
@@ -221,13 +221,13 @@ def set_heirs(work: Working, command: SetHeirs) -> Outcome:
         return rejected("Conflict", f"group '{command.group}' has a newer lineage record")
     if group.data and group.data != command.data:
         changed = replace(changed, progress=0)
-    work.state.groups[command.group] = changed
+    txn.state.groups[command.group] = changed
     if new is None or (group.data, group.heirs) != (command.data, command.heirs):
-        work.group_changed(command.group)
+        txn.group_changed(command.group)
     return Outcome(term=slot.term)
 
 
-def closed_place(state: State, session: Session) -> str:
+def drained_place(state: State, session: Session) -> str:
     """The drained zone or region that the session is in ("zone:b"), or nothing."""
     if state.closed_places:
         for place in (f"zone:{session.zone}", f"region:{session.region}"):
@@ -236,15 +236,15 @@ def closed_place(state: State, session: Session) -> str:
     return ""
 
 
-def ask_release(work: Working, command: AskRelease) -> Outcome:
+def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
     """Marks slots as asked for. The owner does the rest, or loses its session."""
     refusal: Outcome | None = None
     done = 0
-    room = _room(work.state, command)
+    room = _room(txn.state, command)
     load: dict[GroupName, Counter[Handle]] = {}
     for asked in command.asked:
-        slot = work.slot(asked.group, asked.slot)
-        group = work.state.groups.get(asked.group)
+        slot = txn.slot(asked.group, asked.slot)
+        group = txn.state.groups.get(asked.group)
         if slot is None or group is None or slot.owner == NOBODY or slot.term != asked.term:
             refusal = rejected(
                 "Conflict",
@@ -254,7 +254,7 @@ def ask_release(work: Working, command: AskRelease) -> Outcome:
             continue
         if command.cancel:
             if slot.release is not None:
-                work.put_slot(asked.group, asked.slot, replace(slot, release=None))
+                txn.put_slot(asked.group, asked.slot, replace(slot, release=None))
                 done += 1
             continue
         if slot.release is not None:
@@ -270,7 +270,7 @@ def ask_release(work: Working, command: AskRelease) -> Outcome:
                 f"group '{asked.group}' moves no more than {group.spec.max_moves} slots at a time",
             )
             continue
-        if objection := _reserve_target(work.state, asked, load, forced=command.forced):
+        if objection := _reserve_target(txn.state, asked, load, forced=command.forced):
             message = f"'{asked.to}' cannot take over '{asked.group}': {objection}"
             refusal = rejected("Conflict", message)
             continue
@@ -282,17 +282,17 @@ def ask_release(work: Working, command: AskRelease) -> Outcome:
             forced=command.forced,
             reason=command.reason,
             actor=command.actor,
-            asked_index=work.index,
-            asked_at_ms=work.at_ms,
+            asked_index=txn.index,
+            asked_at_ms=txn.at_ms,
         )
-        work.put_slot(asked.group, asked.slot, replace(slot, release=request))
-        _tell_owner(work, asked.group, asked.slot, group.spec.release_timeout_ms, command.reason)
+        txn.put_slot(asked.group, asked.slot, replace(slot, release=request))
+        _tell_owner(txn, asked.group, asked.slot, group.spec.release_timeout_ms, command.reason)
         done += 1
     if done == 0 and refusal is not None:
         return refusal
     if command.actor:
         target = ", ".join(f"{asked.group}/{asked.slot}" for asked in command.asked[:4])
-        work.audit(command.actor, command.cause.name.lower(), target, command.reason or "asked")
+        txn.audit(command.actor, command.cause.name.lower(), target, command.reason or "asked")
     return Outcome()
 
 
@@ -307,10 +307,12 @@ def _reserve_target(
     if target is None:
         return "it is not live"
     if asked.group not in load:
-        load[asked.group] = loads(state, state.groups[asked.group])
+        load[asked.group] = count_slots(state, state.groups[asked.group])
     if state.groups[asked.group].slots[asked.slot].owner == target.handle:
         return ""  # A forced grant to the same owner needs no further capacity.
-    objection = replicated_objection(state, target, load[asked.group][target.handle], forced=forced)
+    objection = why_ineligible_by_state(
+        state, target, load[asked.group][target.handle], forced=forced
+    )
     if not objection:
         load[asked.group][target.handle] += 1
     return objection
@@ -330,8 +332,8 @@ def _room(state: State, command: AskRelease) -> dict[GroupName, int]:
 
 
 def _tell_owner(
-    work: Working, group: GroupName, slot: SlotIndex, timeout_ms: int, reason: str
+    txn: Transaction, group: GroupName, slot: SlotIndex, timeout_ms: int, reason: str
 ) -> None:
-    now = work.slot(group, slot)
+    now = txn.slot(group, slot)
     assert now is not None
-    work.events.append(ReleaseAsked(now.owner, group, slot, now.term, reason, timeout_ms))
+    txn.events.append(ReleaseAsked(now.owner, group, slot, now.term, reason, timeout_ms))

@@ -1,18 +1,18 @@
 """Who gets slots that are vacant, or about to be.
 
 Planning a handover, granting and explaining all go through `rank_for` (which members are eligible)
-and `why_not` (whether the group may change owners), so they cannot disagree.
+and `why_blocked` (whether the group may change owners), so they cannot disagree.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from coord.core.commands import Grant
-from coord.core.fsm.restore import restore_objection
-from coord.core.fsm.transfers import at_capacity, loads
+from coord.core.fsm.restore import why_blocked_by_restore
+from coord.core.fsm.transfers import at_capacity, count_slots
 from coord.core.ids import NOBODY, Handle, SlotIndex, WallMs
-from coord.core.planning.placement import Seat, spread
-from coord.core.planning.ranking import Candidate, Ranking, objection_to, rank
+from coord.core.planning.placement import Recipient, spread
+from coord.core.planning.ranking import Candidate, Ranking, rank, why_ineligible
 from coord.core.planning.view import View
 from coord.core.state import Cause, FailoverMode, Group, Session, Slot, State, Verdict
 
@@ -44,7 +44,7 @@ def rank_for(
     last_owners = {slot.last_member for slot in slots}
     if all(slot.owner == NOBODY for slot in slots):
         last_owners.update(group.heirs[:1])  # The last one that accepted writes.
-    load = loads(view.state, group, places)
+    load = count_slots(view.state, group, places)
     last = view.state.members.get(group.name, {}).get(slots[0].last_member) if slots else None
     return rank(
         view.state,
@@ -55,7 +55,7 @@ def rank_for(
         ],
         last_zone=last.zone if last else "",
         last_region=last.region if last else "",
-        furthest=view.furthest(group),
+        furthest=view.max_progress(group),
     )
 
 
@@ -72,7 +72,7 @@ def choose(
     `ended` are sessions that end in the same entry; `without` are not considered. An owner that
     only releases may have the slot back if nobody else can.
     """
-    if waiting := restore_objection(view, group):
+    if waiting := why_blocked_by_restore(view, group):
         return Choice(waiting=waiting)
     ranking = rank_for(view, group, list(free), ended | without)
     assignment = _Assignment(view, group, ranking, ended)
@@ -107,7 +107,7 @@ class _Assignment:
         self.grants: dict[SlotIndex, Grant] = {}
         self.waiting = ""
         self._view, self._group, self._ranking, self._ended = view, group, ranking, ended
-        self._fit = {candidate.session.member: candidate for candidate in ranking.fit}
+        self._fit = {candidate.session.member: candidate for candidate in ranking.eligible}
         self._load = {c.session.handle: c.load for c in ranking.candidates.values()}
         self._queued = {
             handle: self._queued_session(handle) for handle in ended if group.spec.resume
@@ -120,7 +120,7 @@ class _Assignment:
             slot = self._group.slots[place]
             key = (cause, slot.term == 0, slot.vacant_since_ms, slot.request)
             if key not in blocked:
-                blocked[key] = why_not(self._view, self._group, slot, cause)
+                blocked[key] = why_blocked(self._view, self._group, slot, cause)
             if self._to_target(place, slot, blocked[key]) or self._resume(place, slot):
                 continue
             if not blocked[key]:
@@ -129,7 +129,7 @@ class _Assignment:
             # Only its last owner may have it: that is no failover.
             self.waiting = blocked[key]
             last = self._fit.get(slot.last_member)
-            if last is not None and not last.unheard:
+            if last is not None and not last.awaiting_report:
                 self._give(place, last.session)
         if rest:
             self._distribute(rest)
@@ -181,7 +181,11 @@ class _Assignment:
             return False
         if last.session.opened_at_ms != slot.vacant_since_ms or last.silent:
             return False  # A queued session opens in the entry that vacates the slot.
-        return self._wait_for(last.session) if last.unheard else self._give(place, last.session)
+        return (
+            self._wait_for(last.session)
+            if last.awaiting_report
+            else self._give(place, last.session)
+        )
 
     def _queued_session(self, handle: Handle) -> Session | None:
         """The session that opens when this one ends, if it will be eligible. It has the old handle,
@@ -199,7 +203,7 @@ class _Assignment:
             nofailover=queued.nofailover,
             refused="",
         )
-        return None if objection_to(state, self._group.spec, Candidate(session=new), -1) else new
+        return None if why_ineligible(state, self._group.spec, Candidate(session=new), -1) else new
 
     def _wait_for(self, session: Session) -> bool:
         self.waiting = f"waiting for a heartbeat of {session.member}, with its health and progress"
@@ -209,21 +213,23 @@ class _Assignment:
         group = self._group
         if group.spec.by_progress:
             for candidate in self._ranking.candidates.values():
-                if candidate.unheard and not candidate.silent:
+                if candidate.awaiting_report and not candidate.silent:
                     self._wait_for(candidate.session)
                     return
         # Members of a worse tier get only what those of the better ones have no capacity for.
         owners = {group.slots[place].owner for place in places}
         tiers: dict[tuple[int, ...], list[Candidate]] = {}
-        for number, c in enumerate(self._ranking.fit):
-            standing = (c.silent, c.report.health, c.young) if group.spec.slots > 1 else (number,)
+        for number, c in enumerate(self._ranking.eligible):
+            standing = (
+                (c.silent, c.report.health, c.in_start_grace) if group.spec.slots > 1 else (number,)
+            )
             tiers.setdefault((c.session.handle in owners, *standing), []).append(c)
         for _, tier in sorted(tiers.items()):
-            if unheard := next((c for c in tier if c.unheard), None):
-                self._wait_for(unheard.session)
+            if awaiting_report := next((c for c in tier if c.awaiting_report), None):
+                self._wait_for(awaiting_report.session)
                 return
             sessions = {c.session.handle: c.session for c in tier}
-            seats = [Seat(s.handle, s.weight, s.capacity) for s in sessions.values()]
+            seats = [Recipient(s.handle, s.weight, s.capacity) for s in sessions.values()]
             for place, handle in spread(places, self._load, seats).items():
                 self._give(place, sessions[handle])
             places = [place for place in places if place not in self.grants]
@@ -236,14 +242,14 @@ def must_hold(group: Group, cause: Cause) -> bool:
     return bool(group.spec.hold_ms) and cause in (Cause.EXPIRED, Cause.RESTORED)
 
 
-def why_not(view: View, group: Group, slot: Slot, cause: Cause) -> str:
+def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
     """Why coord must not choose another member for this slot now; empty: it may."""
     request = slot.request
     # An order that names a member allows no other one.
     ordered = (request.cause in ORDERED and not request.to) if request else cause in ORDERED
     if (ordered or cause == Cause.ASSERTED) and not _paused_since_vacant(view, group, slot):
         return ""
-    if paused(group, view.wall_ms):
+    if is_paused(group, view.wall_ms):
         assert group.pause is not None
         return f"the group is paused ({group.pause.reason or 'no reason given'})"
     if slot.term == 0:
@@ -263,10 +269,10 @@ def _paused_since_vacant(view: View, group: Group, slot: Slot) -> bool:
     """A pause overrides the earlier order that left the slot vacant."""
     if group.pause is None or slot.owner != NOBODY:
         return False
-    return paused(group, view.wall_ms) and group.pause.since_ms > slot.vacant_since_ms
+    return is_paused(group, view.wall_ms) and group.pause.since_ms > slot.vacant_since_ms
 
 
-def paused(group: Group, wall_ms: WallMs) -> bool:
+def is_paused(group: Group, wall_ms: WallMs) -> bool:
     return group.pause is not None and not 0 < group.pause.until_ms <= wall_ms
 
 

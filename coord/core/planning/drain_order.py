@@ -9,11 +9,11 @@ from coord.core.planning.view import View
 
 TIMEOUT_MS = 3_000
 """A new owner that has not said by then that it took over may be one that never says so."""
-AGAIN_MS = 1_000
+POLL_MS = 1_000
 """Whoever waits looks again after this long, should nobody call it."""
 
 
-class Turns:
+class DrainQueue:
     def __init__(self) -> None:
         self.present: GroupName | None = None
         self.waiting: dict[GroupName, None] = {}

@@ -2,22 +2,22 @@
 
 from dataclasses import dataclass, field
 
-from coord.core.fsm.restore import restore_objection
+from coord.core.fsm.restore import why_blocked_by_restore
 from coord.core.ids import NOBODY, GroupName, Handle, MemberId, SlotIndex
-from coord.core.leases import judge_wait_ms
+from coord.core.leases import expiry_wait_ms
 from coord.core.planning.assignment import (
     FULL,
     Choice,
     choose,
+    is_paused,
     must_hold,
-    paused,
     rank_for,
-    why_not,
+    why_blocked,
 )
 from coord.core.planning.ranking import Ranking, why_unfit
-from coord.core.planning.requests import group_named, losses_by
+from coord.core.planning.requests import get_group, list_losses
 from coord.core.planning.view import View
-from coord.core.slo import delays
+from coord.core.slo import summarize_delays
 from coord.core.state import (
     Cause,
     Failback,
@@ -33,7 +33,7 @@ SLOTS_TRIED = 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Account:
+class Explanation:
     """An explanation. `worst_delay_ms`: at most so long without a primary if it crashed now."""
 
     summary: tuple[str, ...] = ()
@@ -44,16 +44,16 @@ class Account:
     worst_delay_ms: int = 0
 
 
-def explain(view: View, name: GroupName, what_if: str = "") -> Account:
+def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     """`what_if`: "lose MEMBER", "lose zone Z", "lose region R"; empty: the primary crashes."""
-    group = group_named(view, name)
+    group = get_group(view, name)
     if all(slot.term == 0 for slot in group.slots):
         summary = [f"{group.name}: nobody has been primary yet."]
     else:
         summary = [_now(view, group, place) for place in range(min(len(group.slots), 8))]
     if len(group.slots) > 8 and len(summary) > 1:
         summary.append(f"... and {len(group.slots) - 8} more slots")
-    if group.pause and paused(group, view.wall_ms):
+    if group.pause and is_paused(group, view.wall_ms):
         why = f": {group.pause.reason}" if group.pause.reason else ", who gave no reason."
         summary.append(f"Paused by {group.pause.actor or 'an operator'}{why}")
     lost = _lost(view, group, what_if)
@@ -64,7 +64,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
     question = f"we {what_if}" if what_if else "its primary crashed"
     held_back = ""
     if hit and not successor:
-        held_back = why_not(view, group, group.slots[hit[0]], Cause.EXPIRED)
+        held_back = why_blocked(view, group, group.slots[hit[0]], Cause.EXPIRED)
     worst_ms = 0
     if not hit:
         if what_if:
@@ -72,12 +72,12 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
     elif held_back:
         summary.append(f"If {question}: nobody would take over by itself: {held_back}.")
     elif not successor:
-        why = choice.waiting if ranking.fit else "no member is fit to take over"
+        why = choice.waiting if ranking.eligible else "no member is fit to take over"
         summary.append(f"If {question}: {why}.")
     else:
         left_ms = max((view.leases.left_ms(h) for h in lost), default=0)
         sessions = [view.state.sessions[handle] for handle in lost]
-        wait_ms = max(judge_wait_ms(s.ttl_ms, s.drift_ppm) for s in sessions)
+        wait_ms = max(expiry_wait_ms(s.ttl_ms, s.drift_ppm) for s in sessions)
         worst_ms = wait_ms + group.spec.hold_ms
         summary.append(
             f"If {question}: {successor} would take over within {worst_ms} ms "
@@ -96,7 +96,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Account:
     summary += _seen(view, group)
     if promise := _promise(view, group):
         summary.append(promise)
-    return Account(
+    return Explanation(
         summary=tuple(summary),
         verdicts=_verdicts(ranking, unfit),
         successor=successor if (hit or what_if) and not held_back else "",
@@ -109,7 +109,9 @@ def _unplaced(count: int, choice: Choice, ranking: Ranking) -> int:
     """How many of `count` slots get no successor. `choice` covers the first SLOTS_TRIED."""
     if count <= SLOTS_TRIED or choice.waiting not in ("", FULL):
         return count - len(choice.grants)
-    room = sum(c.session.capacity - c.load if c.session.capacity else count for c in ranking.fit)
+    room = sum(
+        c.session.capacity - c.load if c.session.capacity else count for c in ranking.eligible
+    )
     return max(0, count - room)
 
 
@@ -118,7 +120,7 @@ def _unfit(group: Group, ranking: Ranking) -> dict[MemberId, str]:
     owners = {slot.owner for slot in group.slots} - {NOBODY}
     return {
         one.session.member: why
-        for one in ranking.fit
+        for one in ranking.eligible
         if owners and one.session.handle not in owners and (why := why_unfit(group, one.report))
     }
 
@@ -151,30 +153,30 @@ def _proposal(view: View, group: Group) -> str:
     vacant = _vacant(group)[:1]
     if not vacant:
         return ""
-    if objection := restore_objection(view, group):
+    if objection := why_blocked_by_restore(view, group):
         return objection
     slot, ranking = group.slots[vacant[0]], rank_for(view, group, vacant)
-    if ranking.objections and not ranking.fit:
+    if ranking.objections and not ranking.eligible:
         why = "; ".join(f"{m}: {text}" for m, text in sorted(ranking.objections.items())[:4])
         return (
             f"nobody can be proposed: no member passed its checks ({why}); start a fit member, or "
             f"see what would be lost: coordctl failover {group.name} --to MEMBER --dry-run"
         )
-    if not why_not(view, group, slot, slot.vacant_cause):
+    if not why_blocked(view, group, slot, slot.vacant_cause):
         return ""
-    if not ranking.fit:
+    if not ranking.eligible:
         return "nobody can be proposed: no member passed its checks"
     best = ranking.accepted[0]
-    losses = "; ".join(losses_by(view, group, vacant[0], best))
+    losses = "; ".join(list_losses(view, group, vacant[0], best))
     losses = losses or "nothing is known that would be lost"
     return (
         f"proposed is {best.member} ({losses}): coordctl failover {group.name} --to {best.member}"
     )
 
 
-def about_member(view: View, name: GroupName, member: str) -> Account:
+def explain_member(view: View, name: GroupName, member: str) -> Explanation:
     """Why this member is primary, or why it is not."""
-    group = group_named(view, name)
+    group = get_group(view, name)
     known = view.state.members.get(name, {}).get(MemberId(member))
     if known is None:
         there = ", ".join(sorted(view.state.members.get(name, {}))[:12]) or "none yet"
@@ -189,11 +191,13 @@ def about_member(view: View, name: GroupName, member: str) -> Account:
         told = [_now(view, group, place) for place in owned[:4]]
         if len(owned) > 4:
             told.append(f"... and it owns {len(owned) - 4} more slots")
-        return Account(summary=tuple(told), successor=member)
+        return Explanation(summary=tuple(told), successor=member)
     if session is None:
         cause = known.ended_cause.name.lower()
         queued = " Its next session waits for the old one's end." if known.queued else ""
-        return Account(summary=(f"{member} is not live ({cause}), so it owns nothing.{queued}",))
+        return Explanation(
+            summary=(f"{member} is not live ({cause}), so it owns nothing.{queued}",)
+        )
     lost = frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NOBODY)
     ranking = rank_for(view, group, _vacant(group) or [SlotIndex(0)], lost)
     verdict = next(v for v in ranking.verdicts if v.member == member)
@@ -213,7 +217,7 @@ def about_member(view: View, name: GroupName, member: str) -> Account:
     seen = _replication(view, group) + _seen(view, group)
     told += [line for line in seen if line.startswith(f"{member}:")]
     successor = ranking.accepted[0].member if ranking.accepted else ""
-    return Account(summary=tuple(told), verdicts=_verdicts(ranking, unfit), successor=successor)
+    return Explanation(summary=tuple(told), verdicts=_verdicts(ranking, unfit), successor=successor)
 
 
 def _owns(slot: Slot, session: Session) -> bool:
@@ -241,16 +245,16 @@ def _seen(view: View, group: Group) -> list[str]:
     """Members whose address does not answer, although (or because) they are silent."""
     members = view.state.members.get(group.name, {}).values()
     return [
-        f"{member.id}: {view.probes[member.session].told}, seen from the leading node."
+        f"{member.id}: {view.probes[member.session].detail}, seen from the leading node."
         for member in members
-        if member.session in view.probes and not view.probes[member.session].well
+        if member.session in view.probes and not view.probes[member.session].ok
     ][:8]
 
 
 def _promise(view: View, group: Group) -> str:
     """How much of the objective was kept."""
     objective_ms = group.spec.objective_ms
-    known = delays(view.state.history.get(group.name, ()), objective_ms)
+    known = summarize_delays(view.state.history.get(group.name, ()), objective_ms)
     if not objective_ms or not known.failovers:
         return ""
     return (

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
-from coord.core.fsm.transfers import closed_place, eligible
+from coord.core.fsm.transfers import drained_place, is_eligible
 from coord.core.ids import NOBODY, Handle, MemberId, MonoMs, SlotIndex, Term
-from coord.core.planning.assignment import choose, paused, rank_for, why_not
-from coord.core.planning.drain_order import AGAIN_MS, Turns
-from coord.core.planning.placement import Seat, spread, surplus
-from coord.core.planning.ranking import HEALTHY, UNHEARD, Candidate, rank, why_unfit
+from coord.core.planning.assignment import choose, is_paused, rank_for, why_blocked
+from coord.core.planning.drain_order import POLL_MS, DrainQueue
+from coord.core.planning.placement import Recipient, rebalance, spread
+from coord.core.planning.ranking import HEALTHY, NO_REPORT, Candidate, rank, why_unfit
 from coord.core.planning.view import View
 from coord.core.state import Cause, Failback, FailoverMode, Group
 
@@ -26,8 +26,8 @@ BACKOFF_MS, BACKOFF_MAX_MS = 2_000, 60_000
 RECHECK_MS = 200
 """For what changes without an event: a silent member is heard again, a starting grace ends."""
 
-Wanted = tuple[Command, str]
-Plan = tuple[Wanted | None, int | None]
+Proposal = tuple[Command, str]
+Plan = tuple[Proposal | None, int | None]
 """The next move, and in how many ms to look again although nothing happens."""
 
 
@@ -43,7 +43,7 @@ class Timers:
     retry_at_ms: int = 0
 
 
-def wanted(view: View, group: Group, timers: Timers, turns: Turns) -> Plan:
+def plan_move(view: View, group: Group, timers: Timers, turns: DrainQueue) -> Plan:
     """What this group's owners should be asked for."""
     better, timers.failback = timers.failback, None  # It counts on only if `_failback` confirms it.
     if len(group.slots) > 1 and any(slot.release for slot in group.slots):
@@ -53,12 +53,12 @@ def wanted(view: View, group: Group, timers: Timers, turns: Turns) -> Plan:
     if group.slots[0].release:
         return None, None
     found, drain_ms = _drained(view, group, turns)
-    if found or paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
+    if found or is_paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
         return found, drain_ms
     if any(slot.owner == NOBODY for slot in group.slots):
         return None, drain_ms
-    if why_not(view, group, group.slots[0], Cause.NONE):
-        return None, AGAIN_MS
+    if why_blocked(view, group, group.slots[0], Cause.NONE):
+        return None, POLL_MS
     again_ms: int | None = _backoff_ms(view, group, timers)
     if not again_ms and len(group.slots) == 1:
         found, again_ms = _unwell(view, group)
@@ -93,7 +93,7 @@ def _round_size(group: Group) -> int:
 
 def _doubtful(view: View, candidate: Candidate) -> bool:
     """It may be dead or unfit. Better than no owner, but no reason to demote a live one."""
-    return candidate.silent or candidate.unheard or view.just_opened(candidate.session)
+    return candidate.silent or candidate.awaiting_report or view.just_opened(candidate.session)
 
 
 def _ask(
@@ -103,7 +103,7 @@ def _ask(
     cause: Cause,
     reason: str,
     to: Sequence[MemberId] = (),
-) -> Wanted:
+) -> Proposal:
     asked = tuple(
         AskedRelease(
             group=group.name,
@@ -121,7 +121,7 @@ def _owned(group: Group, handle: Handle) -> list[SlotIndex]:
     return [SlotIndex(i) for i, slot in enumerate(group.slots) if slot.owner == handle]
 
 
-def _taken_away(view: View, group: Group) -> Wanted | None:
+def _taken_away(view: View, group: Group) -> Proposal | None:
     """Deleted groups, removed members, surplus slots: release first, then the session is
     refused."""
     state = view.state
@@ -152,13 +152,13 @@ def _taken_away(view: View, group: Group) -> Wanted | None:
     return None
 
 
-def _drained(view: View, group: Group, turns: Turns) -> Plan:
+def _drained(view: View, group: Group, turns: DrainQueue) -> Plan:
     """Slots leave drained members as soon as somebody else can have them."""
     state = view.state
     for handle in {slot.owner: None for slot in group.slots if slot.owner != NOBODY}:
         session = state.sessions[handle]
         member = state.members[group.name][session.member]
-        place = closed_place(state, session)
+        place = drained_place(state, session)
         if not member.drained and not place:
             continue
         doubtful = frozenset(c.session.handle for c in view.candidates(group) if _doubtful(view, c))
@@ -167,7 +167,7 @@ def _drained(view: View, group: Group, turns: Turns) -> Plan:
         if not grants:
             return None, RECHECK_MS if doubtful else None
         if not member.drained and not turns.may_leave(view, group.name):
-            return None, AGAIN_MS
+            return None, POLL_MS
         why = f"{place.replace(':', ' ')} is drained" if place else "the member is drained"
         return _ask(view, group, [grant.slot for grant in grants], Cause.DRAINED, why), None
     return None, None
@@ -175,13 +175,13 @@ def _drained(view: View, group: Group, turns: Turns) -> Plan:
 
 def _standbys(view: View, group: Group) -> tuple[Candidate, ...]:
     """The eligible successors of the only slot's owner, best first."""
-    return rank_for(view, group, [SlotIndex(0)], frozenset({group.slots[0].owner})).fit
+    return rank_for(view, group, [SlotIndex(0)], frozenset({group.slots[0].owner})).eligible
 
 
 def _unwell(view: View, group: Group) -> Plan:
     """A failed or degraded primary is moved only if a healthier member stands by."""
     owner = view.state.sessions[group.slots[0].owner]
-    report = view.reports.get(owner.handle, UNHEARD)
+    report = view.reports.get(owner.handle, NO_REPORT)
     if report.health == HEALTHY:
         return None, None
     healthier = [c for c in _standbys(view, group) if c.report.health < report.health]
@@ -215,7 +215,7 @@ def _failback(
     if left_ms > 0:
         return None, left_ms
     behind = group.spec.by_progress and best.report.progress < healthy[0].report.progress
-    if behind or best.young or _doubtful(view, best):
+    if behind or best.in_start_grace or _doubtful(view, best):
         return None, RECHECK_MS
     reason = f"{to.member} has priority {to.priority} and is fit again"
     return _ask(view, group, [SlotIndex(0)], Cause.FAILBACK, reason, [to.member]), None
@@ -225,28 +225,28 @@ def _rebalance(view: View, group: Group) -> Plan:
     """Active-active: members above their share give to those below theirs."""
     # Ranked without their loads: a member at its capacity has a share, too.
     candidates = view.candidates(group)
-    ranking = rank(view.state, group, candidates, furthest=view.furthest(group))
-    healthy = [c for c in ranking.fit if c.report.health == HEALTHY]
-    if any(c.unheard for c in healthy):
+    ranking = rank(view.state, group, candidates, furthest=view.max_progress(group))
+    healthy = [c for c in ranking.eligible if c.report.health == HEALTHY]
+    if any(c.awaiting_report for c in healthy):
         return None, RECHECK_MS
-    mature = [c for c in healthy if not c.young] or healthy
+    mature = [c for c in healthy if not c.in_start_grace] or healthy
     ready = [c for c in mature if not _doubtful(view, c)]
     slots_of: dict[Handle, list[SlotIndex]] = {}
     for place, slot in enumerate(group.slots):
         slots_of.setdefault(slot.owner, []).append(SlotIndex(place))
-    seats = [Seat(c.session.handle, c.session.weight, c.session.capacity) for c in ready]
+    seats = [Recipient(c.session.handle, c.session.weight, c.session.capacity) for c in ready]
     # An owner that only lags, is silent or is young gets no more slots, but keeps its own.
     stranded = [
         slot
         for c in candidates
-        if c.report.health != HEALTHY or not eligible(view.state, c.session)
+        if c.report.health != HEALTHY or not is_eligible(view.state, c.session)
         for slot in slots_of.get(c.session.handle, ())
     ]
     if stranded and seats:
         counts = {handle: len(slots) for handle, slots in slots_of.items()}
         moves = list(spread(stranded, counts, seats).items())[: _round_size(group)]
     else:
-        moves = surplus(slots_of, seats)[: _round_size(group)]
+        moves = rebalance(slots_of, seats)[: _round_size(group)]
     if not moves:
         return None, RECHECK_MS if len(ready) < len(healthy) else None
     return _ask(

@@ -12,7 +12,7 @@ from coord.core.ids import Handle, SlotIndex
 
 
 @dataclass(frozen=True, slots=True)
-class Seat:
+class Recipient:
     """A member that may own slots. Order of seats breaks ties: preferred ones first."""
 
     handle: Handle
@@ -21,7 +21,7 @@ class Seat:
     """0: any number."""
 
 
-def shares(slots: int, seats: Sequence[Seat]) -> dict[Handle, int]:
+def fair_shares(slots: int, seats: Sequence[Recipient]) -> dict[Handle, int]:
     """How many slots each seat should own: whole numbers, by weight, within capacity. Their sum is
     `slots` unless the capacities do not suffice."""
     result = {seat.handle: 0 for seat in seats}
@@ -50,11 +50,11 @@ def shares(slots: int, seats: Sequence[Seat]) -> dict[Handle, int]:
 
 
 def spread(
-    vacant: Sequence[SlotIndex], owned: Mapping[Handle, int], seats: Sequence[Seat]
+    vacant: Sequence[SlotIndex], owned: Mapping[Handle, int], seats: Sequence[Recipient]
 ) -> dict[SlotIndex, Handle]:
     """Gives vacant slots to the members that are furthest below their share."""
     total = len(vacant) + sum(owned.get(seat.handle, 0) for seat in seats)
-    wanted = shares(total, seats)
+    wanted = fair_shares(total, seats)
     missing = {s.handle: wanted[s.handle] - owned.get(s.handle, 0) for s in seats}
     result: dict[SlotIndex, Handle] = {}
     order = iter(vacant)
@@ -72,12 +72,15 @@ def spread(
 
 
 def _round(
-    seats: Sequence[Seat], owned: Mapping[Handle, int], given: Mapping[SlotIndex, Handle], most: int
-) -> list[Seat]:
+    seats: Sequence[Recipient],
+    owned: Mapping[Handle, int],
+    given: Mapping[SlotIndex, Handle],
+    most: int,
+) -> list[Recipient]:
     count = {seat.handle: owned.get(seat.handle, 0) for seat in seats}
     for handle in given.values():
         count[handle] += 1
-    turns: list[Seat] = []
+    turns: list[Recipient] = []
     while len(turns) < most:
         free = [
             s for s in seats if s.weight > 0 and (not s.capacity or count[s.handle] < s.capacity)
@@ -90,13 +93,13 @@ def _round(
     return turns
 
 
-def surplus(
-    slots_of: Mapping[Handle, Sequence[SlotIndex]], seats: Sequence[Seat]
+def rebalance(
+    slots_of: Mapping[Handle, Sequence[SlotIndex]], seats: Sequence[Recipient]
 ) -> list[tuple[SlotIndex, Handle]]:
     """Moves that bring everyone to their share: (slot, new owner). Empty when no member is more
     than one slot off, so that rounding never moves anything for ever."""
     owned = {seat.handle: len(slots_of.get(seat.handle, ())) for seat in seats}
-    wanted = shares(sum(owned.values()), seats)
+    wanted = fair_shares(sum(owned.values()), seats)
     takers = [
         seat.handle
         for seat in sorted(seats, key=lambda s: owned[s.handle] - wanted[s.handle])

@@ -29,8 +29,8 @@ from coord.core.events import (
 )
 from coord.core.ids import NOBODY, GroupName, Handle, LogIndex, MonoMs, SlotIndex
 from coord.core.planning import moves
-from coord.core.planning.assignment import ORDERED, Choice, choose, must_hold, paused
-from coord.core.planning.drain_order import Turns
+from coord.core.planning.assignment import ORDERED, Choice, choose, is_paused, must_hold
+from coord.core.planning.drain_order import DrainQueue
 from coord.core.planning.releases import Releases
 from coord.core.planning.view import View
 from coord.core.state import Cause, Group
@@ -49,7 +49,7 @@ EXPIRIES_AT_ONCE = 2000
 @dataclass(frozen=True, slots=True)
 class Decision:
     command: Command
-    sentence: str
+    message: str
     """For the log: what is done and why."""
 
 
@@ -64,7 +64,7 @@ class Planner:
         self._decided_ms: dict[GroupName, MonoMs] = {}
         """Groups with a decision on its way through the log."""
         self._releases = Releases()
-        self._turns = Turns()
+        self._turns = DrainQueue()
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
         self._more_expired = False
         """The last pass left some for the next one."""
@@ -176,8 +176,8 @@ class Planner:
         over = now_ms >= due_ms
         self._quiet_until_ms = MonoMs(now_ms + RETRY_MS) if over else due_ms
         self._alarm(self._quiet_until_ms, GroupName(""))
-        sentence = "the lost cluster's leases have run out: slots are granted again"
-        return [Decision(EndQuiet(at_ms=view.wall_ms), sentence)] if over else []
+        message = "the lost cluster's leases have run out: slots are granted again"
+        return [Decision(EndQuiet(at_ms=view.wall_ms), message)] if over else []
 
     def _expiries(self, view: View) -> list[Decision]:
         """Sessions whose lease has run out on this node's clock, with their successors."""
@@ -269,7 +269,7 @@ class Planner:
                         released.reason if released else "",
                     ),
                     actor=released.actor if released else actor,
-                    verdicts=choice.verdicts[:VERDICTS_TOLD],
+                    verdicts=choice.verdicts[:VERDICTS_RECORDED],
                 )
             )
         return replace(command, grants=tuple(grants), reasons=tuple(reasons), at_ms=view.wall_ms)
@@ -289,7 +289,7 @@ class Planner:
     def _look_at(self, view: View, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms
         if group.pause is not None and group.pause.until_ms:
-            if not paused(group, view.wall_ms):
+            if not is_paused(group, view.wall_ms):
                 command = SetPause(
                     request_id="", group=group.name, paused=False, at_ms=view.wall_ms
                 )
@@ -303,7 +303,7 @@ class Planner:
         vacant = self._vacant(view, group)
         if vacant:
             return vacant
-        decision, again_ms = moves.wanted(view, group, self._timers[group.name], self._turns)
+        decision, again_ms = moves.plan_move(view, group, self._timers[group.name], self._turns)
         if again_ms is not None:
             self._alarm(MonoMs(now_ms + again_ms), group.name)
         return [Decision(*decision)] if decision else []
@@ -327,7 +327,7 @@ class Planner:
             return []
         choice = choose(view, group, free)
         if not choice.grants:
-            if any(candidate.unheard for candidate in view.candidates(group)):
+            if any(candidate.awaiting_report for candidate in view.candidates(group)):
                 self._alarm(MonoMs(now_ms + REPORT_DELAY_MS), group.name)
             elif group.spec.max_failovers:
                 self._alarm(MonoMs(now_ms + 1000), group.name)
@@ -352,19 +352,19 @@ class Planner:
             decide_ms=now_ms - since_ms,
             evidence=evidence,
             actor=actor,
-            verdicts=choice.verdicts[:VERDICTS_TOLD],
+            verdicts=choice.verdicts[:VERDICTS_RECORDED],
         )
         command = Transfer(grants=choice.grants, reasons=(reason,), at_ms=view.wall_ms)
         return [Decision(command, f"{group.name}: {_told(view, command)}")]
 
 
-VERDICTS_TOLD = 16
+VERDICTS_RECORDED = 16
 """Candidates named in a transition: the history holds two hundred of them a group."""
 
 
 def _silence_told(view: View, owners: Iterable[Handle], detect_ms: int) -> str:
     """With what was seen at the silent owners' addresses, if anybody looked."""
-    seen = {view.probes[owner].told: None for owner in owners if owner in view.probes}
+    seen = {view.probes[owner].detail: None for owner in owners if owner in view.probes}
     return "; ".join([f"no heartbeat for {detect_ms} ms", *list(seen)[:4]])
 
 

@@ -9,7 +9,7 @@ transition and shown everywhere as they are.
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from coord.core.fsm.transfers import replicated_objection
+from coord.core.fsm.transfers import why_ineligible_by_state
 from coord.core.ids import MemberId
 from coord.core.replication import Replication, ReplicationState
 from coord.core.state import Group, GroupSpec, Session, State, Verdict, ZonePreference
@@ -29,7 +29,7 @@ class Report:
     replication: Replication | None = None
 
 
-UNHEARD = Report()
+NO_REPORT = Report()
 
 
 def why_unfit(group: Group, report: Report) -> str:
@@ -49,20 +49,20 @@ def _failed(report: Report) -> str:
 class Probe:
     """What the leader saw when it looked at a member's address. Evidence, never a reason."""
 
-    well: bool
-    told: str
+    ok: bool
+    detail: str
     """ "tcp 10.0.0.5:9001 refused"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Candidate:
     session: Session
-    report: Report = UNHEARD
+    report: Report = NO_REPORT
     silent_ms: int = 0
     """Since its newest renewal; a member that died along with the primary shows here first."""
-    young: bool = False
+    in_start_grace: bool = False
     """Its session is within the group's `start_grace`."""
-    unheard: bool = False
+    awaiting_report: bool = False
     """This leader has yet to receive its report."""
     load: int = 0
     """How many other slots it owns or is being handed."""
@@ -78,7 +78,7 @@ class Candidate:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ranking:
     candidates: Mapping[MemberId, Candidate]
-    fit: tuple[Candidate, ...]
+    eligible: tuple[Candidate, ...]
     """The eligible ones, best first."""
     objections: Mapping[MemberId, str]
     """Why each of the others is not."""
@@ -87,7 +87,7 @@ class Ranking:
 
     @property
     def accepted(self) -> tuple[Session, ...]:
-        return tuple(candidate.session for candidate in self.fit)
+        return tuple(candidate.session for candidate in self.eligible)
 
 
 def rank(
@@ -103,7 +103,7 @@ def rank(
     accepted: list[tuple[tuple[object, ...], str, Candidate]] = []
     objections: dict[MemberId, str] = {}
     for candidate in candidates:
-        if objection := objection_to(state, group.spec, candidate, furthest):
+        if objection := why_ineligible(state, group.spec, candidate, furthest):
             objections[candidate.session.member] = objection
         else:
             accepted.append((*_standing(group.spec, candidate, last_zone, last_region), candidate))
@@ -119,16 +119,16 @@ def rank(
     verdicts += [Verdict(member=m, reason=f"rejected: {objections[m]}") for m in sorted(objections)]
     return Ranking(
         candidates={candidate.session.member: candidate for candidate in candidates},
-        fit=tuple(candidate for _, _, candidate in accepted),
+        eligible=tuple(candidate for _, _, candidate in accepted),
         objections=objections,
         verdicts=tuple(verdicts),
     )
 
 
-def objection_to(state: State, spec: GroupSpec, candidate: Candidate, furthest: int) -> str:
+def why_ineligible(state: State, spec: GroupSpec, candidate: Candidate, furthest: int) -> str:
     """The eligibility rule: why this member cannot be given the slot; empty: it can."""
     report = candidate.report
-    if objection := replicated_objection(state, candidate.session, candidate.load):
+    if objection := why_ineligible_by_state(state, candidate.session, candidate.load):
         return objection
     if report.health == FAILED:
         return _failed(report)
@@ -170,7 +170,7 @@ def _standing(
         report.health,
         -report.progress if spec.by_progress else 0,
         replication is not None and replication.state == ReplicationState.STOPPED,
-        candidate.young,
+        candidate.in_start_grace,
         -session.priority,
         zone,
         # Between equals the nearer one: another region is a longer way for everybody.

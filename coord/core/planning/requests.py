@@ -4,17 +4,17 @@ what stands against it, or returns the command that does it."""
 from dataclasses import replace
 
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
-from coord.core.fsm.transfers import loads, replicated_objection
+from coord.core.fsm.transfers import count_slots, why_ineligible_by_state
 from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex
 from coord.core.planning.assignment import choose, must_hold, rank_for
-from coord.core.planning.ranking import FAILED, UNHEARD, why_unfit
+from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
 from coord.core.planning.view import View
 from coord.core.replication import ReplicationState
 from coord.core.state import LINEAGE_LEVEL, Cause, Group, Session, Slot
 from coord.errors import Conflict, NotFound
 
 
-def group_named(view: View, name: GroupName) -> Group:
+def get_group(view: View, name: GroupName) -> Group:
     group = view.state.groups.get(name)
     if group is None:
         known = ", ".join(sorted(view.state.groups)[:8]) or "none yet"
@@ -22,7 +22,7 @@ def group_named(view: View, name: GroupName) -> Group:
     return group
 
 
-def slot_named(group: Group, slot: SlotIndex) -> Slot:
+def get_slot(group: Group, slot: SlotIndex) -> Slot:
     if not 0 <= slot < group.spec.slots or slot >= len(group.slots):
         raise NotFound(
             f"group '{group.name}' has slots 0 to {group.spec.slots - 1}, not {slot}",
@@ -64,8 +64,8 @@ def objections(view: View, group: Group, slot: SlotIndex, session: Session) -> s
 
 def _check_grantable(view: View, group: Group, slot: SlotIndex, target: Session) -> None:
     """Raises Conflict for what an operator cannot overrule."""
-    load = loads(view.state, group, [slot])[target.handle]
-    objection = replicated_objection(view.state, target, load, forced=True)
+    load = count_slots(view.state, group, [slot])[target.handle]
+    objection = why_ineligible_by_state(view.state, target, load, forced=True)
     if group.deleting:
         raise Conflict(f"group '{group.name}' is being deleted", group=group.name)
     if objection:
@@ -99,8 +99,8 @@ def switchover(
     cause: Cause = Cause.SWITCHOVER,
 ) -> AskRelease:
     """A planned hand-over: the owner will be asked to release; `to` empty: the best member."""
-    group = group_named(view, name)
-    now = slot_named(group, slot)
+    group = get_group(view, name)
+    now = get_slot(group, slot)
     owner = view.state.sessions.get(now.owner)
     if owner is None:
         raise Conflict(
@@ -127,10 +127,10 @@ def switchover(
             raise Conflict(
                 f"no standby of '{name}' is fit to take over ({why or 'there is none'})", group=name
             )
-        target = min(ranking.fit, key=lambda c: bool(why_unfit(group, c.report))).session
+        target = min(ranking.eligible, key=lambda c: bool(why_unfit(group, c.report))).session
         to = target.member
     # A disconnected standby is accepted: the primary's server may be what has failed.
-    report = view.reports.get(target.handle, UNHEARD)
+    report = view.reports.get(target.handle, NO_REPORT)
     if report.replication and report.replication.state == ReplicationState.STOPPED:
         raise Conflict(
             f"'{to}' cannot take over '{name}': {why_unfit(group, report)}; if it must: "
@@ -164,8 +164,8 @@ def failover(
     With a live owner it is asked to release, and its lease is waited for. `now`: the operator
     asserts that the owner is dead, and nothing is waited for.
     """
-    group = group_named(view, name)
-    state = slot_named(group, slot)
+    group = get_group(view, name)
+    state = get_slot(group, slot)
     _demand_authority(view, name)
     target = _live(view, group, to)
     owner = view.state.sessions.get(state.owner)
@@ -176,7 +176,7 @@ def failover(
     _check_grantable(view, group, slot, target)
     if not now:
         _check_hold(view, group, slot)
-    losses = losses_by(view, group, slot, target, owner, now)
+    losses = list_losses(view, group, slot, target, owner, now)
     if owner is not None and not now:
         asked = AskedRelease(group=name, slot=slot, term=state.term, to=target.member)
         return AskRelease(
@@ -218,7 +218,7 @@ def failover(
 
 def _awaits_override(view: View, group: Group, owner: Session) -> bool:
     """Whether this owner may be a database that refuses to open because it could lack commits."""
-    report = view.reports.get(owner.handle, UNHEARD)
+    report = view.reports.get(owner.handle, NO_REPORT)
     database = bool(group.data) or report.replication is not None
     return report.health == FAILED and database and view.state.feature_level >= LINEAGE_LEVEL
 
@@ -236,7 +236,7 @@ def _other_slots(view: View, group: Group, slot: SlotIndex, target: Session) -> 
     return choose(view, replace(group, slots=tuple(slots)), others, ended=frozenset({dead})).grants
 
 
-def losses_by(
+def list_losses(
     view: View,
     group: Group,
     slot: SlotIndex,
@@ -248,7 +248,7 @@ def losses_by(
     losses = []
     if objection := objections(view, group, slot, target):
         losses.append(f"{target.member}: {objection}")
-    furthest = view.furthest(group)
+    furthest = view.max_progress(group)
     own = view.reports[target.handle].progress if target.handle in view.reports else -1
     if own >= 0 and furthest > own:
         losses.append(f"{target.member} is {furthest - own} behind the furthest member")

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, WallMs
 from coord.core.leases import LeaseClock
-from coord.core.planning.ranking import UNHEARD, Candidate, Probe, Report
+from coord.core.planning.ranking import NO_REPORT, Candidate, Probe, Report
 from coord.core.state import Group, Session, State
 
 
@@ -36,20 +36,20 @@ class View:
         return [
             Candidate(
                 session=session,
-                report=self.reports.get(session.handle, UNHEARD),
+                report=self.reports.get(session.handle, NO_REPORT),
                 silent_ms=self.leases.silent_ms(session.handle),
-                young=bool(grace_ms) and self._age_ms(session) < grace_ms,
-                unheard=self._unheard(group, session),
+                in_start_grace=bool(grace_ms) and self._age_ms(session) < grace_ms,
+                awaiting_report=self._unheard(group, session),
             )
             for member in self.state.members.get(group.name, {}).values()
             if (session := self.state.sessions.get(member.session)) is not None
             and session.handle not in without
         ]
 
-    def furthest(self, group: Group) -> int:
+    def max_progress(self, group: Group) -> int:
         """The highest progress among the live members and the last owner; -1: none is known."""
         members = self.state.members.get(group.name, {}).values()
-        live = [self.reports.get(member.session, UNHEARD).progress for member in members]
+        live = [self.reports.get(member.session, NO_REPORT).progress for member in members]
         recorded = group.progress if group.spec.max_lag and group.progress else -1
         return max([self.owner_progress.get(group.name, recorded), *live])
 

@@ -26,10 +26,10 @@ cluster, and counts for no other (`counts`).
 from collections.abc import Mapping, Sequence
 
 from coord.core.ids import NodeName
-from coord.core.nodes import NodeRole, Roster, founders, objection
+from coord.core.nodes import NodeRole, Roster, initial_roster, why_invalid_change
 from coord.engine.raft.validation import LogEntry
 from coord.errors import Conflict, CoordError, Unavailable
-from coord.wire.commands import roster_in
+from coord.wire.commands import peek_roster
 
 UNKNOWN = (1 << 63) - 1
 """`since` of a node that has not found itself in any list yet."""
@@ -49,7 +49,7 @@ class Electorate:
 
     def found(self, names: Sequence[NodeName]) -> None:
         """These count as long as the log names nobody."""
-        self._lists = ((0, b"", founders(names)),)
+        self._lists = ((0, b"", initial_roster(names)),)
         self._look()
 
     def _look(self) -> None:
@@ -74,7 +74,7 @@ class Electorate:
 
     def begin(self, index: int, command: bytes) -> None:
         """The log begins with a snapshot at `index`, and this is the list that it had."""
-        roster = roster_in(command) if command else None
+        roster = peek_roster(command) if command else None
         self._lists = (self._lists[0] if roster is None else (index, command, roster),)
         self._look()
 
@@ -86,7 +86,7 @@ class Electorate:
         first = entries[0][1]
         kept = [known for known in before if known[0] < first or known is before[0]]
         for stored, index, _ in entries:
-            roster = roster_in(stored, 1)
+            roster = peek_roster(stored, 1)
             if roster is not None:
                 kept.append((index, stored[1:], roster))
         if len(kept) == len(before) and kept[-1] is before[-1]:
@@ -125,7 +125,7 @@ class Electorate:
             return Unavailable(
                 f"{', '.join(late)} did not hear of the last change of nodes yet: try again"
             )
-        if why := objection(self.roster, roster):
+        if why := why_invalid_change(self.roster, roster):
             return Conflict(why)
         if (self._name, self.since) not in roster.voters:
             return Conflict(

@@ -24,7 +24,7 @@ from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant, CoordError
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
-from coord.wire.commands import roster_in
+from coord.wire.commands import peek_roster
 
 if TYPE_CHECKING:
     from coord.engine.raft.syncobj import SyncObj
@@ -82,7 +82,7 @@ class Replicator:
         self._hand_over(now_s)
         if self.core.leading() and self.successor is None:
             for number, command in proposals:
-                roster = roster_in(command)
+                roster = peek_roster(command)
                 if roster is not None and self.objection(roster):
                     self.ready.dropped.append(number)
                     continue

@@ -24,7 +24,7 @@ from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import BrokenInvariant, TooMuch
 from coord.ports import Clock, Disk
 from coord.store.v1 import peer_pb2
-from coord.wire.commands import roster_in
+from coord.wire.commands import peek_roster
 
 if TYPE_CHECKING:
     from coord.engine.raft.syncobj import SyncObj
@@ -134,7 +134,7 @@ class Stepper(ABC):
                 f"less than {self._settings.free_bytes_min} bytes are free on this node's disk: "
                 "make room, then try again"
             )
-        roster = roster_in(command)
+        roster = peek_roster(command)
         if roster is not None and command != self._replicator.electorate.command:
             why = self._replicator.objection(roster)
             if why:

@@ -22,7 +22,7 @@ from coord.errors import (
 )
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
-from coord.wire.api import length, moment
+from coord.wire.api import duration_to_proto, timestamp_to_proto
 
 KINDS: Final = ("switchover", "crash", "freeze")
 SLACK_MS: Final = 10_000
@@ -63,10 +63,10 @@ def _parsed(entries: Sequence[Audit]) -> list[admin_pb2.Drill]:
             admin_pb2.Drill(
                 group=entry.target,
                 kind=noted["kind"],
-                at=moment(entry.at_ms),
+                at=timestamp_to_proto(entry.at_ms),
                 passed=noted["verdict"] == "passed",
-                delay=length(int(noted["delay"])),
-                objective=length(int(noted["objective"] or 0)),
+                delay=duration_to_proto(int(noted["delay"])),
+                objective=duration_to_proto(int(noted["objective"] or 0)),
                 detail=noted["detail"],
                 actor=entry.actor,
             )
@@ -174,8 +174,8 @@ class Drills:
         drill = admin_pb2.Drill(
             group=group.name,
             kind=kind,
-            at=moment(self._clock.wall_ms()),
-            objective=length(group.spec.objective_ms),
+            at=timestamp_to_proto(self._clock.wall_ms()),
+            objective=duration_to_proto(group.spec.objective_ms),
             actor=actor,
         )
         timeout_ms = 2 * primary.ttl_ms + group.spec.hold_ms + SLACK_MS
@@ -189,7 +189,7 @@ class Drills:
             drill.detail = error.message
         else:
             objective_ms = group.spec.objective_ms
-            drill.delay.CopyFrom(length(transition.delay_ms))
+            drill.delay.CopyFrom(duration_to_proto(transition.delay_ms))
             drill.passed = not objective_ms or transition.delay_ms <= objective_ms
             new = next((move.new for move in transition.moves if move.new), "")
             drill.detail = f"{primary.member} to {new}: {transition.evidence}"
@@ -209,7 +209,7 @@ class Drills:
         drill = admin_pb2.Drill(
             group=group.name,
             kind=kind,
-            objective=length(group.spec.objective_ms),
+            objective=duration_to_proto(group.spec.objective_ms),
             detail="the node that held it went away meanwhile: nobody saw how it ended",
             actor=actor,
         )

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 from coord.api.v1 import admin_pb2
 from coord.core.commands import SetNodes
 from coord.core.ids import NodeName
-from coord.core.nodes import Node, NodeRole, Roster, objection
+from coord.core.nodes import Node, NodeRole, Roster, why_invalid_change
 from coord.errors import (
     AlreadyExists,
     Conflict,
@@ -27,7 +27,7 @@ from coord.errors import (
     OutcomeUnknown,
     Rejected,
     Unavailable,
-    cause,
+    cause_text,
     rejected_at,
     settles_request,
 )
@@ -120,7 +120,7 @@ class Membership:
                     raise rejected_at(known.index, known.error, known.message)
                 return
             roster = new(self._known())
-            if why := objection(self._coordinator.roster, roster):
+            if why := why_invalid_change(self._coordinator.roster, roster):
                 raise Conflict(why)
             command = SetNodes(roster=roster, action=what, target=name, **stamp)
             limited = replace(call, timeout_ms=timeout_ms)
@@ -216,11 +216,11 @@ async def _retry(what: str, attempt: Callable[[int], Awaitable[T]], timeout_ms: 
         except Rejected as error:
             if not in_doubt or settles_request(error):
                 raise
-            why = cause(error)
+            why = cause_text(error)
             break
         except (Unavailable, OutcomeUnknown) as error:
             in_doubt |= isinstance(error, OutcomeUnknown)
-            why = cause(error)
+            why = cause_text(error)
         log.info("a change of nodes waits", extra={"why": why})
         await asyncio.sleep(min(AGAIN_S, deadline - loop.time()))
     if in_doubt:

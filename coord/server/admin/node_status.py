@@ -10,7 +10,7 @@ from coord.core.nodes import NodeRole
 from coord.node.port import Coordinator
 from coord.node.state_check import divergences, explain
 from coord.store.v1 import peer_pb2
-from coord.wire.api import length
+from coord.wire.api import duration_to_proto
 
 SILENT_MS: Final = 3_500
 """Nodes report about once a second; after three missed reports one is called unreachable, if the
@@ -41,7 +41,7 @@ def nodes_told(coordinator: Coordinator) -> list[types_pb2.Node]:
                 node.role = "leader" if name == leader else roles.get(NodeName(name), "follower")
         if name in lost or (name != coordinator.name and not 0 <= silence_ms <= SILENT_MS):
             node.role = "unreachable"
-        node.silent_for.CopyFrom(length(max(0, silence_ms)))
+        node.silent_for.CopyFrom(duration_to_proto(max(0, silence_ms)))
         told.append(node)
     return told
 
@@ -59,12 +59,12 @@ def _described(report: peer_pb2.NodeReport, newest: int) -> types_pb2.Node:
         lag=newest - report.applied_index,
         journal_bytes=report.journal_bytes,
         free_bytes=report.free_bytes,
-        sync=length(report.sync_ms),
+        sync=duration_to_proto(report.sync_ms),
         stalls=report.stalls,
-        worst_stall=length(report.worst_stall_ms),
+        worst_stall=duration_to_proto(report.worst_stall_ms),
         streams=report.streams,
         rss_bytes=report.rss_bytes,
-        uptime=length(report.uptime_ms),
+        uptime=duration_to_proto(report.uptime_ms),
         digest=report.digest.hex(),
         feature_level=report.feature_level,
         state_digest=checkpoint.digest.hex(),

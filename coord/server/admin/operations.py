@@ -26,7 +26,13 @@ from coord.server.admin.queries import Overview, group_named
 from coord.server.admin.submit import Wishes
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
-from coord.wire.api import check_name, check_text, milliseconds, spec_from, transition_told
+from coord.wire.api import (
+    check_name,
+    check_text,
+    duration_from_proto,
+    spec_from_proto,
+    transition_to_proto,
+)
 
 ACKNOWLEDGED_WITHIN_MS: Final = 2_000
 """A hand-over's answer waits so long for the new owner's word, to tell the whole delay."""
@@ -81,7 +87,7 @@ class Operations:
     async def _put(self, request: Any, generation: int, what: str, call: Call) -> types_pb2.Group:
         command = PutGroup(
             name=GroupName(request.name),
-            spec=spec_from(request.spec),
+            spec=spec_from_proto(request.spec),
             generation=generation,
             **self._wishes.stamp(what, request, call),
         )
@@ -121,7 +127,7 @@ class Operations:
         check_text("reason", request.reason)
         until_ms = 0
         if request.HasField("duration"):
-            until_ms = self._clock.wall_ms() + milliseconds(request.duration)
+            until_ms = self._clock.wall_ms() + duration_from_proto(request.duration)
         command = SetPause(
             group=GroupName(request.group),
             paused=True,
@@ -257,7 +263,7 @@ class Operations:
         response = admin_pb2.SwitchoverResponse(header=self._headers.now())
         transition = await self._acknowledged(GroupName(request.group), index)
         if transition is not None:
-            response.transition.CopyFrom(transition_told(transition))
+            response.transition.CopyFrom(transition_to_proto(transition))
         return response
 
     async def Failover(
@@ -284,7 +290,7 @@ class Operations:
         response = admin_pb2.FailoverResponse(header=self._headers.now(), losses=losses)
         transition = await self._acknowledged(GroupName(request.group), index)
         if transition is not None:
-            response.transition.CopyFrom(transition_told(transition))
+            response.transition.CopyFrom(transition_to_proto(transition))
         return response
 
     async def _acknowledged(self, group: GroupName, index: LogIndex) -> Transition | None:

@@ -13,7 +13,7 @@ from typing import Any, Final
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.ids import NOBODY, GroupName, Handle
 from coord.core.invariants import check
-from coord.core.planning.ranking import UNHEARD, Candidate, objection_to, why_unfit
+from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
 from coord.core.state import Group, State
 from coord.errors import NotFound
 from coord.node.port import Coordinator, MemberFacts
@@ -26,15 +26,15 @@ from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
 from coord.wire.api import (
-    audit_told,
-    delays_told,
-    departed_told,
-    length,
-    member_told,
-    transition_told,
+    audit_to_proto,
+    delays_to_proto,
+    departed_member_to_proto,
+    duration_to_proto,
+    member_to_proto,
+    transition_to_proto,
 )
 from coord.wire.replication import encode_replication
-from coord.wire.schedule import appointments_told
+from coord.wire.schedule import appointments_to_proto
 from coord.wire.states import encode_state
 
 TOLD: Final = 100
@@ -121,8 +121,8 @@ class Overview:
         told.members.extend(members_told(state, group, self._coordinator.facts))
         now_ms = self._clock.wall_ms()
         if state.appointments:
-            told.appointments.extend(appointments_told(state, now_ms, group.name))
-        told.delays.CopyFrom(delays_told(state, group))
+            told.appointments.extend(appointments_to_proto(state, now_ms, group.name))
+        told.delays.CopyFrom(delays_to_proto(state, group))
         proposal = ""
         vacant = any(slot.owner == NOBODY for slot in group.slots)
         # A dry run shows a group as it would be; nobody can explain that one.
@@ -163,7 +163,7 @@ class Overview:
                 for member, accepted, reason in account.verdicts
             ],
             successor=account.successor,
-            worst_delay=length(account.worst_delay_ms),
+            worst_delay=duration_to_proto(account.worst_delay_ms),
         )
 
     # ---- what happened ----
@@ -181,7 +181,7 @@ class Overview:
         )
         return admin_pb2.ListTransitionsResponse(
             header=self._headers.now(),
-            transitions=[transition_told(t) for t in islice(newest, request.limit or TOLD)],
+            transitions=[transition_to_proto(t) for t in islice(newest, request.limit or TOLD)],
         )
 
     async def ListAudit(
@@ -189,7 +189,7 @@ class Overview:
     ) -> admin_pb2.ListAuditResponse:
         entries = islice(reversed(self._coordinator.state.audit), request.limit or TOLD)
         return admin_pb2.ListAuditResponse(
-            header=self._headers.now(), entries=[audit_told(entry) for entry in entries]
+            header=self._headers.now(), entries=[audit_to_proto(entry) for entry in entries]
         )
 
     async def ListDrills(
@@ -255,15 +255,15 @@ def members_told(state: State, group: Group, facts: Facts) -> list[types_pb2.Mem
     for member in members:
         session = state.sessions.get(member.session)
         if session is None:
-            told.append(departed_told(member))
+            told.append(departed_member_to_proto(member))
             continue
-        live = member_told(member, session, owned.get(session.handle, []))
+        live = member_to_proto(member, session, owned.get(session.handle, []))
         known = facts_of[session.handle]
         if known is not None:
             _add(live, known)
-        report = known.report if known else UNHEARD
+        report = known.report if known else NO_REPORT
         candidate = Candidate(session=session, report=report, load=len(live.slots))
-        live.ineligible = objection_to(state, group.spec, candidate, furthest)
+        live.ineligible = why_ineligible(state, group.spec, candidate, furthest)
         if not live.slots:
             live.unfit = why_unfit(group, report)
         told.append(live)
@@ -279,5 +279,5 @@ def _add(told: types_pb2.Member, known: MemberFacts) -> None:
     if replication := encode_replication(known.report.replication):
         told.replication.CopyFrom(types_pb2.Replication(**replication))
     told.probe = known.probe
-    told.silent_for.CopyFrom(length(known.silent_ms))
-    told.lease_left.CopyFrom(length(known.lease_left_ms))
+    told.silent_for.CopyFrom(duration_to_proto(known.silent_ms))
+    told.lease_left.CopyFrom(duration_to_proto(known.lease_left_ms))

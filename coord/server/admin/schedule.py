@@ -16,10 +16,10 @@ from coord.server.admin.submit import Wishes
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
 from coord.wire.schedule import (
-    appointment_from,
-    appointment_told,
-    appointments_told,
-    check_hours,
+    appointment_from_proto,
+    appointment_to_proto,
+    appointments_to_proto,
+    check_windows,
 )
 
 
@@ -44,18 +44,18 @@ class Agenda:
         stamp = self._wishes.stamp("schedule", request, call)
         group_named(self._coordinator.state, request.appointment.group)
         actor, now_ms = stamp.pop("actor"), stamp["at_ms"]
-        wanted = replace(appointment_from(request.appointment, now_ms), actor=actor)
+        wanted = replace(appointment_from_proto(request.appointment, now_ms), actor=actor)
         if wanted.kind:
             check_kind(wanted.kind)
         if stamp["request_id"] not in self._coordinator.state.requests:
-            check_hours(wanted, now_ms)
+            check_windows(wanted, now_ms)
         command = PutAppointment(appointment=wanted, **stamp)
         state = await self._wishes.do(command, call, dry_run=request.dry_run)
         # Asked again under the same id it is an older one; then the newest like it is told.
         alike = [a for a in state.appointments.values() if replace(a, id="") == wanted]
         made = alike[-1] if alike else wanted
         return admin_pb2.ScheduleResponse(
-            header=self._headers.now(), appointment=appointment_told(made, now_ms)
+            header=self._headers.now(), appointment=appointment_to_proto(made, now_ms)
         )
 
     async def ListAppointments(
@@ -66,7 +66,7 @@ class Agenda:
             group_named(state, request.group)
         return admin_pb2.ListAppointmentsResponse(
             header=self._headers.now(),
-            appointments=appointments_told(
+            appointments=appointments_to_proto(
                 state, self._clock.wall_ms(), request.group, self._keeper.waiting
             ),
         )

@@ -12,7 +12,7 @@ from typing import Final
 
 from coord.core.commands import KeepAppointment
 from coord.core.ids import LogIndex, WallMs
-from coord.core.schedule import LATE_MS, Act, Appointment, due_at_ms, next_due_ms
+from coord.core.schedule import LATE_MS, Appointment, ScheduledAction, due_at_ms, next_due_ms
 from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
@@ -79,12 +79,12 @@ class Keeper:
 
     def _is_due(self, one: Appointment, now_ms: int) -> bool:
         if one.begun_ms:
-            return one.act is Act.SWITCHOVER or now_ms > one.begun_ms + INTERRUPTED_MS
+            return one.act is ScheduledAction.SWITCHOVER or now_ms > one.begun_ms + INTERRUPTED_MS
         return one.due_ms <= now_ms and due_at_ms(one, now_ms, steps=1) is not None
 
     async def _keep(self, one: Appointment, now_ms: int) -> None:
         try:
-            if one.act is Act.DRILL:
+            if one.act is ScheduledAction.DRILL:
                 outcome = await self._drill(one)
             else:
                 outcome = await self._switch(one, now_ms)

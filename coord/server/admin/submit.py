@@ -10,7 +10,7 @@ from coord.core.commands import Command
 from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex, WallMs
 from coord.core.state import State
-from coord.errors import named
+from coord.errors import error_from_name
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.rpc.dispatch import Call
@@ -51,5 +51,5 @@ class Wishes:
         apply(supposed, LogIndex(state.applied + 1), command)
         outcome = next(iter(supposed.requests.values()))
         if outcome.error:
-            raise named(outcome.error, outcome.message)
+            raise error_from_name(outcome.error, outcome.message)
         return supposed

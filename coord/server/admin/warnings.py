@@ -12,7 +12,7 @@ from coord.core.ids import NOBODY
 from coord.core.planning.assignment import FAILOVERS, recent_failovers
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
 from coord.server.admin.drills import drills_noted
-from coord.wire.api import milliseconds
+from coord.wire.api import duration_from_proto
 
 LAG_MAX: Final = 1_000
 """Entries; a healthy node is a few behind."""
@@ -146,7 +146,7 @@ def cluster_warnings(nodes: Sequence[types_pb2.Node], *, quorum: bool) -> list[s
         found.append("no majority of nodes answers: nothing can be granted, leases run out")
     for node in nodes:
         if node.role == "unreachable":
-            silence_ms = milliseconds(node.silent_for)
+            silence_ms = duration_from_proto(node.silent_for)
             if 0 < silence_ms < 1000:
                 found.append(f"the connection to node {node.name} has just been lost")
                 continue
@@ -157,9 +157,9 @@ def cluster_warnings(nodes: Sequence[types_pb2.Node], *, quorum: bool) -> list[s
             found.append(f"node {node.name} is {node.lag} entries behind")
         if 0 < node.free_bytes < FREE_BYTES_MIN:
             found.append(f"node {node.name} has {node.free_bytes >> 20} MiB of disk left")
-        if milliseconds(node.worst_stall) > STALL_MS:
+        if duration_from_proto(node.worst_stall) > STALL_MS:
             found.append(
-                f"node {node.name} stood still lately, up to {milliseconds(node.worst_stall)} ms; "
+                f"node {node.name} stood still lately, up to {duration_from_proto(node.worst_stall)} ms; "
                 f"is its machine overloaded or paused?"
             )
     if len(nodes) % 2 == 0 and nodes:

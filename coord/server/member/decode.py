@@ -6,7 +6,7 @@ from typing import Any, Final
 from coord.api.v1 import member_pb2, types_pb2
 from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.ids import SlotIndex, Term
-from coord.core.planning.ranking import UNHEARD, Report
+from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.replication import shorten
 from coord.errors import InvalidArgument
 from coord.wire.replication import decode_replication
@@ -19,7 +19,7 @@ def decode_report(beat: member_pb2.Beat) -> Report:
     has_progress = beat.HasField("progress")
     health = HEALTH.get(beat.health, 0)
     if not (health or has_progress or beat.detail or beat.HasField("replication")):
-        return UNHEARD
+        return NO_REPORT
     return Report(
         health=health,
         detail=shorten(beat.detail),

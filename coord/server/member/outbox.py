@@ -21,7 +21,7 @@ from coord.core.state import Session
 from coord.errors import CoordError, TooMuch
 from coord.server.member.roles import RoleEncoder, release_to_proto
 from coord.server.rpc.headers import Headers
-from coord.wire.api import TEXT_MAX, length
+from coord.wire.api import TEXT_MAX, duration_to_proto
 
 WAITING_MAX: Final = 10_000
 """Messages that cannot be merged. Twice what a full stream (`lines.SESSIONS_MAX`) is told when all
@@ -135,7 +135,10 @@ class Outbox:
 
     def drill_asked(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
         asked = member_pb2.DrillRequested(
-            session_id=session.id, kind=kind, duration=length(duration_ms), drill_id=drill_id
+            session_id=session.id,
+            kind=kind,
+            duration=duration_to_proto(duration_ms),
+            drill_id=drill_id,
         )
         self._put(self._asks, Response(drill_requested=asked))
 
@@ -250,8 +253,8 @@ def opened_to_proto(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
         member=session.member,
         session_id=session.id,
         resume_token=session.id,
-        lease=length(session.ttl_ms),
-        heartbeat=length(min(heartbeat_ms or third_ms, third_ms)),
+        lease=duration_to_proto(session.ttl_ms),
+        heartbeat=duration_to_proto(min(heartbeat_ms or third_ms, third_ms)),
         max_clock_drift_ppm=session.drift_ppm,
     )
 

@@ -13,7 +13,7 @@ from coord.api.v1 import member_pb2
 from coord.core.ids import GroupName, Handle, SlotIndex
 from coord.core.state import Group, Session, Slot, State
 from coord.node.port import Coordinator
-from coord.wire.api import length, slot_told
+from coord.wire.api import duration_to_proto, slot_to_proto
 
 SLOTS_TOLD: Final = 16
 """Members of larger groups are told their own slots only, as the public API promises."""
@@ -88,7 +88,7 @@ class _Sorted:
                 self.asked[slot.owner].append((SlotIndex(place), slot))
         self.told = (
             [
-                slot_told(place, slot, state.sessions.get(slot.owner))
+                slot_to_proto(place, slot, state.sessions.get(slot.owner))
                 for place, slot in enumerate(group.slots)
             ]
             if len(group.slots) <= SLOTS_TOLD
@@ -102,6 +102,6 @@ def release_to_proto(
     return member_pb2.ReleaseRequested(
         session_id=session.id,
         slot_term=member_pb2.SlotTerm(slot=slot, term=term),
-        timeout=length(timeout_ms),
+        timeout=duration_to_proto(timeout_ms),
         reason=reason,
     )

@@ -31,7 +31,7 @@ from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.member.ownership import check_owner, owned_session, required_identity
 from coord.server.rpc.auth import calling
-from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from
+from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from_proto
 
 RELEASE_PATIENCE_MS: Final = 30_000
 """A release waits out an election: the slot moves as soon as somebody leads again."""
@@ -62,7 +62,7 @@ class Sessions:
         """
         calling().may_join(wish.group)
         opening = replace(
-            opening_from(wish, SessionId(self._rng.token(SESSION_ID_BYTES))),
+            opening_from_proto(wish, SessionId(self._rng.token(SESSION_ID_BYTES))),
             identity=calling().identity,
         )
         # The request id is the member's own: another member's equal one must not get its session.

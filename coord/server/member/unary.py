@@ -18,7 +18,7 @@ from coord.errors import (
     SessionLost,
     TooMuch,
     Unavailable,
-    cause,
+    cause_text,
 )
 from coord.node.port import Coordinator
 from coord.server.member import outbox
@@ -95,7 +95,7 @@ class Desk:
             # SessionLost stays true whatever was done before, and the member must act on it.
             if not done or isinstance(error, SessionLost):
                 raise
-            raise OutcomeUnknown(f"{done}, but the next step failed: {cause(error)}") from None
+            raise OutcomeUnknown(f"{done}, but the next step failed: {cause_text(error)}") from None
         self._tell_roles(session, response)
         response.header.CopyFrom(self._headers.now())
         return response

@@ -24,7 +24,7 @@ from coord.core.leases import PPM, holder_deadline_ms
 from coord.node.port import Coordinator
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
-from coord.wire.api import length
+from coord.wire.api import duration_to_proto
 
 LOOK_S: Final = 1.0
 WINDOW: Final = 600
@@ -200,10 +200,10 @@ class Recheck:
         if seen is None:
             return None
         return admin_pb2.Timing(
-            round_trip=length(ceil(seen.round_trip_ms * 10) / 10),
-            sync=length(seen.sync_ms),
-            ack=length(seen.ack_ms),
-            stall=length(seen.stall_ms),
+            round_trip=duration_to_proto(ceil(seen.round_trip_ms * 10) / 10),
+            sync=duration_to_proto(seen.sync_ms),
+            ack=duration_to_proto(seen.ack_ms),
+            stall=duration_to_proto(seen.stall_ms),
             elections=seen.elections,
             drift_ppm=seen.drift_ppm,
             broken=broken(self._config, self._coordinator, seen),

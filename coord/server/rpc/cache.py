@@ -10,7 +10,7 @@ from coord.core.ids import GroupName
 from coord.core.state import Group, State
 from coord.limits.scheduler import WAIT_MAX_S
 from coord.ports import Clock
-from coord.wire.api import group_told
+from coord.wire.api import group_to_proto
 
 JOIN_WAIT_S: Final = 0.25
 """How long a request waits for an older computation to end before it starts its own."""
@@ -84,11 +84,11 @@ class GroupCache:
     def to_proto(self, state: State, group: Group) -> types_pb2.Group:
         """A new message, which the caller may change."""
         if len(group.slots) < SLOTS_MIN or state.groups.get(group.name) is not group:
-            return group_told(state, group)
+            return group_to_proto(state, group)
         cached = self._entries.get(group.name)
         if cached is not None and cached[0] is group:
             return types_pb2.Group.FromString(cached[1])
         self._entries = {name: one for name, one in self._entries.items() if name in state.groups}
-        message = group_told(state, group)
+        message = group_to_proto(state, group)
         self._entries[group.name] = group, message.SerializeToString()
         return message

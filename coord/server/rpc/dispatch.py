@@ -14,7 +14,7 @@ from google.protobuf import message_factory
 from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2
-from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause
+from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause_text
 from coord.node.port import Coordinator
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import RPC_PERMISSIONS, Permission
@@ -169,7 +169,7 @@ class Calls:
                 if is_change(request) and outcome is not None and not outcome.error:
                     raise OutcomeUnknown(
                         f"a request with this id was applied at log index {outcome.index}, but its "
-                        f"result is not available: {cause(error)}"
+                        f"result is not available: {cause_text(error)}"
                     ) from None
             raise
 

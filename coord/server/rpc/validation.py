@@ -49,7 +49,7 @@ _ANY_VALUE: Final = frozenset(
         # Read only after their number has been compared with the session's group.
         "Beat.taken",
         "Released.slot_terms",
-        # Checked by `opening_from`.
+        # Checked by `opening_from_proto`.
         "Open.labels",
         # Opaque to the node.
         "Lineage.writer",

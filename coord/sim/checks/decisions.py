@@ -7,7 +7,7 @@ so these cannot be judged from the log. Nothing here calls the planner's eligibi
 from collections.abc import Iterator
 
 from coord.core.commands import AskRelease, Command, Grant, Transfer
-from coord.core.planning.ranking import FAILED, HEALTHY, UNHEARD
+from coord.core.planning.ranking import FAILED, HEALTHY, NO_REPORT
 from coord.core.planning.view import View
 from coord.core.state import Cause, Failback, FailoverMode, Group, Session, Slot
 
@@ -77,7 +77,7 @@ def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -
 
 
 def _check_report(view: View, group: Group, to: Session) -> Iterator[str]:
-    report = view.reports.get(to.handle, UNHEARD)
+    report = view.reports.get(to.handle, NO_REPORT)
     if report.health == FAILED:
         yield f"{to.member} reporting itself failed"
     lag = max(_progress(view, other) for other in _sessions(view, group)) - report.progress
@@ -96,7 +96,7 @@ def _check_order(view: View, group: Group, to: Session, other: Session) -> Itera
     spec, ahead = group.spec, _progress(view, other) - _progress(view, to)
     if ahead < 0 and (spec.by_progress or spec.max_lag):
         return
-    if view.reports.get(to.handle, UNHEARD).health != HEALTHY:
+    if view.reports.get(to.handle, NO_REPORT).health != HEALTHY:
         yield f"{other.member} being healthier"
     elif spec.by_progress and ahead > 0:
         yield f"by_progress: {other.member} is {ahead} ahead"
@@ -125,4 +125,4 @@ def _sessions(view: View, group: Group) -> list[Session]:
 
 
 def _progress(view: View, session: Session) -> int:
-    return view.reports.get(session.handle, UNHEARD).progress
+    return view.reports.get(session.handle, NO_REPORT).progress

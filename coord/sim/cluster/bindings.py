@@ -111,7 +111,7 @@ def bound(pace: float) -> Iterator[None]:
         patches.put(wards, "read", _read_wards)
         patches.put(wards, "write", _write_wards)
         patches.put(procfs, "_pidfd_open", lambda pid: current().kernel.pidfd_open(pid))
-        patches.put(procfs, "birth_of", lambda pid: current().kernel.birth_of(pid))
+        patches.put(procfs, "process_start_time", lambda pid: current().kernel.birth_of(pid))
         patches.put(procfs, "_exited", lambda pid: pid not in current().kernel.processes)
         patches.put(procfs, "_check_namespace", lambda: None)
         for module in (agent, procfs, witness):

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Iterator
 
 from coord.core.commands import AskRelease, Command, Transfer
 from coord.core.events import Event
-from coord.core.fsm.transfers import eligible
+from coord.core.fsm.transfers import is_eligible
 from coord.core.planning.planner import Decision, Planner
-from coord.core.planning.ranking import FAILED, UNHEARD
+from coord.core.planning.ranking import FAILED, NO_REPORT
 from coord.core.planning.view import View
 from coord.core.state import Cause, FailoverMode, Group
 from coord.sim.checks.decisions import check_decision
@@ -68,8 +68,8 @@ def _left_lying(view: View, command: Transfer) -> Iterator[str]:
         for session in state.sessions.values():
             if session.group != name or session.handle in ended:
                 continue
-            well = view.reports.get(session.handle, UNHEARD).health != FAILED
-            if well and eligible(state, session):
+            well = view.reports.get(session.handle, NO_REPORT).health != FAILED
+            if well and is_eligible(state, session):
                 yield f"{name}/{left} were left without owner, though {session.member} is fit"
                 break
 
@@ -86,7 +86,7 @@ def _may_wait(view: View, group: Group) -> bool:
         or spec.hold_ms
         or spec.max_failovers
         or spec.max_lag
-        or any(c.unheard or c.session.capacity for c in view.candidates(group))
+        or any(c.awaiting_report or c.session.capacity for c in view.candidates(group))
     )
 
 

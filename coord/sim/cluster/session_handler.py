@@ -11,7 +11,7 @@ from coord.api.v1 import member_pb2
 from coord.core.commands import Ending, Open, Release, Transfer
 from coord.core.ids import NOBODY, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
-from coord.errors import CoordError, SessionLost, named
+from coord.errors import CoordError, SessionLost, error_from_name
 from coord.node.port import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.outbox import opened_to_proto
@@ -20,7 +20,7 @@ from coord.server.member.sessions import is_same_process
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.watched import MemberWatcher
 from coord.sim.env.rng import SimRandomSource
-from coord.wire.api import SESSION_ID_BYTES, opening_from
+from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
 
 Response = member_pb2.SessionResponse
 
@@ -75,7 +75,7 @@ class SessionHandler(MemberStream):
         self._node.ask(request_id, replace(command, request_id=request_id), lambda _: None)
 
     def _open(self, request: member_pb2.Open) -> None:
-        opening = opening_from(request, SessionId(self._rng.token(SESSION_ID_BYTES)))
+        opening = opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES)))
         request_id = f"open/{opening.group}/{opening.member}/{request.request_id}"
 
         def answer(result: Outcome | CoordError) -> None:
@@ -90,7 +90,7 @@ class SessionHandler(MemberStream):
 
     def _begin(self, opening: Opening, outcome: Outcome) -> CoordError | None:
         if outcome.error:
-            return named(outcome.error, outcome.message)
+            return error_from_name(outcome.error, outcome.message)
         state = self._node.replica.state
         found: Opening | Session | None = state.sessions.get(outcome.handle)
         if outcome.handle == NOBODY:

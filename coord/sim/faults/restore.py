@@ -6,7 +6,7 @@ primary live on, until their leases end.
 
 from dataclasses import replace
 
-from coord.core.fsm.restore import restored
+from coord.core.fsm.restore import restore_state
 from coord.core.nodes import Roster
 from coord.core.state import State
 from coord.engine.bootstrap import seed
@@ -29,7 +29,7 @@ def all_is_lost_but_a_backup(sim: Trouble) -> str:
 def restore(sim: Trouble, backup: State) -> None:
     """All nodes are lost; then as `coordctl backup restore` does it, on each machine."""
     epoch = max(node.settings.epoch for node in sim.nodes) + 1
-    new = restored(backup, f"sim-{epoch}", epoch)
+    new = restore_state(backup, f"sim-{epoch}", epoch)
     settings = replace(sim.options.settings, cluster_id=new.settings.cluster_id, epoch=epoch)
     for node in sim.nodes:
         if node.alive:

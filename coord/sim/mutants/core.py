@@ -47,7 +47,7 @@ def expiry_unchecked(patches: Patches) -> None:
         )
         return transfers.transfer(work, replace(command, endings=endings))
 
-    patches.put(machine, "_STEPS", machine._STEPS | {Transfer: transfer})
+    patches.put(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
 
 
 def grants_unchecked(patches: Patches) -> None:
@@ -63,7 +63,7 @@ def grants_unchecked(patches: Patches) -> None:
         )
         return transfers.transfer(work, replace(command, grants=grants))
 
-    patches.put(machine, "_STEPS", machine._STEPS | {Transfer: transfer})
+    patches.put(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
 
 
 def terms_begin_anew(patches: Patches) -> None:
@@ -71,7 +71,7 @@ def terms_begin_anew(patches: Patches) -> None:
         original(self, group)
         self.state.highest_term = 0
 
-    patches.around(working.Working, "forget_group", forget)
+    patches.around(working.Transaction, "forget_group", forget)
 
 
 def name_is_free_at_once(patches: Patches) -> None:
@@ -82,7 +82,7 @@ def name_is_free_at_once(patches: Patches) -> None:
             work.end(session, Cause.REMOVED)
         return operators.delete_group(work, command)
 
-    patches.put(machine, "_STEPS", machine._STEPS | {DeleteGroup: delete})
+    patches.put(machine, "_HANDLERS", machine._HANDLERS | {DeleteGroup: delete})
 
 
 def removed_at_once(patches: Patches) -> None:
@@ -94,7 +94,7 @@ def removed_at_once(patches: Patches) -> None:
             work.end(session, Cause.REMOVED)
         return operators.remove_member(work, command)
 
-    patches.put(machine, "_STEPS", machine._STEPS | {RemoveMember: remove})
+    patches.put(machine, "_HANDLERS", machine._HANDLERS | {RemoveMember: remove})
 
 
 def terms_come_back(patches: Patches) -> None:
@@ -110,7 +110,7 @@ def terms_come_back(patches: Patches) -> None:
         self.put_slot(group, slot, replace(self.slot(group, slot), term=before.term))
         return before.term
 
-    patches.around(working.Working, "grant", grant)
+    patches.around(working.Transaction, "grant", grant)
 
 
 def _last_one_wins(patches: Patches, wins: Callable[[Any, Any], bool]) -> None:
@@ -122,7 +122,7 @@ def _last_one_wins(patches: Patches, wins: Callable[[Any, Any], bool]) -> None:
             work.end(live, Cause.REMOVED)
         return transfers.open_session(work, command)
 
-    patches.put(machine, "_STEPS", machine._STEPS | {Open: open_session})
+    patches.put(machine, "_HANDLERS", machine._HANDLERS | {Open: open_session})
 
 
 def second_one_wins(patches: Patches) -> None:
@@ -139,7 +139,7 @@ def handles_come_again(patches: Patches) -> None:
             self.state.last_handle -= 1
         original(self, session, cause)
 
-    patches.around(working.Working, "end", end)
+    patches.around(working.Transaction, "end", end)
 
 
 def requests_run_twice(patches: Patches) -> None:
@@ -147,7 +147,7 @@ def requests_run_twice(patches: Patches) -> None:
         state.requests.pop(getattr(command, "request_id", ""), None)
         return original(state, index, command)
 
-    patches.around(machine, "_once", once)
+    patches.around(machine, "_apply_once", once)
 
 
 def apply_reads_a_clock(patches: Patches) -> None:
@@ -158,7 +158,7 @@ def apply_reads_a_clock(patches: Patches) -> None:
         self.at_ms = next(readings)
         return original(self, *args, **more)
 
-    patches.around(working.Working, "grant", grant)
+    patches.around(working.Transaction, "grant", grant)
 
 
 def asking_is_enough(patches: Patches) -> None:
@@ -172,7 +172,7 @@ def asking_is_enough(patches: Patches) -> None:
                 work.vacate(asked.group, asked.slot, command.cause)
         return outcome
 
-    patches.put(machine, "_STEPS", machine._STEPS | {AskRelease: ask})
+    patches.put(machine, "_HANDLERS", machine._HANDLERS | {AskRelease: ask})
 
 
 def drained_are_eligible(patches: Patches) -> None:
@@ -187,8 +187,8 @@ def drained_are_eligible(patches: Patches) -> None:
         seen.members, seen.closed_places = dict(members), {}
         return original(seen, *args, **named)
 
-    patches.around(transfers, "replicated_objection", blind)
-    patches.around(succession, "objection_to", blind)
+    patches.around(transfers, "why_ineligible_by_state", blind)
+    patches.around(succession, "why_ineligible", blind)
 
 
 def begun_by_everybody(patches: Patches) -> None:
@@ -198,9 +198,9 @@ def begun_by_everybody(patches: Patches) -> None:
         known = work.state.appointments.get(command.id)
         if known is not None and not command.outcome:
             work.state.appointments[known.id] = replace(known, begun_ms=0, due_ms=command.due_ms)
-        return operators.keep_appointment(work, command)
+        return operators.advance_appointment(work, command)
 
-    patches.put(machine, "_STEPS", machine._STEPS | {KeepAppointment: keep})
+    patches.put(machine, "_HANDLERS", machine._HANDLERS | {KeepAppointment: keep})
 
 
 # ---- who gets what ----
@@ -230,7 +230,7 @@ def _restored(patches: Patches, change: Callable[[State], None]) -> None:
         change(new)
         return new
 
-    patches.around(restores, "restored", restored)
+    patches.around(restores, "restore_state", restored)
 
 
 def restored_at_once(patches: Patches) -> None:

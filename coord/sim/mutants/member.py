@@ -40,7 +40,7 @@ def from_opening(patches: Patches) -> None:
 
 def no_margins(patches: Patches) -> None:
     patches.put(keeper, "holder_deadline_ms", lambda sent_ms, ttl_ms, _: sent_ms + ttl_ms)
-    patches.put(leases, "judge_wait_ms", lambda ttl_ms, _: ttl_ms)
+    patches.put(leases, "expiry_wait_ms", lambda ttl_ms, _: ttl_ms)
 
 
 def late_ack_revives(patches: Patches) -> None:

@@ -140,9 +140,11 @@ def whole_batch_acked(patches: Patches) -> None:
         original(self, *args)
 
     def acknowledge(original: Callable[..., Any], self: Waiters, state: Any, renewed: Any) -> None:
-        late = tuple(newest.get(handle, 0) for handle in renewed.unheeded)
-        handles, sequences = renewed.handles + renewed.unheeded, renewed.sequences + late
-        original(self, state, replace(renewed, handles=handles, sequences=sequences, unheeded=()))
+        late = tuple(newest.get(handle, 0) for handle in renewed.not_renewed)
+        handles, sequences = renewed.handles + renewed.not_renewed, renewed.sequences + late
+        original(
+            self, state, replace(renewed, handles=handles, sequences=sequences, not_renewed=())
+        )
 
     patches.around(Gathering, "add", add)
     patches.around(Waiters, "_acknowledge", acknowledge)

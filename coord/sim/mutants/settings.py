@@ -43,7 +43,7 @@ def _forget_dead_primary(patches: Patches) -> None:
     def furthest(view: View, group: Group) -> int:
         return max((one.report.progress for one in view.candidates(group)), default=-1)
 
-    patches.put(View, "furthest", furthest)
+    patches.put(View, "max_progress", furthest)
 
 
 def _do_not_replicate_progress(patches: Patches) -> None:
@@ -65,8 +65,8 @@ def _trust_restored_heirs(patches: Patches) -> None:
     def objection(original: Original, view: View, group: Group) -> Any:
         return original(view, replace(group, heirs=(), data=""))
 
-    patches.put(restoring, "_without_stale_facts", lambda group: group)
-    patches.around(choice, "restore_objection", objection)
+    patches.put(restoring, "_drop_stale_data", lambda group: group)
+    patches.around(choice, "why_blocked_by_restore", objection)
 
 
 def _ignore_nofailover(patches: Patches) -> None:
@@ -74,7 +74,7 @@ def _ignore_nofailover(patches: Patches) -> None:
         return original(state, replace(to, nofailover=False), *more, **named)
 
     for module in (succession, transfers):
-        patches.around(module, "replicated_objection", objection)
+        patches.around(module, "why_ineligible_by_state", objection)
 
 
 def _mutant(
@@ -146,19 +146,19 @@ SETTINGS = (
     _mutant(
         "manual-ignored",
         "only an operator fails a manual group over",
-        _ignoring(choice, "why_not", failover=FailoverMode.AUTOMATIC),
+        _ignoring(choice, "why_blocked", failover=FailoverMode.AUTOMATIC),
         _group(failover=FailoverMode.MANUAL),
     ),
     _mutant(
         "max-failovers-ignored",
         "automatic failovers stop at max_failovers",
-        _ignoring(choice, "why_not", max_failovers=0),
+        _ignoring(choice, "why_blocked", max_failovers=0),
         _group(max_failovers=1),
     ),
     _mutant(
         "pause-ignored",
         "a paused group does not fail over",
-        lambda patches: patches.put(choice, "paused", lambda *_: False),
+        lambda patches: patches.put(choice, "is_paused", lambda *_: False),
         _group(),
         ("operator_pauses", "member_leaves"),
     ),
