@@ -5,14 +5,14 @@ from enum import Enum
 from typing import NamedTuple, TypeAlias
 
 
-class Tenure(NamedTuple):
+class Grant(NamedTuple):
     """A slot owned under a term."""
 
     slot: int
     term: int
 
 
-class Turn(Enum):
+class RoleChange(Enum):
     """What a role can be told."""
 
     PROMOTE = "on_promote"
@@ -21,7 +21,7 @@ class Turn(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class SetFuse:
+class SetKillDeadline:
     """Every process shall be dead at this instant of the member's clock; None: no longer. A process
     of its own sees to it, also when this one stands still."""
 
@@ -32,7 +32,7 @@ class SetFuse:
 class Start:
     """Start the program; report `started` and `exited`."""
 
-    tenure: Tenure | None
+    grant: Grant | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,11 +44,11 @@ class Stop:
 
 
 @dataclass(frozen=True, slots=True)
-class Tell:
+class ChangeRole:
     """Tell the role its turn; report `told`."""
 
-    turn: Turn
-    tenure: Tenure | None
+    change: RoleChange
+    grant: Grant | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,11 +77,13 @@ class Report:
 
 
 @dataclass(frozen=True, slots=True)
-class Remark:
+class Log:
     """Something that people should read in the log."""
 
     text: str
     bad: bool = False
 
 
-Action: TypeAlias = SetFuse | Start | Stop | Tell | Interrupt | Stopped | StepDown | Report | Remark
+Action: TypeAlias = (
+    SetKillDeadline | Start | Stop | ChangeRole | Interrupt | Stopped | StepDown | Report | Log
+)

@@ -11,15 +11,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from coord.agent.config.load import Plan, WatchdogMode, load, socket_of
-from coord.agent.preflight import findings_of
-from coord.agent.reinit import reinit
+from coord.agent.config.load import AgentConfig, WatchdogMode, load, socket_of
+from coord.agent.config.member import Identity
+from coord.agent.drivers.settings import Database
+from coord.agent.drivers.storage import files
+from coord.agent.drivers.storage.layout import DISCARD, REINIT
 from coord.client.witness import VARIABLE, ask
-from coord.errors import ConfigError, CoordError, NotFound, Unavailable
+from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
 
 if TYPE_CHECKING:
-    from coord.agent.process.parent_client import Turn
+    from coord.agent.process.parent_client import Activation
 
 log = logging.getLogger("coord.agent")
 
@@ -29,6 +31,7 @@ OCF = {"primary": 8, "standby": 0, "none": 7}
 running."""
 RELOAD_S = 30.0
 POLL_S = 0.05
+CONNECT_S = 3
 
 
 @click.group(invoke_without_command=True)
@@ -65,30 +68,27 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
         sys.exit(_run(config.absolute(), command))
 
 
-agent.add_command(reinit)
-
-
 def _run(path: Path, command: tuple[str, ...]) -> int:
     # gRPC takes a third of a second to load: `status`, which is asked all the time, goes without.
-    from coord.agent.process.parent_client import await_turn
-    from coord.agent.runtime import load_roles, watchdog_of
+    from coord.agent.process.parent_client import wait_until_active
+    from coord.agent.runtime import load_modules, watchdog_of
 
     try:
         plan = load(path, command)
         for warning in plan.warnings:
             log.warning("%s: %s", path, warning)
         device = watchdog_of(plan)
-        load_roles(plan)
+        load_modules(plan)
     except CoordError as error:
         stderr.capture()
         return _failed(error)
-    turn = await_turn(watchdog=device, required=plan.watchdog == WatchdogMode.REQUIRED)
+    activation = wait_until_active(watchdog=device, required=plan.watchdog == WatchdogMode.REQUIRED)
     stderr.capture()
-    return asyncio.run(_keep(plan, turn))
+    return asyncio.run(_keep(plan, activation))
 
 
-async def _keep(plan: Plan, turn: "Turn") -> int:
-    from coord.agent.process.parent_client import ParentLink
+async def _keep(plan: AgentConfig, activation: "Activation") -> int:
+    from coord.agent.process.parent_client import ParentClient
     from coord.agent.runtime import keep
 
     stop = asyncio.Event()
@@ -96,9 +96,9 @@ async def _keep(plan: Plan, turn: "Turn") -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     loop.add_signal_handler(signal.SIGHUP, lambda: None)  # It is meant for the parent.
-    parent, code = ParentLink(turn.channel), 0
+    parent, code = ParentClient(activation.channel), 0
     try:
-        await keep(plan, stop, parent, turn.lock)
+        await keep(plan, stop, parent, activation.lock)
     except CoordError as error:
         code = _failed(error)
     parent.over(code)
@@ -114,6 +114,8 @@ def _failed(error: CoordError) -> int:
 @click.pass_obj
 def check(given: tuple[Path, tuple[str, ...]]) -> None:
     """Lists every mistake in the file, and every obstacle in its databases. Changes nothing."""
+    from coord.agent.drivers.registry import run_preflight
+
     path, command = given
     try:
         plan = load(path, command)
@@ -123,7 +125,7 @@ def check(given: tuple[Path, tuple[str, ...]]) -> None:
         click.echo(f"warning: {warning}")
     obstacles = []
     for member in plan.members:
-        for finding in asyncio.run(findings_of(member)):
+        for finding in asyncio.run(run_preflight(member)):
             if finding.fatal:
                 obstacles.append(f"  {member.name}: {finding.message}")
             else:
@@ -192,6 +194,82 @@ async def _reload(socket: str) -> None:
         f"process {before['agent']} goes on: the new agent did not start; the log says why, and "
         f"`coord-agent check` may"
     )
+
+
+@agent.command()
+@click.argument("member", required=False)
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@click.option(
+    "--discard", is_flag=True, help="Delete the data first, instead of setting them aside."
+)
+@click.option("--cancel", is_flag=True, help="Withdraw a request whose clone has not begun.")
+@click.pass_obj
+def reinit(
+    given: tuple[Path, tuple[str, ...]], member: str | None, yes: bool, discard: bool, cancel: bool
+) -> None:
+    """Replaces a standby's data by a clone of the primary. MEMBER ("group/id") is needed if the
+    agent has several databases."""
+    try:
+        plan = load(*given)
+        identity, database = _select(plan, member)
+        if cancel:
+            files.remove(database.data / REINIT)
+            click.echo(f"{identity.id} has no pending reinit request now")
+            return
+        primary = asyncio.run(_source(identity))
+        if not yes:
+            action = "DELETE" if discard else "Set aside"
+            click.confirm(f"{action} the data in {database.data} and clone {primary}?", abort=True)
+            primary = asyncio.run(_source(identity))  # The answer may have taken long.
+        if files.entries(database.data):
+            files.write(database.data / REINIT, DISCARD if discard else "", database)
+    except CoordError as error:
+        click.echo(f"coord-agent: {error.message}", err=True)
+        sys.exit(2 if isinstance(error, ConfigError | NotFound) else 1)
+    except OSError as error:
+        sys.exit(f"coord-agent: cannot write the request: {error}. Run this as the agent's user")
+    try:
+        asyncio.run(ask(str(plan.socket), "status"))
+        when = "now; `coord-agent status` shows when it replicates again"
+    except CoordError:
+        when = "when its agent runs"
+    click.echo(f"{identity.id} will be cloned from {primary} {when}")
+
+
+def _select(plan: AgentConfig, name: str | None) -> tuple[Identity, Database]:
+    known = {one.name: (one.member, one.database) for one in plan.members if one.database}
+    found = [one for key, one in known.items() if name in (None, key, one[0].id)]
+    if len(found) != 1:
+        raise NotFound(f"name one member with a database; there are: {', '.join(known) or 'none'}")
+    return found[0]
+
+
+async def _source(identity: Identity) -> str:
+    """The member to clone. Raises CoordError if there is none."""
+    from coord.client.discovery import Client  # gRPC is slow to load.
+
+    async with Client(identity.endpoints, tls=identity.tls, token=identity.token or None) as client:
+        primary = await client.primary(identity.group)
+    if primary is None:
+        raise Unavailable(
+            f"group {identity.group} has no primary to copy from, and this member may have the "
+            f"best data: see `coordctl explain {identity.group}`"
+        )
+    if primary.member == identity.id:
+        raise Conflict(
+            f"{identity.id} is the primary: run `coordctl switchover {identity.group}` first"
+        )
+    host, _, port = primary.address.rpartition(":")
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            _, connection = await asyncio.open_connection(host.strip("[]"), port)
+        connection.close()
+    except OSError:
+        raise Unavailable(
+            f"no primary to copy from: {primary.member} does not answer at {primary.address}. Try "
+            f"again when it does"
+        ) from None
+    return primary.member
 
 
 def _socket(config: Path, given: str | None) -> str:

@@ -36,7 +36,7 @@ ASKERS_MAX = 256
 State = Callable[[], dict[str, object]]
 
 
-class Desk:
+class ControlSocket:
     def __init__(
         self, path: Path, witness: Witness, state: State, reload: Callable[[], None]
     ) -> None:

@@ -10,30 +10,29 @@ from typing import Any, Final, assert_never
 
 from coord.agent.actions import (
     Action,
+    ChangeRole,
+    Grant,
     Interrupt,
-    Remark,
+    Log,
     Report,
-    SetFuse,
+    RoleChange,
+    SetKillDeadline,
     Start,
     StepDown,
     Stop,
     Stopped,
-    Tell,
-    Tenure,
-    Turn,
 )
-from coord.agent.checks import Checks
-from coord.agent.condition import Condition
-from coord.agent.config.member import Settings
-from coord.agent.drivers.base import Driver, RetryLater, Role, Station
-from coord.agent.membership import member_of, rules_of, strike
-from coord.agent.process.guardian_client import Held, Processes, Running
-from coord.agent.rules import Memo, Phase
-from coord.agent.supervisor import Supervisor
-from coord.client import aio
+from coord.agent.config.member import About, MemberConfig, Run
+from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
+from coord.agent.health.checks import Checks
+from coord.agent.health.condition import Condition
+from coord.agent.process.guardian_client import GuardedProcess, GuardianClient, Handoff
+from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, SupervisorHandoff
+from coord.client import aio, drill, records
+from coord.client.callbacks import Callback
 from coord.client.channel import ENDPOINTS_VARIABLE
 from coord.client.handoff import Inheritance, LastingKeeper
-from coord.client.records import Tenure as Granted
+from coord.client.session import LeaseKeeper
 from coord.client.shared_connection import Company
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.core.replication import Replication, ReplicationState
@@ -42,7 +41,10 @@ from coord.ports import Clock
 
 log = logging.getLogger("coord.agent")
 
-JOIN_AGAIN_S: Final = 1.0
+JOIN_MS: Final = 10_000
+SESSION: Final = "session.json"
+"""In the member's folder: its proof of being the same member again."""
+JOIN_RETRY_S: Final = 1.0
 """Between tries to join: another agent may be this member, or the cluster may not be up yet."""
 INHERITED_MS: Final = 3000
 STATUS_POLL_S: Final = 0.25
@@ -54,31 +56,31 @@ HOPELESS: Final = (InvalidArgument, PermissionDenied, Unauthenticated)
 """Refusals that only another configuration can mend."""
 
 
-class Agent:
+class ManagedMember:
     """Keeps one program as one member, from `run` until it returns."""
 
     def __init__(
         self,
-        settings: Settings,
-        role: Role,
-        processes: Processes,
-        held: Held | None,
+        settings: MemberConfig,
+        role: Driver,
+        processes: GuardianClient,
+        held: Handoff | None,
         *,
         company: Company,
         clock: Clock,
     ) -> None:
         """`held`: what the last agent has left. `company`: the agent's connection."""
         self._settings = settings
-        self._role = role
-        self._driver = role if isinstance(role, Driver) else None
+        self._driver = role
+        self._database = role if isinstance(role, DatabaseDriver) else None
         self._processes = processes
         self._company = company
         self._clock = clock
         self._supervisor = Supervisor(rules_of(settings, role))
         self._session: Inheritance | None = None
-        self._bequest = held.bequest if held else None
+        self._bequest = held.state if held else None
         self._held = held
-        state = held.bequest.get("replication") if held else None
+        state = held.state.get("replication") if held else None
         self._inherited = next((Replication(state=s) for s in ReplicationState if s == state), None)
         """What the last agent reported. It stands until the driver has examined the server."""
         self.resumed = asyncio.Event()
@@ -86,13 +88,13 @@ class Agent:
         if held is None:
             self.resumed.set()
         self._member = self._new_member(held)
-        self._program: Running | None = None
+        self._program: GuardedProcess | None = None
         self._preparing: asyncio.Future[None] | None = None
         self._telling: asyncio.Future[None] | None = None
-        self._accepted: Tenure | None = None
-        self._declined: set[Tenure] = set()
+        self._accepted: Grant | None = None
+        self._declined: set[Grant] = set()
         """Granted while the program serves another slot."""
-        self._willed: Tenure | None = None
+        self._willed: Grant | None = None
         self._fit, self._detail = True, ""
         self._progress: int | None = None
         self._waiting = ""
@@ -109,7 +111,7 @@ class Agent:
             lambda name, good, why: self._do(
                 self._supervisor.checked(self._now(), name, good, why)
             ),
-            self._driver.check if self._driver else None,
+            self._database.check if self._database else None,
         )
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -120,11 +122,11 @@ class Agent:
         if self._held is not None:
             self._resume(self._held)
         polling = []
-        if self._driver is not None:
-            self._driver.on_restart = self._restart
+        if self._database is not None:
+            self._database.on_restart = self._restart
             polling = [
-                asyncio.create_task(self._poll_status(self._driver)),
-                asyncio.create_task(self._poll_startup(self._driver)),
+                asyncio.create_task(self._poll_status(self._database)),
+                asyncio.create_task(self._poll_startup(self._database)),
             ]
         try:
             if await self._join(stop):
@@ -148,7 +150,7 @@ class Agent:
             running=supervisor.phase == Phase.READY,
             connected=member.lease_left_ms() > 0,
             has_primary=primary is not None,
-            trouble=supervisor.trouble or self._role.trouble,
+            trouble=supervisor.trouble or self._driver.trouble,
             replication=self._replication(),
         )
 
@@ -172,7 +174,7 @@ class Agent:
             "program": supervisor.phase.value,
             "pid": self._program.pid.result() if self._program and running else None,
             "guardian": self._processes.guardian,
-            "primary": self._station(None).primary,
+            "primary": self._role_context(None).primary,
             "lease_left_ms": self._member.lease_left_ms(),
             "trouble": self._trouble or condition.trouble or self._waiting or unfit,
             **condition.replication_fields(),
@@ -187,12 +189,12 @@ class Agent:
             held = self._held
             if held is not None and held.main is not None:
                 log.info("going on with the program of the last agent")
-                self._role.resume(self._station(self._supervisor.working))
+                self._driver.resume(self._role_context(self._supervisor.working))
                 self._look_after(held.main)
             self._do(self._supervisor.joined(self._now()))
-            if held is not None and held.main is None and held.bequest["program"]["began"]:
-                self._do(self._supervisor.exited(self._now(), held.how))
-            if self._driver is None:
+            if held is not None and held.main is None and held.state["program"]["began"]:
+                self._do(self._supervisor.exited(self._now(), held.result))
+            if self._database is None:
                 self.resumed.set()
             await stop.wait()
             log.info("leaving: the program is being stopped")
@@ -211,11 +213,11 @@ class Agent:
     async def _join(self, stop: asyncio.Event) -> bool:
         """Tries until there is a session. Before, nothing is started: another agent may be this
         member. Only a database starts, read-only, if no coordinator answers."""
-        may_start = self._driver is not None and self._held is None
+        may_start = self._database is not None and self._held is None
         log.info("joining %s as %s", self._member.group, self._member.member)
         stopping = asyncio.create_task(stop.wait())
         if may_start:  # From the first heartbeat on, empty members must see that this one has data.
-            self._progress = await self._role.progress()
+            self._progress = await self._driver.progress()
         while not stop.is_set():
             self._report()
             joining = asyncio.create_task(self._member.__aenter__())
@@ -240,7 +242,7 @@ class Agent:
                 self._member = self._new_member(None)
                 if may_start:
                     self._do(self._supervisor.join_failed(self._now(), refused=refused))
-                await asyncio.wait({stopping}, timeout=JOIN_AGAIN_S)
+                await asyncio.wait({stopping}, timeout=JOIN_RETRY_S)
             else:
                 stopping.cancel()
                 self._trouble = ""
@@ -249,33 +251,33 @@ class Agent:
             await self._stop_program()
         return False
 
-    def _new_member(self, held: Held | None) -> aio.Member:
-        session = Inheritance.of(held.bequest["session"]) if held else None
+    def _new_member(self, held: Handoff | None) -> aio.Member:
+        session = Inheritance.of(held.state["session"]) if held else None
         until_ms = held.until_ms if held else 0
         keeper = LastingKeeper(self._leave, session, until_ms)
-        if self._driver is not None:
-            self._driver.keeper = keeper
+        if self._database is not None:
+            self._database.keeper = keeper
         return member_of(self._settings, self._company, keeper, self._promoted, self._demoted)
 
-    def _promoted(self, granted: Granted) -> None:
-        tenure, own = Tenure(granted.slot, granted.term), self._accepted
-        if own is not None and own != tenure and self._member.term(own.slot) == own.term:
-            log.warning("releasing slot %d: the program serves slot %d", tenure.slot, own.slot)
-            self._declined.add(tenure)
-            self._run_aside(self._member.step_down(tenure.slot))
+    def _promoted(self, granted: records.Tenure) -> None:
+        grant, own = Grant(granted.slot, granted.term), self._accepted
+        if own is not None and own != grant and self._member.term(own.slot) == own.term:
+            log.warning("releasing slot %d: the program serves slot %d", grant.slot, own.slot)
+            self._declined.add(grant)
+            self._run_aside(self._member.step_down(grant.slot))
             return
-        self._accepted = tenure
-        self._do(self._supervisor.promoted(self._now(), tenure))
+        self._accepted = grant
+        self._do(self._supervisor.promoted(self._now(), grant))
         self._news()
 
-    async def _demoted(self, granted: Granted) -> None:
+    async def _demoted(self, granted: records.Tenure) -> None:
         """Returns when the work has ended: then the slot moves."""
-        tenure = Tenure(granted.slot, granted.term)
-        if tenure in self._declined:
-            self._declined.remove(tenure)
+        grant = Grant(granted.slot, granted.term)
+        if grant in self._declined:
+            self._declined.remove(grant)
             return
         self._stopped.clear()
-        self._do(self._supervisor.demoted(self._now(), tenure))
+        self._do(self._supervisor.demoted(self._now(), grant))
         await self._stopped.wait()
 
     def _news(self) -> None:
@@ -293,14 +295,17 @@ class Agent:
 
     # ---- from one agent to the next ----
 
-    def _resume(self, held: Held) -> None:
-        memo, lease_ms = Memo.of(held.bequest["program"]), held.bequest["session"]["lease_ms"]
+    def _resume(self, held: Handoff) -> None:
+        handoff, lease_ms = (
+            SupervisorHandoff.of(held.state["program"]),
+            held.state["session"]["lease_ms"],
+        )
         if held.main is not None:
             # The last agent may have died before it learned that the guardian had started it.
-            memo = replace(memo, began=True)
+            handoff = replace(handoff, began=True)
         now = self._now()
-        self._supervisor.resume(now, memo, left_ms=held.until_ms - now, lease_ms=lease_ms)
-        self._program, self._accepted = held.main, memo.working
+        self._supervisor.resume(now, handoff, left_ms=held.until_ms - now, lease_ms=lease_ms)
+        self._program, self._accepted = held.main, handoff.working
 
     def _leave(self, session: Inheritance | None) -> None:
         self._session = session
@@ -308,15 +313,15 @@ class Agent:
 
     def _bequeath(self) -> None:
         """Leaves with the guardian what another agent needs to go on from here."""
-        memo, bequest = self._supervisor.memo(), None
-        if self._session is not None and memo is not None:
-            session, program = self._session.told(), memo.told()
+        handoff, bequest = self._supervisor.handoff(), None
+        if self._session is not None and handoff is not None:
+            session, program = self._session.told(), handoff.told()
             bequest = {"agent": os.getpid(), "session": session, "program": program}
             if replication := self._replication():
                 bequest["replication"] = int(replication.state)
         if bequest != self._bequest:
             self._bequest = bequest
-            self._processes.bequeath(bequest)
+            self._processes.set_handoff(bequest)
 
     # ---- what the supervisor decides ----
 
@@ -337,12 +342,12 @@ class Agent:
 
     def _carry_out(self, action: Action) -> None:
         match action:
-            case SetFuse(at_ms):
+            case SetKillDeadline(at_ms):
                 supervisor = self._supervisor
-                self._processes.set_fuse(at_ms, supervisor.margin_ms, supervisor.grace_ms)
+                self._processes.set_kill_deadline(at_ms, supervisor.margin_ms, supervisor.grace_ms)
                 self._set_will()
-            case Start(tenure):
-                self._prepare(self._station(tenure))
+            case Start(grant):
+                self._prepare(self._role_context(grant))
             case Stop(why):
                 log.info("stopping the program: %s", why)
                 self._checks.end()
@@ -350,8 +355,8 @@ class Agent:
                     self._processes.stop(self._program)
                 elif self._preparing is not None:
                     self._preparing.cancel()
-            case Tell(turn, tenure):
-                self._tell(turn, self._station(tenure, demoting=turn == Turn.DEMOTE))
+            case ChangeRole(change, grant):
+                self._tell(change, self._role_context(grant, demoting=change == RoleChange.DEMOTE))
             case Interrupt():
                 assert self._telling is not None
                 self._telling.cancel()
@@ -362,7 +367,7 @@ class Agent:
             case Report(fit, detail):
                 self._fit, self._detail = fit, detail
                 self._report()
-            case Remark(text, bad):
+            case Log(text, bad):
                 log.log(logging.ERROR if bad else logging.INFO, text)
             case _:
                 assert_never(action)
@@ -372,13 +377,15 @@ class Agent:
         working = self._supervisor.working
         if working != self._willed:
             self._willed = working
-            station = self._station(working, demoting=True)
-            self._processes.set_will(
-                self._role.will(station) if working else (), station.environment(), WILL_MS
+            context = self._role_context(working, demoting=True)
+            self._processes.set_cleanup_command(
+                self._driver.cleanup_command(context) if working else (),
+                context.environment(),
+                WILL_MS,
             )
 
-    def _prepare(self, station: Station) -> None:
-        preparing = self._preparing = asyncio.ensure_future(self._role.prepare(station))
+    def _prepare(self, context: RoleContext) -> None:
+        preparing = self._preparing = asyncio.ensure_future(self._driver.prepare(context))
 
         def prepared(done: asyncio.Future[None]) -> None:
             self._preparing = None
@@ -388,24 +395,24 @@ class Agent:
             if why or self._supervisor.phase == Phase.STOPPING:
                 self._do(self._supervisor.exited(self._now(), why, retry=retry))
             else:
-                self._launch(station)
+                self._launch(context)
 
         # Not inside the task: one that is cancelled before it began would never say so.
         preparing.add_done_callback(prepared)
 
-    def _launch(self, station: Station) -> None:
+    def _launch(self, context: RoleContext) -> None:
         settings = self._settings
         environment = {
-            **station.environment(),
+            **context.environment(),
             ENDPOINTS_VARIABLE: ",".join(settings.member.endpoints),
             WITNESS_VARIABLE: str(settings.socket),
         }
         stop = (settings.program.stop_signal, settings.program.stop_timeout_ms)
-        command = self._role.command(station)
-        log.info("starting the program as %s", station.role)
+        command = self._driver.command(context)
+        log.info("starting the program as %s", context.role)
         self._look_after(self._processes.run(command, environment, main=True, stop=stop))
 
-    def _look_after(self, program: Running) -> None:
+    def _look_after(self, program: GuardedProcess) -> None:
         self._program = program
 
         def started(pid: asyncio.Future[int]) -> None:
@@ -413,17 +420,17 @@ class Agent:
                 self._checks.begin(pid.result())
                 self._do(self._supervisor.started(self._now()))
 
-        def ended(how: asyncio.Future[str]) -> None:
+        def ended(result: asyncio.Future[str]) -> None:
             self._program = None
             self._checks.end()
-            self._do(self._supervisor.exited(self._now(), how.result()))
+            self._do(self._supervisor.exited(self._now(), result.result()))
 
         program.pid.add_done_callback(started)
         program.ended.add_done_callback(ended)
 
-    def _tell(self, turn: Turn, station: Station) -> None:
-        log.info("%s: telling the program", turn.value)
-        telling = self._telling = asyncio.ensure_future(self._role.tell(turn, station))
+    def _tell(self, change: RoleChange, context: RoleContext) -> None:
+        log.info("%s: telling the program", change.value)
+        telling = self._telling = asyncio.ensure_future(self._driver.change_role(change, context))
 
         def told(done: asyncio.Future[None]) -> None:
             why = _failure(done)
@@ -448,13 +455,13 @@ class Agent:
         self._do(self._supervisor.restart(self._now(), why))
 
     def _replication(self) -> Replication | None:
-        if self._driver is None:
+        if self._database is None:
             return None
         ready = self._supervisor.phase == Phase.READY
-        known = (self._driver.replication() or self._inherited) if ready else None
+        known = (self._database.replication() or self._inherited) if ready else None
         return known or Replication(state=ReplicationState.STARTING, detail=self._waiting)
 
-    async def _poll_status(self, driver: Driver) -> None:
+    async def _poll_status(self, driver: DatabaseDriver) -> None:
         inherited_until_ms = self._now() + INHERITED_MS
         while True:
             await asyncio.sleep(STATUS_POLL_S)
@@ -463,7 +470,7 @@ class Agent:
                 self.resumed.set()
             self._report()
 
-    async def _poll_startup(self, driver: Driver) -> None:
+    async def _poll_startup(self, driver: DatabaseDriver) -> None:
         last: object = None
         interval_s = min(STARTUP_POLL_S, self._settings.program.start_timeout_ms / 4000)
         while True:
@@ -482,22 +489,22 @@ class Agent:
 
     # ---- small things ----
 
-    def _station(self, tenure: Tenure | None, *, demoting: bool = False) -> Station:
+    def _role_context(self, grant: Grant | None, *, demoting: bool = False) -> RoleContext:
         primary = self._member.primary()
-        return Station(
+        return RoleContext(
             group=self._member.group,
             member=self._member.member,
-            role="primary" if tenure and not demoting else "standby",
-            slot=tenure.slot if tenure else 0,
-            term=tenure.term if tenure else 0,
+            role="primary" if grant and not demoting else "standby",
+            slot=grant.slot if grant else 0,
+            term=grant.term if grant else 0,
             primary=primary.member if primary else "",
             primary_address=primary.address if primary else "",
         )
 
     def _report(self) -> None:
-        fit = self._fit and not self._role.trouble
+        fit = self._fit and not self._driver.trouble
         # Both: the role's has the advice for the operator.
-        advice = "" if self._role.trouble in self._detail else self._role.trouble
+        advice = "" if self._driver.trouble in self._detail else self._driver.trouble
         detail = "; ".join(filter(None, (self._detail, advice)))
         self._member.report(
             "healthy" if fit else "failed",
@@ -507,7 +514,7 @@ class Agent:
         )
 
     async def _ask_progress(self) -> None:
-        self._progress = await self._role.progress()
+        self._progress = await self._driver.progress()
         self._report()
 
     def _run_aside(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -536,3 +543,66 @@ def _failure(done: asyncio.Future[None]) -> str:
     if not isinstance(error, CoordError):
         log.error("a defect of the role", exc_info=error)
     return str(error) or type(error).__name__
+
+
+def rules_of(settings: MemberConfig, role: Driver) -> Rules:
+    program = settings.program
+    return Rules(
+        always=program.run == Run.ALWAYS,
+        role_changes=role.role_changes,
+        role_specific_start=role.role_specific_start,
+        checks={
+            check.name: CheckRule(rise=check.rise, fall=check.fall, host=check.about == About.HOST)
+            for check in settings.checks
+        },
+        stop_timeout_ms=program.stop_timeout_ms,
+        start_timeout_ms=program.start_timeout_ms,
+        restarts=program.restarts,
+        within_ms=program.within_ms,
+    )
+
+
+def strike(
+    settings: MemberConfig,
+    processes: GuardianClient,
+    member: aio.Member,
+    kind: str,
+    duration_ms: int,
+    drill_id: str,
+) -> None:
+    """Does what a drill asks for, to this member only: others of the agent go on."""
+    if kind == "crash":
+        (settings.state / SESSION).unlink(missing_ok=True)
+    elif kind == "freeze" and settings.shared:
+        log.warning("drill %s: %s is cut off for %d ms", drill_id, settings.name, duration_ms)
+        member.cut_off(duration_ms)
+        return
+    processes.set_handoff(None)  # It shall be what it is called: nobody goes on from here.
+    drill.perform(kind, duration_ms, drill_id)
+
+
+def member_of(
+    settings: MemberConfig,
+    company: Company,
+    keeper: LeaseKeeper,
+    on_promote: Callback,
+    on_demote: Callback,
+) -> aio.Member:
+    identity = settings.member
+    return company.member(
+        identity.group,
+        identity.id,
+        address=identity.address,
+        zone=identity.zone,
+        region=identity.region,
+        priority=identity.priority,
+        nofailover=identity.nofailover,
+        drillable=identity.drillable,
+        capacity=1,  # One program serves one slot; more slots are for more members.
+        on_promote=on_promote,
+        on_demote=on_demote,
+        witness=str(settings.socket),
+        state_file=settings.state / SESSION,
+        open_timeout_ms=JOIN_MS,
+        keeper=keeper,
+    )

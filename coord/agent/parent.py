@@ -70,7 +70,7 @@ LAST_WORDS_MS = 5_000
 
 
 @dataclass(slots=True)
-class Agent:
+class AgentProcess:
     pid: int
     socket: socket.socket
     born_ns: int
@@ -79,7 +79,7 @@ class Agent:
 
 
 @dataclass(slots=True)
-class Guard:
+class GuardianProcess:
     """A guardian, and until when all under it must have ended."""
 
     pid: int
@@ -93,14 +93,14 @@ class Parent:
     def __init__(self, command: list[str]) -> None:
         self._command = command
         self._poll = select.poll()
-        self._agent: Agent | None = None
-        self._next: Agent | None = None
-        self._spare: Agent | None = None
+        self._agent: AgentProcess | None = None
+        self._next: AgentProcess | None = None
+        self._spare: AgentProcess | None = None
         """A copy of the agent that waits to go on for it."""
         self._crashes = 0
         self._start_ns: int | None = None
         """When the next agent is due."""
-        self._guards: dict[str, Guard] = {}
+        self._guards: dict[str, GuardianProcess] = {}
         self._asked: dict[str, dict[str, Any]] = {}
         """Guardians that the agent waits for."""
         self._epitaphs: list[dict[str, Any]] = []
@@ -159,7 +159,7 @@ class Parent:
             return
         if pid:
             far.close()
-            self._next = Agent(pid, near, steady_ns()[0])
+            self._next = AgentProcess(pid, near, steady_ns()[0])
             return
         try:
             end_with(parent)
@@ -195,7 +195,7 @@ class Parent:
         if self._next is None and self._code is None:
             self._start()
 
-    def _ended(self, agent: Agent, how: int) -> None:
+    def _ended(self, agent: AgentProcess, how: int) -> None:
         """An agent is gone; `how`: its exit code, or minus the signal."""
         while self._hear(agent.socket.fileno()):
             pass
@@ -260,7 +260,7 @@ class Parent:
                 return False
         return False
 
-    def _heed(self, agent: Agent, told: dict[str, Any], files: list[int]) -> None:
+    def _heed(self, agent: AgentProcess, told: dict[str, Any], files: list[int]) -> None:
         match told:
             case {"ready": _}:
                 agent.ready = True
@@ -304,7 +304,7 @@ class Parent:
             self._agent, self._next = self._next, None
             self._dismiss_spare()
             near, far = self._channel()
-            self._spare = Agent(0, near, steady_ns()[0])
+            self._spare = AgentProcess(0, near, steady_ns()[0])
             with far:
                 files = [far.fileno(), *([] if self._lock is None else [self._lock])]
                 _send(self._agent.socket, {"go": True}, files)
@@ -323,17 +323,17 @@ class Parent:
         fuse, margin_ms = min(armed, key=lambda one: one[0][0] + one[1] * 10**6, default=(None, 0))
         self._watchdog.look_after(fuse, margin_ms, armed=fuse is not None)
 
-    def _speak(self, epitaph: dict[str, Any]) -> None:
+    def _speak(self, exit_report: dict[str, Any]) -> None:
         """The agent is quick; without one, a process of its own does it."""
         if self._agent is not None:
-            _send(self._agent.socket, {"ended": epitaph["ward"]}, [])
+            _send(self._agent.socket, {"ended": exit_report["ward"]}, [])
         elif pid := fork():
             self._speaking.add(pid)
         else:
             try:
                 forget_signals()
                 command = [self._command[0], "-m", "coord.agent.last_word"]
-                environment = os.environ | {guardian.EPITAPH: json.dumps(epitaph)}
+                environment = os.environ | {guardian.EXIT_REPORT_VARIABLE: json.dumps(exit_report)}
                 os.execve(command[0], command, environment)
             finally:
                 os._exit(guardian.NOT_RUN)
@@ -364,11 +364,11 @@ class Parent:
             _send(self._guards[name].socket, {}, [far.fileno()])
             _send(self._agent.socket, {"guard": name}, [near.fileno()])
 
-    def _start_guardian(self, asked: dict[str, Any]) -> Guard:
+    def _start_guardian(self, asked: dict[str, Any]) -> GuardianProcess:
         pid, near, far = self._fork()
         if pid:
             far.close()
-            return Guard(pid, near)
+            return GuardianProcess(pid, near)
         try:
             os.setsid()
             kept = {0, 1, 2, far.fileno(), self._lock}

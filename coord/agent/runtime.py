@@ -11,21 +11,19 @@ import sys
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
-from coord.agent.config.load import Plan, WatchdogMode
-from coord.agent.config.member import Settings
-from coord.agent.control_socket import Desk
-from coord.agent.drivers.base import HookRole, Role
-from coord.agent.drivers.mysql.mariadb_settings import Mariadb
-from coord.agent.drivers.mysql.mysql_settings import Mysql
-from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.last_word import epitaph_of
-from coord.agent.member import Agent
+from coord.agent.config.load import AgentConfig, WatchdogMode
+from coord.agent.config.member import MemberConfig
+from coord.agent.control_socket import ControlSocket
+from coord.agent.drivers.registry import create_driver, driver_class
+from coord.agent.member import ManagedMember
 from coord.agent.process.cgroup import left_empty, name_for
-from coord.agent.process.guardian_client import Processes, take
-from coord.agent.process.parent_client import ParentLink
+from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.parent_client import ParentClient
+from coord.agent.process.state_lock import lock_state_directory
 from coord.agent.witness import registry as wards
+from coord.agent.witness.exit_report import build_exit_report
 from coord.agent.witness.monitor import Witness
-from coord.agent.witness.registry import Ward
+from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import Company
 from coord.errors import ConfigError, CoordError
@@ -33,7 +31,7 @@ from coord.logqueue import stderr
 from coord.system import SystemClock, SystemRandomSource, process_start_time
 
 if TYPE_CHECKING:
-    from coord.agent.http_server import HttpServer
+    from coord.agent.health.http_server import HttpServer
 
 log = logging.getLogger("coord.agent")
 
@@ -42,43 +40,23 @@ LEFTOVER_MS = 15_000
 """More than a program's stop timeout: the last guardian may still take authority away."""
 
 
-def load_roles(plan: Plan) -> None:
-    """Loads what `role_of` needs. To be called before a copy of this process is left for later: by
-    then, what is on the disk may be another version."""
-    for one in plan.members:
-        if one.http:
-            import coord.agent.http_server
-        match one.database:
-            case Postgres():
-                import coord.agent.drivers.postgres.driver
-            case Mariadb():
-                import coord.agent.drivers.mysql.mariadb
-            case Mysql():
-                import coord.agent.drivers.mysql.mysql  # noqa: F401
+def load_modules(plan: AgentConfig) -> None:
+    """Imports the optional modules that this configuration needs.
+
+    Call it before the spare agent is forked. The spare may take over after an upgrade, when the
+    files on disk belong to another version.
+    """
+    for member in plan.members:
+        if member.http:
+            import coord.agent.health.http_server  # noqa: F401
+        if member.database is not None:
+            driver_class(member.database)
 
 
-def role_of(settings: Settings, processes: Processes) -> Role:
-    hooks = HookRole(settings.program, settings.hooks, processes)
-    match settings.database:
-        case Postgres() as postgres:
-            from coord.agent.drivers.postgres.driver import PostgresRole
-
-            return PostgresRole(settings.member, postgres, hooks, processes, SystemClock())
-        case Mariadb() as mariadb:
-            from coord.agent.drivers.mysql.mariadb import MariadbRole
-
-            return MariadbRole(settings.member, mariadb, hooks, processes, SystemClock())
-        case Mysql() as mysql:
-            from coord.agent.drivers.mysql.mysql import MysqlRole
-
-            return MysqlRole(settings.member, mysql, hooks, processes, SystemClock())
-    return hooks
-
-
-class Keeper:
+class AgentRuntime:
     """An agent's members, from `run` until it returns."""
 
-    def __init__(self, plan: Plan, parent: ParentLink, witness: Witness) -> None:
+    def __init__(self, plan: AgentConfig, parent: ParentClient, witness: Witness) -> None:
         self._plan = plan
         self._parent = parent
         self._witness = witness
@@ -86,7 +64,7 @@ class Keeper:
         self._company = Company(
             endpoints=plan.endpoints, tls=plan.tls, token=plan.token or None, clock=self._clock
         )
-        self._agents: dict[str, Agent] = {}
+        self._agents: dict[str, ManagedMember] = {}
         self._http: dict[str, HttpServer] = {}
         self._troubles: dict[str, str] = {}
 
@@ -120,7 +98,7 @@ class Keeper:
         }
         return {"role": "none", **top, **facts}
 
-    async def _keep(self, settings: Settings, stop: asyncio.Event) -> None:
+    async def _keep(self, settings: MemberConfig, stop: asyncio.Event) -> None:
         """One member. Whatever becomes of it, the others go on."""
         try:
             await self._serve(settings, stop)
@@ -132,12 +110,12 @@ class Keeper:
                 log.exception("a defect: %s is not kept any more", settings.name)
             raise
 
-    async def _serve(self, settings: Settings, stop: asyncio.Event) -> None:
+    async def _serve(self, settings: MemberConfig, stop: asyncio.Event) -> None:
         identity, clock = settings.member, self._clock
         settings.state.mkdir(mode=0o700, parents=True, exist_ok=True)
         cgroup = name_for(settings.state)
 
-        processes = Processes(
+        processes = GuardianClient(
             clock,
             lambda: self._parent.guardian(
                 settings.name, cgroup=cgroup, state=settings.state, last_word=LAST_WORD
@@ -151,35 +129,37 @@ class Keeper:
             holders = {
                 pid: process_start_time(pid) or 0 for pid in (os.getpid(), processes.guardian)
             }
-            secret = str(held.epitaph["ward"]["secret"]) if held else ""
+            secret = str(held.exit_report["ward"]["secret"]) if held else ""
             own = self._witness.guard(identity.group, identity.id, holders, secret)
-            processes.set_epitaph(epitaph_of(own, self._plan))
-            role = role_of(settings, processes)
-            agent = self._agents[settings.name] = Agent(
+            processes.set_exit_report(build_exit_report(own, self._plan))
+            role = create_driver(settings, processes)
+            agent = self._agents[settings.name] = ManagedMember(
                 settings, role, processes, held, company=self._company, clock=clock
             )
             if settings.http:
-                from coord.agent.http_server import HttpServer
+                from coord.agent.health.http_server import HttpServer
 
                 http = self._http[settings.name] = HttpServer(settings.http, agent)
                 serving = asyncio.create_task(http.run())
             await agent.run(stop)
             self._witness.forget(own)
-            processes.set_epitaph(None)
+            processes.set_exit_report(None)
         finally:
             if serving is not None:
                 serving.cancel()
-            processes.bequeath(None)
+            processes.set_handoff(None)
             processes.close()
 
 
-async def keep(plan: Plan, stop: asyncio.Event, parent: ParentLink, lock: int | None) -> None:
+async def keep(
+    plan: AgentConfig, stop: asyncio.Event, parent: ParentClient, lock: int | None
+) -> None:
     """Runs an agent until `stop` is set. `lock`: of its folder, from the last agent. Raises
     CoordError."""
     ended: set[str] = set()
     if lock is None:
         timeout_ms = max((one.program.stop_timeout_ms for one in plan.members), default=0)
-        lock = await take(plan.state, timeout_ms + LEFTOVER_MS, os.getppid())
+        lock = await lock_state_directory(plan.state, timeout_ms + LEFTOVER_MS, os.getppid())
         parent.keep(lock)
         local = {f"{ward.group}/{ward.member}" for ward in wards.read(plan.state)}
         for one in plan.members:
@@ -192,11 +172,11 @@ async def keep(plan: Plan, stop: asyncio.Event, parent: ParentLink, lock: int | 
         reporter.warm_up()
         telling = asyncio.create_task(_tell_of_others(parent, reporter))
         ending.callback(telling.cancel)
-        witness = Witness(plan.state, SystemRandomSource(), reporter.tell)
+        witness = Witness(plan.state, SystemRandomSource(), reporter.report)
         ending.callback(witness.close)
         witness.resume(ended)
-        keeper = Keeper(plan, parent, witness)
-        desk = Desk(plan.socket, witness, keeper.status, parent.reload)
+        keeper = AgentRuntime(plan, parent, witness)
+        desk = ControlSocket(plan.socket, witness, keeper.status, parent.reload)
         ending.push_async_callback(desk.close)
         await desk.open()
         if not plan.members:
@@ -206,13 +186,13 @@ async def keep(plan: Plan, stop: asyncio.Event, parent: ParentLink, lock: int | 
         await keeper.run(stop)
 
 
-async def _tell_of_others(parent: ParentLink, reporter: Reporter) -> None:
+async def _tell_of_others(parent: ParentClient, reporter: Reporter) -> None:
     """Of the last agent's programs, which could not be gone on with."""
     while True:
-        reporter.tell(Ward(**await parent.ended.get()))
+        reporter.report(MonitoredMember(**await parent.ended.get()))
 
 
-def watchdog_of(plan: Plan) -> str:
+def watchdog_of(plan: AgentConfig) -> str:
     """The device to use, or nothing."""
     if plan.watchdog == WatchdogMode.OFF:
         return ""

@@ -22,23 +22,25 @@ Each step compares what should be with what is, and does the one thing that come
 paths to follow, so none can be lost.
 """
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from enum import Enum
+from typing import Any, Self
 
 from coord.agent.actions import (
     Action,
+    ChangeRole,
+    Grant,
     Interrupt,
-    Remark,
+    Log,
     Report,
-    SetFuse,
+    RoleChange,
+    SetKillDeadline,
     Start,
     StepDown,
     Stop,
     Stopped,
-    Tell,
-    Tenure,
-    Turn,
 )
-from coord.agent.rules import Memo, Phase, Rules
 
 MARGIN_PART = 10
 """The fuse burns down a tenth of the lease before its end (at least MARGIN_MS): killing takes
@@ -46,11 +48,69 @@ milliseconds, but a large program's memory, or a busy machine, may take longer."
 MARGIN_MS = 50
 FIRST_DELAY_MS = 100
 """Before the second restart in a row; doubles with each further one."""
-LONGEST_DELAY_MS = 30_000
+RESTART_DELAY_MAX_MS = 30_000
 RETRY_MS = 500
 """Before a step is repeated whose failure was not the program's fault."""
 UNFIT_MS = 1000
 """A member that gave its role away is not fit before this time, doubled like the delay."""
+
+
+class Phase(Enum):
+    DOWN = "down"
+    STARTING = "starting"
+    READY = "ready"
+    STOPPING = "stopping"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckRule:
+    rise: int = 1
+    fall: int = 3
+    host: bool = False
+    """It is about the machine, not the program: it counts whether the program runs or not, and
+    gives the role away when it fails, for a new process would mend nothing."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rules:
+    """How a program is kept. Times in ms."""
+
+    always: bool = True
+    """It runs on standbys, too."""
+    role_changes: frozenset[RoleChange] = frozenset()
+    """What the role wants to be told."""
+    role_specific_start: bool = False
+    """What is done before a start differs between primary and standby, and may take long: a change
+    of the role calls it off, and a program that was primary is started anew as a standby."""
+    checks: Mapping[str, CheckRule] = field(default_factory=dict)
+    stop_timeout_ms: int = 5000
+    start_timeout_ms: int = 30_000
+    restarts: int = 3
+    within_ms: int = 60_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SupervisorHandoff:
+    """Where a program was when its agent ended."""
+
+    working: Grant | None
+    began: bool
+    """Its process had been started."""
+    ready: bool
+    serving: bool
+    undemoted: bool
+    followed: str | None
+    failures: int
+
+    def told(self) -> dict[str, Any]:
+        """For JSON."""
+        return asdict(self)
+
+    @classmethod
+    def of(cls, told: dict[str, Any]) -> Self:
+        """From what `told` gave."""
+        working = told["working"]
+        return cls(**(told | {"working": Grant(*working) if working else None}))
 
 
 @dataclass(slots=True)
@@ -70,13 +130,13 @@ class Supervisor:
     def __init__(self, rules: Rules) -> None:
         self.rules = rules
         self.phase = Phase.DOWN
-        self.working: Tenure | None = None
+        self.working: Grant | None = None
         """What anything may be working under: set before it begins, cleared after it has ended."""
-        self.turn: Turn | None = None
+        self.change: RoleChange | None = None
         """What the role is being told."""
         self.trouble = ""
         """Why the member is not fit."""
-        self._given: Tenure | None = None
+        self._given: Grant | None = None
         self._until_ms = 0
         self._lease_ms = 0
         self._primary = ""
@@ -86,7 +146,7 @@ class Supervisor:
         self._winding_up = False
         """The end of `working` has begun. It is completed even if the lease is renewed."""
         self._leaving = False
-        self._returning: Tenure | None = None
+        self._returning: Grant | None = None
         """The coordinator waits for the end of the work."""
         self._serving = False
         """The role has been told that it is primary, as far as it wants to know."""
@@ -95,7 +155,7 @@ class Supervisor:
         self._undemoted = False
         """on_demote is due before the tenure ends."""
         self._there = False
-        self._prepared: Tenure | None = None
+        self._prepared: Grant | None = None
         """What the program was, or is being, started under."""
         self._begun_ms = 0
         self._progressed_ms = 0
@@ -120,39 +180,44 @@ class Supervisor:
 
     def wake_at(self, now: int) -> int | None:
         """When to call `tick` if nothing happens before."""
-        times = [self._fence_ms(), self._resume_ms, self._retry_ms, self._start_deadline_ms()]
+        times = [
+            self._stop_deadline_ms(),
+            self._resume_ms,
+            self._retry_ms,
+            self._start_deadline_ms(),
+        ]
         if self.trouble:
             times.append(self._begun_ms + UNFIT_MS)
         return min((at_ms for at_ms in times if at_ms > now), default=None)
 
     # From one agent to the next.
 
-    def memo(self) -> Memo | None:
+    def handoff(self) -> SupervisorHandoff | None:
         """None while something is being ended, or wrong: then nobody should go on from here."""
         ending = self.phase == Phase.STOPPING or self._winding_up or self._leaving
         # One that has just resumed does not know yet what the member owns; the next may find out.
         changing = self._joined and self.working != self._given
         if ending or changing or self.trouble or self._returning:
             return None
-        return Memo(
+        return SupervisorHandoff(
             working=self.working,
             began=self._there and self.phase != Phase.DOWN,
             ready=self.phase == Phase.READY,
             serving=self._serving,
             undemoted=self._undemoted,
-            followed=None if self.turn == Turn.STANDBY else self._followed,
+            followed=None if self.change == RoleChange.STANDBY else self._followed,
             failures=self._failures,
         )
 
-    def resume(self, now: int, memo: Memo, *, left_ms: int, lease_ms: int) -> None:
+    def resume(self, now: int, handoff: SupervisorHandoff, *, left_ms: int, lease_ms: int) -> None:
         """Begins where another agent's supervisor was. What follows from it waits until it is known
         what the member still owns: `promoted`, then `joined`."""
         self._until_ms, self._lease_ms = now + left_ms, lease_ms
-        self.working = self._prepared = memo.working
-        self._undemoted, self._failures = memo.undemoted, memo.failures
-        if memo.began:
-            self.phase = Phase.READY if memo.ready else Phase.STARTING
-            self._serving, self._followed = memo.serving, memo.followed
+        self.working = self._prepared = handoff.working
+        self._undemoted, self._failures = handoff.undemoted, handoff.failures
+        if handoff.began:
+            self.phase = Phase.READY if handoff.ready else Phase.STARTING
+            self._serving, self._followed = handoff.serving, handoff.followed
             self._there, self._begun_ms = True, now
 
     # What happened.
@@ -172,22 +237,22 @@ class Supervisor:
         actions = self._stop("the member may not join its group") if refused else []
         return actions + self._settle(now)
 
-    def promoted(self, now: int, tenure: Tenure) -> list[Action]:
-        self._given = tenure
+    def promoted(self, now: int, grant: Grant) -> list[Action]:
+        self._given = grant
         self._retry_ms = 0
         return self._settle(now)
 
-    def demoted(self, now: int, tenure: Tenure) -> list[Action]:
+    def demoted(self, now: int, grant: Grant) -> list[Action]:
         """The coordinator wants the slot back, or has taken it. `Stopped` is the answer."""
-        if self._given == tenure:
+        if self._given == grant:
             self._given = None
-        self._returning = tenure
+        self._returning = grant
         return self._settle(now)
 
     def renewed(self, now: int, *, left_ms: int, lease_ms: int) -> list[Action]:
         """How long the lease still runs."""
         self._until_ms, self._lease_ms = now + left_ms, lease_ms
-        fuse: list[Action] = [SetFuse(self._fuse_ms())] if self.working else []
+        fuse: list[Action] = [SetKillDeadline(self._kill_deadline_ms())] if self.working else []
         return fuse + self._settle(now)
 
     def follow(self, now: int, primary: str) -> list[Action]:
@@ -215,7 +280,7 @@ class Supervisor:
             self._retry_ms = self._begun_ms + RETRY_MS if self._there else now + RETRY_MS
         return actions + self._settle(now)
 
-    def exited(self, now: int, how: str, *, retry: bool = False) -> list[Action]:
+    def exited(self, now: int, result: str, *, retry: bool = False) -> list[Action]:
         """The program and all its processes are gone. `retry`: it could not be started, through no
         fault of its own."""
         asked = self.phase == Phase.STOPPING or self._wanted(now) != self.working
@@ -223,7 +288,7 @@ class Supervisor:
         if retry and not asked:
             self._retry_ms = now + RETRY_MS
         self.phase, self._serving, self._followed = Phase.DOWN, False, None
-        actions = [] if asked or retry else self._failed(now, f"the program ended: {how}")
+        actions = [] if asked or retry else self._failed(now, f"the program ended: {result}")
         return actions + self._settle(now)
 
     def checked(self, now: int, name: str, good: bool, detail: str = "") -> list[Action]:
@@ -249,26 +314,26 @@ class Supervisor:
 
     def told(self, now: int, good: bool, detail: str = "", *, retry: bool = False) -> list[Action]:
         """The role was told its turn, or that failed. `retry`: through no fault of the program."""
-        turn, self.turn = self.turn, None
+        change, self.change = self.change, None
         interrupted, self._interrupted = self._interrupted, False
-        if turn is None or interrupted:
+        if change is None or interrupted:
             return self._settle(now)
         actions: list[Action] = []
-        match turn:
-            case Turn.PROMOTE | Turn.STANDBY if retry:
+        match change:
+            case RoleChange.PROMOTE | RoleChange.STANDBY if retry:
                 self._retry_ms = now + RETRY_MS
                 self._followed = None
-            case Turn.PROMOTE if good:
+            case RoleChange.PROMOTE if good:
                 self._serving = True
-            case Turn.PROMOTE if self.phase == Phase.READY:
+            case RoleChange.PROMOTE if self.phase == Phase.READY:
                 delay_ms = UNFIT_MS << min(self._count(now) - 1, 16)
-                self._resume_ms = now + min(delay_ms, LONGEST_DELAY_MS)
+                self._resume_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
                 actions = self._give_away(f"on_promote failed: {detail}")
-            case Turn.DEMOTE if not good:
-                actions = [Remark(f"on_demote failed, the program is ended: {detail}", bad=True)]
+            case RoleChange.DEMOTE if not good:
+                actions = [Log(f"on_demote failed, the program is ended: {detail}", bad=True)]
                 actions += self._stop("on_demote failed")
-            case Turn.STANDBY if not good:
-                actions = [Remark(f"on_standby failed: {detail}", bad=True)]
+            case RoleChange.STANDBY if not good:
+                actions = [Log(f"on_standby failed: {detail}", bad=True)]
         return actions + self._settle(now)
 
     def leave(self, now: int) -> list[Action]:
@@ -286,9 +351,9 @@ class Supervisor:
     def _start_deadline_ms(self) -> int:
         return max(self._begun_ms, self._progressed_ms) + self.rules.start_timeout_ms
 
-    def _wanted(self, now: int) -> Tenure | None:
+    def _wanted(self, now: int) -> Grant | None:
         """The tenure to work under at this instant."""
-        safe = not self._leaving and now < self._fence_ms()
+        safe = not self._leaving and now < self._stop_deadline_ms()
         return self._given if safe else None
 
     @property
@@ -302,13 +367,13 @@ class Supervisor:
         most_ms = self._lease_ms // 4 - self.margin_ms
         return max(0, min(self.rules.stop_timeout_ms, most_ms))
 
-    def _fuse_ms(self) -> int:
+    def _kill_deadline_ms(self) -> int:
         """Rule 1."""
         return self._until_ms - self.margin_ms
 
-    def _fence_ms(self) -> int:
+    def _stop_deadline_ms(self) -> int:
         """Rule 2."""
-        return self._fuse_ms() - self.grace_ms
+        return self._kill_deadline_ms() - self.grace_ms
 
     def _settle(self, now: int) -> list[Action]:
         actions: list[Action] = []
@@ -329,11 +394,11 @@ class Supervisor:
     def _next(self, now: int) -> list[Action]:
         """The one thing that comes next; nothing: all is as it should be, or under way."""
         wanted = self._wanted(now)
-        if self.turn is not None:
-            outdated = self.turn == Turn.PROMOTE and (
+        if self.change is not None:
+            outdated = self.change == RoleChange.PROMOTE and (
                 wanted != self.working or self.phase != Phase.READY
             )
-            outdated |= self.turn == Turn.STANDBY and (
+            outdated |= self.change == RoleChange.STANDBY and (
                 self._leaving or wanted is not None or self.phase != Phase.READY
             )
             if outdated and not self._interrupted:
@@ -350,8 +415,8 @@ class Supervisor:
         if wanted is not None and self.working is None:
             self.working = wanted
             self._serving = False
-            self._undemoted = Turn.DEMOTE in self.rules.turns
-            return [SetFuse(self._fuse_ms())]
+            self._undemoted = RoleChange.DEMOTE in self.rules.role_changes
+            return [SetKillDeadline(self._kill_deadline_ms())]
         if self._leaving and self.phase != Phase.DOWN:
             return self._stop("the agent is stopping")
         return self._bring_up(now)
@@ -361,22 +426,22 @@ class Supervisor:
         self._winding_up = True
         if self._undemoted:
             self._undemoted = False
-            self.turn = Turn.DEMOTE
-            return [Tell(Turn.DEMOTE, self.working)]
-        heard = Turn.DEMOTE in self.rules.turns and self.phase == Phase.READY
-        heard = heard and not self.rules.prepared_by_role
+            self.change = RoleChange.DEMOTE
+            return [ChangeRole(RoleChange.DEMOTE, self.working)]
+        heard = RoleChange.DEMOTE in self.rules.role_changes and self.phase == Phase.READY
+        heard = heard and not self.rules.role_specific_start
         if self.phase != Phase.DOWN and not (self.rules.always and heard):
             return self._stop("it is no longer primary")
         self.working = None
         self._winding_up = False
         self._serving = False
         self._followed = None
-        return [SetFuse(None)]
+        return [SetKillDeadline(None)]
 
     def _bring_up(self, now: int) -> list[Action]:
         """Starts the program, and tells it its role."""
         outdated = self.phase == Phase.STARTING and self._prepared != self.working
-        if outdated and not self._there and self.rules.prepared_by_role:
+        if outdated and not self._there and self.rules.role_specific_start:
             return self._stop("its role has changed")
         allowed = self._joined or (self._offline and self.working is None)
         if now < max(self._resume_ms, self._retry_ms) or self._leaving or not allowed:
@@ -395,16 +460,16 @@ class Supervisor:
         if self.phase != Phase.READY or not self._joined:
             return []
         if self.working is not None and not self._serving:
-            if Turn.PROMOTE in self.rules.turns:
-                self.turn = Turn.PROMOTE
-                return [Tell(Turn.PROMOTE, self.working)]
+            if RoleChange.PROMOTE in self.rules.role_changes:
+                self.change = RoleChange.PROMOTE
+                return [ChangeRole(RoleChange.PROMOTE, self.working)]
             self._serving = True
         news = self._followed is None or (self._primary and self._primary != self._followed)
         if self.working is None and news:
             self._followed = self._primary
-            if Turn.STANDBY in self.rules.turns:
-                self.turn = Turn.STANDBY
-                return [Tell(Turn.STANDBY, None)]
+            if RoleChange.STANDBY in self.rules.role_changes:
+                self.change = RoleChange.STANDBY
+                return [ChangeRole(RoleChange.STANDBY, None)]
         return []
 
     def _recovered(self, now: int) -> bool:
@@ -426,10 +491,10 @@ class Supervisor:
         beyond = self._count(now) - self.rules.restarts
         if beyond <= 0:
             delay_ms = 0 if self._failures == 1 else FIRST_DELAY_MS << min(self._failures - 2, 16)
-            self._resume_ms = now + min(delay_ms, LONGEST_DELAY_MS)
+            self._resume_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
             which = f"restart {self._failures} of {self.rules.restarts}"
-            return [Remark(f"{why}; {which}", bad=True)]
-        self._resume_ms = now + min(UNFIT_MS << min(beyond - 1, 16), LONGEST_DELAY_MS)
+            return [Log(f"{why}; {which}", bad=True)]
+        self._resume_ms = now + min(UNFIT_MS << min(beyond - 1, 16), RESTART_DELAY_MAX_MS)
         return self._give_away(f"{why}; {self.rules.restarts} restarts in place are used up")
 
     def _count(self, now: int) -> int:
@@ -441,7 +506,7 @@ class Supervisor:
 
     def _give_away(self, why: str) -> list[Action]:
         self.trouble = why
-        actions: list[Action] = [Remark(why, bad=True), Report(False, why)]
+        actions: list[Action] = [Log(why, bad=True), Report(False, why)]
         if self._given is not None:
             actions.append(StepDown(self._given.slot))
         return actions

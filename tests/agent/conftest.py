@@ -75,7 +75,7 @@ class Kept:
         return (self.folder / "log").read_text()
 
 
-class Stage:
+class AgentGroup:
     """Agents of one group, on a cluster that others use as well."""
 
     def __init__(self, folder: Path, endpoints: list[str], group: str) -> None:
@@ -205,8 +205,8 @@ def stage(cluster: SharedCluster, tmp_path: Path) -> Any:
     """A context for agents; whatever happens in it, all of them are ended."""
 
     @asynccontextmanager
-    async def open_stage(lease: str = LONG) -> AsyncIterator[Stage]:
-        stage = Stage(tmp_path, cluster.endpoints, cluster.group(lease))
+    async def open_stage(lease: str = LONG) -> AsyncIterator[AgentGroup]:
+        stage = AgentGroup(tmp_path, cluster.endpoints, cluster.group(lease))
         try:
             yield stage
         finally:

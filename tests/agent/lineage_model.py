@@ -9,9 +9,9 @@ from itertools import count
 from typing import NamedTuple
 
 from coord.agent.drivers import lineage
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action, Candidate, Record
+from coord.agent.drivers.settings import SynchronousMode
 
 
 class Transaction(NamedTuple):
@@ -149,7 +149,7 @@ class Model:
             group="g",
             member=host.name,
             history=self.history(host.log),
-            copies=Copies.STRICT,
+            synchronous_mode=SynchronousMode.STRICT,
             acks=self.acks,
             verified=host.verified,
         )

@@ -89,7 +89,7 @@ async def test_hooks_hear_of_each_role_and_one_that_hangs_costs_the_role(
     note = tmp_path / "notes"
     write = f"sh -c 'echo $COORD_MEMBER $COORD_ROLE $COORD_TERM $COORD_PRIMARY >> {note}'"
     hooks = "[hooks]\n" + "".join(
-        f'on_{turn} = "{write}"\n' for turn in ("promote", "demote", "standby")
+        f'on_{change} = "{write}"\n' for change in ("promote", "demote", "standby")
     )
     hanging = '[hooks]\non_promote = "sleep 1000"\ntimeout = "200ms"\n'
     async with stage() as world:

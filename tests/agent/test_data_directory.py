@@ -9,8 +9,14 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from coord.agent.drivers.data_directory import MYSQL, POSTGRES, DataDirectory
-from coord.agent.drivers.database import ROOM, Copies, Database, Sole
+from coord.agent.drivers.data_directory import (
+    MYSQL,
+    POSTGRES,
+    ROOM,
+    DataDirectory,
+    DataDirectoryLock,
+)
+from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.drivers.storage import files
 from coord.errors import StorageError
 
@@ -60,7 +66,9 @@ def read(root, names=DATABASE):
 
 def directory_at(data, layout=POSTGRES):
     unused = dict.fromkeys(("account", "role", "password", "host", "listen"), "")
-    settings = Database(data=data, programs=data, port=0, copies=Copies.ON, **unused)
+    settings = Database(
+        data=data, programs=data, port=0, synchronous_mode=SynchronousMode.ON, **unused
+    )
     return DataDirectory(settings, layout)
 
 
@@ -318,6 +326,6 @@ async def test_recover_waits_for_the_work_of_a_cancelled_call(member, monkeypatc
 
 
 def test_one_agent_per_directory(member, work_directory):
-    Sole(member.data, "pid").begin()
+    DataDirectoryLock(member.data, "pid").begin()
     with pytest.raises(StorageError, match="another agent"):
-        Sole(member.root / "disk", "pid").begin()
+        DataDirectoryLock(member.root / "disk", "pid").begin()

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from coord.agent.drivers.database import Sole
+from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.errors import StorageError
 from maria import NO_MYSQL, mysql_programs
 from payer import Payer, overlaps
@@ -78,30 +78,31 @@ def test_a_data_folder_has_one_agent_and_no_server_of_others(tmp_path: Path) -> 
     try:
         pid_file.write_text(f"{other.pid}\n{data}\n")
         with pytest.raises(StorageError, match=f"process {other.pid}"):
-            Sole(data, pid_file.name).begin()
+            DataDirectoryLock(data, pid_file.name).begin()
     finally:
         other.kill()
         other.wait()
     # A pid that is somebody else's by now.
     pid_file.write_text(f"{os.getpid()}\n{data}\n")
-    first = Sole(data, pid_file.name)
+    first = DataDirectoryLock(data, pid_file.name)
     first.begin()
     first.begin()
     with pytest.raises(StorageError, match="another agent keeps"):
-        Sole(data, pid_file.name).begin()
+        DataDirectoryLock(data, pid_file.name).begin()
 
 
 ROLES = """
 import asyncio, sys
-from coord.agent.runtime import load_roles, role_of
+from coord.agent.drivers.registry import create_driver
+from coord.agent.runtime import load_modules
 from coord.agent.config.load import load
 
 plan = load(sys.argv[1])
-load_roles(plan)
+load_modules(plan)
 loaded = set(sys.modules)
 
 async def play():
-    role_of(plan.members[0], None)
+    create_driver(plan.members[0], None)
 
 asyncio.run(play())
 print(*(name for name in sys.modules if name.startswith("coord") and name not in loaded))

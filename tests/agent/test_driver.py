@@ -5,20 +5,21 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from coord.agent.config.member import Check, CheckKind, Hooks, Identity, Program, Settings
-from coord.agent.drivers.base import Driver, HookRole, RetryLater
-from coord.agent.member import Agent
-from coord.agent.process.guardian_client import Processes
+from coord.agent.config.member import Check, CheckKind, Hooks, Identity, MemberConfig, Program
+from coord.agent.drivers.base import DatabaseDriver, RetryLater
+from coord.agent.drivers.hooks import HookDriver
+from coord.agent.member import ManagedMember
+from coord.agent.process.guardian_client import GuardianClient
 from coord.client.shared_connection import Company
 from coord.system import SystemClock
 
 
-class FakeDriver(HookRole, Driver):
+class FakeDriver(HookDriver, DatabaseDriver):
     def __init__(self, *, outages=0, recovery_steps=0):
         super().__init__(Program(), Hooks(), None)
         self.outages, self.recovery_steps = outages, recovery_steps
 
-    async def prepare(self, station):
+    async def prepare(self, role_context):
         if self.outages:
             self.outages -= 1
             raise RetryLater("no node answers")
@@ -49,7 +50,7 @@ def start_process(*_, **__):
 
 @asynccontextmanager
 async def running(cluster, folder, driver, clock):
-    settings = Settings(
+    settings = MemberConfig(
         member=Identity(group=cluster.group("60s"), id="a"),
         program=Program(restarts=0, start_timeout_ms=2000),
         checks=(Check(name="login", kind=CheckKind.COMMAND, by_driver=True),),
@@ -57,9 +58,11 @@ async def running(cluster, folder, driver, clock):
         state=folder,
         socket=folder / "agent.sock",
     )
-    processes = Mock(Processes, run=start_process, stop=lambda one: one.ended.set_result("stopped"))
+    processes = Mock(
+        GuardianClient, run=start_process, stop=lambda one: one.ended.set_result("stopped")
+    )
     company, stop = Company(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
-    agent = Agent(settings, driver, processes, None, company=company, clock=clock)
+    agent = ManagedMember(settings, driver, processes, None, company=company, clock=clock)
     task = asyncio.create_task(agent.run(stop))
     try:
         yield agent

@@ -11,10 +11,10 @@ import pytest
 
 from coord import Replication, SyncMode
 from coord import ReplicationState as State
-from coord.agent.condition import Condition
 from coord.agent.config.load import load
-from coord.agent.health_api import passes
-from coord.agent.http_server import CONNECTIONS_MAX
+from coord.agent.health.condition import Condition
+from coord.agent.health.http_routes import passes
+from coord.agent.health.http_server import CONNECTIONS_MAX
 from coord.client.witness import ask
 from coord.daemon.local import _reserve_ports, spawn
 from coord.errors import ConfigError, InvalidArgument

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from coord.agent.drivers import continuity, lineage
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action, Candidate, Record
+from coord.agent.drivers.settings import SynchronousMode
 from tests.agent.lineage_model import Model
 
 DATABASES = ("postgres", "mariadb", "mysql")
@@ -58,7 +58,7 @@ def test_the_model_fails_without_each_rule(monkeypatch, database, rule, replacem
 
 
 def candidate(own, **facts):
-    facts = {"member": "b", "copies": Copies.STRICT, "acks": Acks.ANY, **facts}
+    facts = {"member": "b", "copies": SynchronousMode.STRICT, "acks": Acks.ANY, **facts}
     return Candidate(group="g", history=gtid(own), **facts)
 
 
@@ -83,10 +83,16 @@ def candidate(own, **facts):
             candidate("0-1-12", verified=True), "0-1-13,0-3-14", Action.WAIT, id="errant peer ahead"
         ),
         pytest.param(
-            candidate("0-1-5", verified=True, copies=Copies.OFF), None, Action.PROMOTE, id="async"
+            candidate("0-1-5", verified=True, synchronous_mode=SynchronousMode.OFF),
+            None,
+            Action.PROMOTE,
+            id="async",
         ),
         pytest.param(
-            candidate("0-1-5", copies=Copies.OFF), "0-1-5", Action.WAIT, id="async snapshot"
+            candidate("0-1-5", synchronous_mode=SynchronousMode.OFF),
+            "0-1-5",
+            Action.WAIT,
+            id="async snapshot",
         ),
         pytest.param(candidate("0-1-5", forced=True), None, Action.PROMOTE, id="forced"),
         pytest.param(candidate("0-1-5", forced=True), "0-1-9", Action.FETCH, id="forced fetches"),
@@ -106,7 +112,8 @@ def test_a_copy_is_kept_if_the_primary_is_silent_or_stale(primary):
 
 
 @pytest.mark.parametrize(
-    ("facts", "expendable"), [({}, True), ({"forced": True}, False), ({"copies": Copies.ON}, False)]
+    ("facts", "expendable"),
+    [({}, True), ({"forced": True}, False), ({"copies": SynchronousMode.ON}, False)],
 )
 def test_only_a_lossless_failover_makes_the_old_primary_expendable(facts, expendable):
     record = lineage.opened(candidate("0-1-10", **facts), RECORD, 2, ("b",), "2")

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from coord.agent.config.load import load
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.mysql.configuration import Configuration
 from coord.agent.drivers.mysql.connections import Connections
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import parse
 from coord.agent.drivers.mysql.preflight import preflight
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import ConfigError, Unavailable
 
 ADMIN = shutil.which("mariadb-admin")
@@ -23,7 +23,14 @@ needs_mariadb = pytest.mark.skipif(not ADMIN, reason="MariaDB is not installed")
 
 def mysql(data, **more):
     login = {"account": "", "role": "coord", "password": "pw", "host": "127.0.0.1", "port": 1}
-    return Mysql(data=data, programs=data, listen="*", copies=Copies.STRICT, **login, **more)
+    return Mysql(
+        data=data,
+        programs=data,
+        listen="*",
+        synchronous_mode=SynchronousMode.STRICT,
+        **login,
+        **more,
+    )
 
 
 def mariadb(directory, port=1, **keys):

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres import binaries, hba
 from coord.agent.drivers.postgres.adoption import patroni_member_slots
 from coord.agent.drivers.postgres.conf_syntax import (
@@ -18,6 +17,7 @@ from coord.agent.drivers.postgres.conf_syntax import (
 )
 from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import StorageError
 
 MANAGED = {"synchronous_standby_names": "ours"}
@@ -30,7 +30,9 @@ def settings(tmp_path):
     (data / "PG_VERSION").write_text("15\n")
     (data / "postgresql.conf").touch()
     login = {"account": "", "role": "coord", "password": "x", "host": "127.0.0.1", "port": 1}
-    return Postgres(data=data, programs=tmp_path, listen="", copies=Copies.STRICT, **login)
+    return Postgres(
+        data=data, programs=tmp_path, listen="", synchronous_mode=SynchronousMode.STRICT, **login
+    )
 
 
 def values(file):

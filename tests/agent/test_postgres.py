@@ -4,7 +4,7 @@ import struct
 import time
 from pathlib import Path
 
-from coord.agent.actions import Start, Stop, Tenure
+from coord.agent.actions import Grant, Start, Stop
 from coord.agent.config.load import load
 from coord.agent.supervisor import Rules, Supervisor
 from coord.errors import ConfigError
@@ -89,12 +89,12 @@ async def _says(trio: Trio, name: str, sentence: str) -> bool:
 
 
 def test_a_standby_that_becomes_primary_while_it_is_being_cloned_is_prepared_anew() -> None:
-    supervisor = Supervisor(Rules(prepared_by_role=True))
-    tenure = Tenure(0, 1)
+    supervisor = Supervisor(Rules(role_specific_start=True))
+    grant = Grant(0, 1)
     assert Start(None) in supervisor.joined(0)
     supervisor.renewed(0, left_ms=1000, lease_ms=1000)
-    assert any(isinstance(action, Stop) for action in supervisor.promoted(0, tenure))
-    assert Start(tenure) in supervisor.exited(1, "called off")
+    assert any(isinstance(action, Stop) for action in supervisor.promoted(0, grant))
+    assert Start(grant) in supervisor.exited(1, "called off")
 
 
 def test_everything_that_is_wrong_with_the_section_is_told_at_once(tmp_path: Path) -> None:

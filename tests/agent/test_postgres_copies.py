@@ -1,6 +1,5 @@
 """Whom a PostgreSQL primary's commits wait for, and who may follow it."""
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres.sync_standbys import (
     LEFT_BEHIND_MS,
     RECONNECT_MS,
@@ -10,13 +9,14 @@ from coord.agent.drivers.postgres.sync_standbys import (
     SyncStandbys,
     WaitFor,
 )
+from coord.agent.drivers.settings import SynchronousMode
 
 
 class World:
     """A primary `a` whose every step is carried out at once."""
 
-    def __init__(self, copies: Copies = Copies.ON) -> None:
-        self.sync = SyncStandbys("a", copies)
+    def __init__(self, synchronous_mode: SynchronousMode = SynchronousMode.ON) -> None:
+        self.sync = SyncStandbys("a", synchronous_mode)
         self.now = 0
         self.steps: list[SetPromotable | WaitFor] = []
 
@@ -30,7 +30,10 @@ class World:
     def check(self) -> None:
         """Whoever may follow is waited for."""
         promotable = set(self.sync.promotable) - {"a"}
-        assert promotable <= set(self.sync.awaited) or self.sync.copies == Copies.OFF
+        assert (
+            promotable <= set(self.sync.awaited)
+            or self.sync.synchronous_mode == SynchronousMode.OFF
+        )
 
     def settled(self) -> "World":
         """With the promotable b and c."""
@@ -80,18 +83,18 @@ def test_a_standby_that_is_connected_but_stands_still_is_lost() -> None:
 
 
 def test_alone_the_primary_goes_on_unless_it_is_strict() -> None:
-    for copies, promotable, awaited in (
-        (Copies.ON, {"a"}, set()),
-        (Copies.STRICT, {"a", "b", "c"}, {"b", "c"}),
+    for synchronous_mode, promotable, awaited in (
+        (SynchronousMode.ON, {"a"}, set()),
+        (SynchronousMode.STRICT, {"a", "b", "c"}, {"b", "c"}),
     ):
-        world = World(copies).settled()
+        world = World(synchronous_mode).settled()
         world.now += RECONNECT_MS + 1
         world.look(20)
         assert (set(world.sync.promotable), set(world.sync.awaited)) == (promotable, awaited)
 
 
 def test_a_strict_primary_lets_lost_standbys_go_for_one_that_has_everything() -> None:
-    world = World(Copies.STRICT).settled()
+    world = World(SynchronousMode.STRICT).settled()
     world.now += RECONNECT_MS + 1
     world.look(20, d=20)
     assert set(world.sync.awaited) == {"b", "c", "d"}
@@ -101,18 +104,18 @@ def test_a_strict_primary_lets_lost_standbys_go_for_one_that_has_everything() ->
 
 
 def test_a_new_primary_inherits_the_heirs_without_the_last_one() -> None:
-    sync = SyncStandbys("b", Copies.ON)
+    sync = SyncStandbys("b", SynchronousMode.ON)
     assert sync.inherit(0, ("a", "b", "c")) == ("b", "c")
     assert sync.inherit(0, ("b", "c")) == ("b", "c"), "it was primary itself"
     assert sync.inherit(0, ()) == ("b",)
 
 
 def test_one_that_an_operator_chose_against_the_rule_has_no_heirs_yet() -> None:
-    assert SyncStandbys("d", Copies.ON).inherit(0, ("a", "b", "c")) == ("d",)
+    assert SyncStandbys("d", SynchronousMode.ON).inherit(0, ("a", "b", "c")) == ("d",)
 
 
 def test_where_commits_wait_for_nobody_only_who_was_left_behind_may_not_follow() -> None:
-    world = World(Copies.OFF)
+    world = World(SynchronousMode.OFF)
     world.look(10, b=10, c=5)
     assert world.sync.promotable == ("a", "b", "c")
     assert world.sync.awaited == ()
@@ -124,8 +127,12 @@ def test_where_commits_wait_for_nobody_only_who_was_left_behind_may_not_follow()
 
 
 def test_commits_wait_for_inherited_heirs_from_the_first_one_on() -> None:
-    for copies, awaited in ((Copies.OFF, ()), (Copies.ON, ("c",)), (Copies.STRICT, ("c",))):
-        sync = SyncStandbys("b", copies)
+    for synchronous_mode, awaited in (
+        (SynchronousMode.OFF, ()),
+        (SynchronousMode.ON, ("c",)),
+        (SynchronousMode.STRICT, ("c",)),
+    ):
+        sync = SyncStandbys("b", synchronous_mode)
         sync.begin(sync.inherit(0, ("a", "b", "c")))
         assert (sync.promotable, sync.awaited) == (("b", "c"), awaited)
 
@@ -145,13 +152,13 @@ def test_a_step_that_failed_may_have_been_done_and_is_done_again_before_anything
 
 
 def test_of_a_server_that_runs_already_it_is_not_known_whom_its_commits_wait_for() -> None:
-    sync = SyncStandbys("b", Copies.ON)
+    sync = SyncStandbys("b", SynchronousMode.ON)
     sync.begin(sync.inherit(0, ("b", "c")), runs=True)
     assert sync.next(0, 10, {"c": 10}) == WaitFor(("c",))
 
 
 def test_a_standby_that_the_server_did_not_wait_for_must_catch_up_again() -> None:
-    world = World(Copies.STRICT).settled()
+    world = World(SynchronousMode.STRICT).settled()
     world.sync.bypassed(["b", "c"])
     world.look(30, b=20, c=30)
     assert world.sync.promotable == ("a",)

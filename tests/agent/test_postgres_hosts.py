@@ -7,7 +7,7 @@ from pathlib import Path
 
 from campaign import REAPER
 from chaos import NOTHING_PROVED, namespaces
-from coord.agent.drivers.database import FULL, mind_the_disk
+from coord.agent.drivers.data_directory import FULL, check_disk_space
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = (".", "examples/postgres", "examples/mariadb", "scripts/chaos.d", "scripts/postgres.d")
@@ -46,8 +46,8 @@ def test_a_mariadb_server_without_room_hands_over_and_comes_back() -> None:
 
 
 def test_a_full_disk_is_a_trouble_until_there_is_room_again(tmp_path: Path) -> None:
-    assert mind_the_disk(tmp_path, f"{FULL}: less than before") == ""
-    assert mind_the_disk(tmp_path, "it has no data yet") == "it has no data yet"
+    assert check_disk_space(tmp_path, f"{FULL}: less than before") == ""
+    assert check_disk_space(tmp_path, "it has no data yet") == "it has no data yet"
     # /proc has no blocks at all.
-    assert mind_the_disk(Path("/proc"), "").startswith(FULL)
-    assert mind_the_disk(tmp_path / "missing", "") == ""
+    assert check_disk_space(Path("/proc"), "").startswith(FULL)
+    assert check_disk_space(tmp_path / "missing", "") == ""

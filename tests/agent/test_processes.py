@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from coord.agent.process.guardian_client import Processes, take
+from coord.agent.process.guardian_client import GuardianClient, take
 from coord.agent.process.linux import receive
 from coord.errors import StorageError
 from coord.system import SystemClock
@@ -74,10 +74,10 @@ class Parent:
 
 
 @asynccontextmanager
-async def guarded(folder: Path) -> AsyncIterator[tuple[Processes, Parent]]:
+async def guarded(folder: Path) -> AsyncIterator[tuple[GuardianClient, Parent]]:
     lock = await take(folder, 10_000, os.getpid())
     parent = Parent(folder, lock)
-    processes = Processes(SystemClock(), parent.connect)
+    processes = GuardianClient(SystemClock(), parent.connect)
     await processes.open()
     try:
         yield processes, parent
@@ -112,12 +112,12 @@ async def test_an_agent_that_hangs_makes_room_for_the_next_while_there_is_time(
         agents = [await asyncio.create_subprocess_exec("sleep", "1000") for _ in range(2)]
         program = processes.run(("sleep", "1000"), {}, main=True)
         # Half a minute before the fuse burns down, nobody has begun to stop the program.
-        processes.bequeath({"agent": agents[0].pid})
-        processes.set_fuse(clock.member_ms() + 30_000, grace_ms=60_000)
+        processes.set_handoff({"agent": agents[0].pid})
+        processes.set_kill_deadline(clock.member_ms() + 30_000, grace_ms=60_000)
         assert await agents[0].wait() == -signal.SIGKILL
         # After that it is too late for anything but ending all.
-        processes.set_fuse(0, grace_ms=60_000)  # Long ago.
-        processes.bequeath({"agent": agents[1].pid})
+        processes.set_kill_deadline(0, grace_ms=60_000)  # Long ago.
+        processes.set_handoff({"agent": agents[1].pid})
         assert await program.ended == "killed by SIGKILL"
         assert lives(agents[1].pid)
         agents[1].kill()
@@ -132,12 +132,12 @@ async def test_the_fuse_ends_everything_and_lets_nothing_begin(
         program = processes.run((sys.executable, "-ISc", ESCAPES, str(note)), {}, main=True)
         daemon = await daemon_of(note, until)
         spared = processes.run(("sleep", "1000"), {}, spared=True)
-        processes.set_fuse(0)  # Long ago.
+        processes.set_kill_deadline(0)  # Long ago.
         assert await program.ended == "killed by SIGKILL"
         assert not lives(daemon)
         assert lives(await spared.pid)
         assert "not started" in await processes.run(("sleep", "1000"), {}).ended
-        processes.set_fuse(None)
+        processes.set_kill_deadline(None)
         assert await processes.call(("true",), {}) == "exit code 0"
 
 
@@ -167,7 +167,7 @@ async def test_the_next_agent_waits_until_the_last_one_s_program_has_ended(
 ) -> None:
     note = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, parent):
-        processes.set_will(("sh", "-c", f"echo done > {tmp_path}/will"), {}, 10_000)
+        processes.set_cleanup_command(("sh", "-c", f"echo done > {tmp_path}/will"), {}, 10_000)
         program = processes.run(
             (sys.executable, "-ISc", ESCAPES, str(note)),
             {},
@@ -202,7 +202,7 @@ async def test_a_killed_guardian_takes_the_program_with_it_and_is_replaced(
         program = processes.run(("sh", "-c", f"echo > {note}; exec sleep 1000"), {}, main=True)
         pid = await program.pid
         await until(note.exists)
-        processes.set_fuse(0)
+        processes.set_kill_deadline(0)
         assert parent.guardian is not None
         parent.guardian.kill()
         parent.guardian.wait(60)  # Else the next one might be asked for where this one still is.
@@ -210,7 +210,7 @@ async def test_a_killed_guardian_takes_the_program_with_it_and_is_replaced(
         await until(lambda: not lives(pid))
         # The next one was told what still holds.
         assert "not started" in await processes.run(("true",), {}).ended
-        processes.set_fuse(None)
+        processes.set_kill_deadline(None)
         assert await processes.call(("true",), {}) == "exit code 0"
 
 
@@ -222,19 +222,19 @@ async def test_a_program_is_kept_for_the_next_agent_if_that_knows_how_to_go_on(
         program = processes.run(("sleep", "1000"), {}, main=True)
         hook = processes.run(("sleep", "1000"), {})
         pid, hook_pid = await program.pid, await hook.pid
-        processes.set_fuse(clock.member_ms() + 60_000, 5000, 1000)
-        processes.bequeath({"term": 7})
+        processes.set_kill_deadline(clock.member_ms() + 60_000, 5000, 1000)
+        processes.set_handoff({"term": 7})
         processes.close()
 
-        heir = Processes(clock, parent.connect)
+        heir = GuardianClient(clock, parent.connect)
         held = await heir.open()
         assert held is not None
         assert held.main is not None
         assert held.main.pid.result() == pid
-        assert held.bequest == {"term": 7}
+        assert held.state == {"term": 7}
         assert 60_000 < held.until_ms - clock.member_ms() <= 65_000
         await until(lambda: not lives(hook_pid))  # It is begun anew, not gone on with.
-        heir.bequeath(None)
+        heir.set_handoff(None)
         heir.close()
         await until(lambda: not lives(pid))
 
@@ -248,8 +248,8 @@ async def test_a_program_that_no_agent_comes_for_is_told_to_stop_before_the_fuse
         clock = SystemClock()
         program = processes.run(("sh", "-c", deaf), {}, main=True, stop=(signal.SIGTERM, 60_000))
         pid = await program.pid
-        processes.set_fuse(clock.member_ms() + 1500, 5000, 750)
-        processes.bequeath({"term": 7})
+        processes.set_kill_deadline(clock.member_ms() + 1500, 5000, 750)
+        processes.set_handoff({"term": 7})
         ends_ms = clock.member_ms() + 1500
         processes.close()
         await until(note.exists)
@@ -262,9 +262,9 @@ async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
     async with guarded(tmp_path) as (processes, _), asyncio.timeout(20):
         program = processes.run(("sleep", "1000"), {}, main=True)
         for renewal in range(1000):  # Each is forwarded to the parent.
-            processes.set_fuse(60_000 + renewal)
+            processes.set_kill_deadline(60_000 + renewal)
             await asyncio.sleep(0.002)
-        processes.set_fuse(0)
+        processes.set_kill_deadline(0)
         assert await program.ended == "killed by SIGKILL"
 
 

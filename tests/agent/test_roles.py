@@ -6,12 +6,13 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from coord.agent.actions import Turn
+from coord.agent.actions import RoleChange
 from coord.agent.config.member import Hooks, Program
-from coord.agent.drivers.base import HookRole, Station
+from coord.agent.drivers.base import RoleContext
+from coord.agent.drivers.hooks import HookDriver
 from coord.errors import Unavailable
 
-STATION = Station(group="payments", member="a", role="primary", term=7)
+STATION = RoleContext(group="payments", member="a", role="primary", term=7)
 
 
 @pytest.mark.parametrize(("status", "good"), [(200, True), (500, False)])
@@ -29,22 +30,22 @@ async def test_a_url_is_told_in_json_and_its_status_counts(status: int, good: bo
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     host, port = runner.addresses[0]
     url = f"http://{host}:{port}/promoted"
-    role = HookRole(Program(), Hooks(on_promote=(url,)), None)  # type: ignore[arg-type]
+    role = HookDriver(Program(), Hooks(on_promote=(url,)), None)  # type: ignore[arg-type]
     try:
         if good:
-            await role.tell(Turn.PROMOTE, STATION)
+            await role.change_role(RoleChange.PROMOTE, STATION)
         else:
             with pytest.raises(Unavailable, match="status 500"):
-                await role.tell(Turn.PROMOTE, STATION)
+                await role.change_role(RoleChange.PROMOTE, STATION)
     finally:
         await runner.cleanup()
     assert heard[0]["COORD_TERM"] == "7"
-    assert role.turns == {Turn.PROMOTE}
+    assert role.role_changes == {RoleChange.PROMOTE}
 
 
 def test_a_url_cannot_be_left_as_a_will() -> None:
     told = Hooks(on_demote=("http://127.0.0.1/demoted",))
     run = Hooks(on_demote=("drop-address", "10.0.0.100"))
     for hooks, will in ((told, ()), (run, run.on_demote)):
-        role = HookRole(Program(), hooks, None)  # type: ignore[arg-type]
-        assert role.will(STATION) == will
+        role = HookDriver(Program(), hooks, None)  # type: ignore[arg-type]
+        assert role.cleanup_command(STATION) == will

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.mysql.mariadb_server import MariadbServer
 from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.semisync_server import NAME, Server
-from coord.agent.process.guardian_client import Processes
+from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.process.guardian_client import GuardianClient
 from coord.system import SystemClock, SystemRandomSource
 
 
@@ -30,9 +30,9 @@ async def test_a_database_whose_making_broke_off_is_made_anew(tmp_path: Path, ki
         "host": "127.0.0.1",
         "port": 1,
         "listen": "",
-        "copies": Copies.OFF,
+        "copies": SynchronousMode.OFF,
     }
-    tools = ("db-1", Processes(SystemClock(), nobody), SystemRandomSource())
+    tools = ("db-1", GuardianClient(SystemClock(), nobody), SystemRandomSource())
     server: Server = (
         MariadbServer(Mariadb(**common), *tools)
         if kind == "mariadb"

@@ -6,7 +6,7 @@ import pytest
 
 from coord.agent.config.member import Identity
 from coord.agent.drivers.mysql.configuration import INIT_FILE, PID_FILE
-from coord.agent.drivers.mysql.mysql import MysqlRole
+from coord.agent.drivers.mysql.mysql import MysqlDriver
 from coord.system import SystemClock
 from tests.agent.test_mysql_configuration import mysql
 
@@ -18,5 +18,5 @@ async def test_only_a_stopped_server_starts_out_unfit(tmp_path, monkeypatch, run
         monkeypatch.chdir(tmp_path)
         (tmp_path / PID_FILE).write_text(str(os.getpid()))
     identity = Identity(group="g", id="a", endpoints=("127.0.0.1:1",))
-    role = MysqlRole(identity, mysql(tmp_path), None, None, SystemClock())
+    role = MysqlDriver(identity, mysql(tmp_path), None, None, SystemClock())
     assert bool(role.trouble) is not running

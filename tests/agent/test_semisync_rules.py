@@ -6,13 +6,13 @@ import sys
 
 import pytest
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql import relay_logs
 from coord.agent.drivers.mysql.health import activity
 from coord.agent.drivers.mysql.mariadb import position
 from coord.agent.drivers.mysql.promotable import Promotable
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import StorageError
 
 PRIMARY = "db-a:3306"
@@ -33,7 +33,7 @@ def standby(last=5, *, io="Yes", acks=True, host="db-a", delay=0):
 
 
 def test_strict_lists_a_standby_before_it_connects_and_until_it_is_removed():
-    rules = Promotable(Copies.STRICT, PRIMARY, (), 0)
+    rules = Promotable(SynchronousMode.STRICT, PRIMARY, (), 0)
     assert rules.update(0, primary(), {"b": standby(io="No"), "c": standby(acks=False)}) == ("b",)
     assert rules.update(10**6, primary(waiting=1), {"b": None}) == ("b",)
     restarted = standby(io="No", acks=False)
@@ -42,7 +42,7 @@ def test_strict_lists_a_standby_before_it_connects_and_until_it_is_removed():
 
 
 def test_on_lists_the_first_standby_only_when_it_has_caught_up():
-    rules = Promotable(Copies.ON, PRIMARY, (), 0)
+    rules = Promotable(SynchronousMode.ON, PRIMARY, (), 0)
     assert rules.update(0, primary(50), {"b": standby(1)}) == ()
     assert rules.update(1, primary(60), {"b": standby(49), "c": standby(60, host="x")}) == ()
     assert rules.update(2, primary(70), {"b": standby(60)}) == ("b",)
@@ -50,7 +50,7 @@ def test_on_lists_the_first_standby_only_when_it_has_caught_up():
 
 
 def test_on_continues_alone_when_commits_are_stuck_and_not_when_they_are_many():
-    rules = Promotable(Copies.ON, PRIMARY, ("b",), 0)
+    rules = Promotable(SynchronousMode.ON, PRIMARY, ("b",), 0)
     for second in range(5):
         busy = primary(waiting=3, acknowledged=second)
         assert rules.update(1000 * second, busy, {"b": standby()}) == ("b",)
@@ -58,7 +58,7 @@ def test_on_continues_alone_when_commits_are_stuck_and_not_when_they_are_many():
 
 
 def test_off_excludes_standbys_that_are_delayed_or_long_gone():
-    rules = Promotable(Copies.OFF, PRIMARY, ("b",), 0)
+    rules = Promotable(SynchronousMode.OFF, PRIMARY, ("b",), 0)
     assert rules.update(29_000, primary(), {"b": None, "c": standby(delay=60)}) == ("b",)
     assert rules.update(31_000, primary(), {"b": standby(io="No")}) == ()
 

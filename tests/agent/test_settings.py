@@ -7,21 +7,21 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.config.load import Plan, load, socket_of
-from coord.agent.config.member import About, CheckKind, Run, Settings
+from coord.agent.config.load import AgentConfig, load, socket_of
+from coord.agent.config.member import About, CheckKind, MemberConfig, Run
 from coord.errors import ConfigError
 
 MEMBER = '[member]\ngroup = "payments"\nid = "a"\nendpoints = ["127.0.0.1:7101"]\n'
 
-Loader = Callable[..., Settings]
+Loader = Callable[..., MemberConfig]
 
 
 @pytest.fixture
-def planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Plan]:
+def planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., AgentConfig]:
     for variable in ("COORD_ENDPOINTS", "STATE_DIRECTORY"):
         monkeypatch.delenv(variable, raising=False)
 
-    def read(text: str, *command: str) -> Plan:
+    def read(text: str, *command: str) -> AgentConfig:
         path = tmp_path / "agent.toml"
         path.write_text(text)
         return load(path, command)
@@ -30,7 +30,7 @@ def planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Pl
 
 
 @pytest.fixture
-def loaded(planned: Callable[..., Plan]) -> Loader:
+def loaded(planned: Callable[..., AgentConfig]) -> Loader:
     """The only member."""
     return lambda text, *command: planned(text, *command).members[0]
 
@@ -117,7 +117,7 @@ on_promoted = "true"
     assert "'/no/such/program' is not there" in told
 
 
-def test_a_witness_alone_needs_no_name(planned: Callable[..., Plan]) -> None:
+def test_a_witness_alone_needs_no_name(planned: Callable[..., AgentConfig]) -> None:
     assert planned('[member]\nendpoints = ["127.0.0.1:7101"]\n').members == ()
 
 
@@ -142,7 +142,7 @@ command = "sleep 2"
 
 
 def test_one_agent_keeps_several_members_each_in_its_own_way(
-    planned: Callable[..., Plan], tmp_path: Path
+    planned: Callable[..., AgentConfig], tmp_path: Path
 ) -> None:
     plan = planned(SEVERAL)
     payments, mail = plan.members
@@ -156,7 +156,7 @@ def test_one_agent_keeps_several_members_each_in_its_own_way(
 
 
 def test_what_several_members_must_not_share_is_told_with_its_line(
-    planned: Callable[..., Plan],
+    planned: Callable[..., AgentConfig],
 ) -> None:
     with pytest.raises(ConfigError) as refused:
         planned(
@@ -180,7 +180,9 @@ on_promoted = "true"
         assert any(f"line {line}:" in one and finding in one for one in told), "\n".join(told)
 
 
-def test_two_members_of_a_group_on_one_host_are_doubtful(planned: Callable[..., Plan]) -> None:
+def test_two_members_of_a_group_on_one_host_are_doubtful(
+    planned: Callable[..., AgentConfig],
+) -> None:
     (warning,) = planned(SEVERAL.replace('"mail"\nid = "a"', '"payments"\nid = "b"')).warnings
     assert "payments/a and payments/b are on one host" in warning
 

@@ -3,8 +3,8 @@
 import asyncio
 
 from coord.agent.config.load import load
-from coord.agent.member import Agent
-from coord.agent.runtime import role_of
+from coord.agent.drivers.registry import create_driver
+from coord.agent.member import ManagedMember
 from coord.client.shared_connection import Company
 from coord.system import SystemClock
 from tests.agent.test_processes import guarded
@@ -20,8 +20,8 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
     clock, stop = SystemClock(), asyncio.Event()
     company = Company(endpoints=cluster.endpoints, clock=clock)
     async with guarded(tmp_path) as (processes, _):
-        role = role_of(settings, processes)
-        agent = Agent(settings, role, processes, None, company=company, clock=clock)
+        role = create_driver(settings, processes)
+        agent = ManagedMember(settings, role, processes, None, company=company, clock=clock)
         running = asyncio.create_task(agent.run(stop))
         try:
             await until(lambda: agent.status()["role"] == "primary")

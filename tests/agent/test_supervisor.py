@@ -8,25 +8,24 @@ from typing import Any
 import pytest
 
 from coord.agent.actions import (
+    ChangeRole,
+    Grant,
     Interrupt,
     Report,
-    SetFuse,
+    RoleChange,
+    SetKillDeadline,
     Start,
     StepDown,
     Stop,
     Stopped,
-    Tell,
-    Tenure,
-    Turn,
 )
-from coord.agent.rules import CheckRule, Memo, Phase, Rules
-from coord.agent.supervisor import Supervisor
+from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, SupervisorHandoff
 
 LEASE_MS = 3000
-FIRST, SECOND = Tenure(0, 1), Tenure(0, 2)
+FIRST, SECOND = Grant(0, 1), Grant(0, 2)
 
 
-class Stage:
+class AgentGroup:
     """Does what the supervisor says, as far as a test lets it, and keeps a record."""
 
     def __init__(self, **rules: Any) -> None:
@@ -43,16 +42,16 @@ class Stage:
         actions = getattr(self.supervisor, what)(self.now, *facts, **named)
         for action in actions:
             match action:
-                case SetFuse(at_ms):
+                case SetKillDeadline(at_ms):
                     self.fuse = at_ms
-                case Start(tenure):
+                case Start(grant):
                     assert not self.alive, "never two programs"
-                    assert tenure is None or self.fuse is not None, "no work without a fuse"
+                    assert grant is None or self.fuse is not None, "no work without a fuse"
                     self.alive = True
                 case Stop():
                     self.stopping = True
         self.done += actions
-        return [a for a in actions if isinstance(a, Start | Stop | Tell | Stopped | StepDown)]
+        return [a for a in actions if isinstance(a, Start | Stop | ChangeRole | Stopped | StepDown)]
 
     def renew(self) -> list[Any]:
         return self.do("renewed", left_ms=LEASE_MS, lease_ms=LEASE_MS)
@@ -66,36 +65,36 @@ class Stage:
         return self.do("tick")
 
 
-def primary(**rules: Any) -> Stage:
+def primary(**rules: Any) -> AgentGroup:
     """A stage whose program runs as primary."""
-    stage = Stage(**rules)
+    stage = AgentGroup(**rules)
     if stage.alive:
         stage.do("started")
     stage.renew()
     stage.do("promoted", FIRST)
     if not rules.get("always", True):
         stage.do("started")
-    while stage.supervisor.turn is not None:
+    while stage.supervisor.change is not None:
         stage.do("told", True)
     assert stage.supervisor.role == "primary" or rules.get("checks")
     return stage
 
 
-def resumed(stage: Stage) -> Supervisor:
+def resumed(stage: AgentGroup) -> Supervisor:
     """The next agent's supervisor, with what this one has left."""
-    memo = stage.supervisor.memo()
-    assert memo is not None
+    handoff = stage.supervisor.handoff()
+    assert handoff is not None
     heir = Supervisor(stage.supervisor.rules)
-    told = Memo.of(json.loads(json.dumps(memo.told())))
+    told = SupervisorHandoff.of(json.loads(json.dumps(handoff.told())))
     heir.resume(stage.now, told, left_ms=LEASE_MS, lease_ms=LEASE_MS)
-    assert heir.memo() == memo  # Should this one end at once, too.
+    assert heir.handoff() == handoff  # Should this one end at once, too.
     return heir
 
 
 def test_the_next_agent_goes_on_as_if_nothing_had_happened() -> None:
-    stage = primary(turns=frozenset(Turn), checks={"http": CheckRule()}, always=False)
+    stage = primary(role_changes=frozenset(RoleChange), checks={"http": CheckRule()}, always=False)
     stage.do("checked", "http", True)
-    while stage.supervisor.turn is not None:
+    while stage.supervisor.change is not None:
         stage.do("told", True)
     heir = resumed(stage)
     assert heir.promoted(stage.now, FIRST) == []
@@ -117,15 +116,15 @@ def test_the_next_agent_mends_what_ended_while_there_was_none() -> None:
 
 
 def test_nobody_goes_on_amid_a_hand_over() -> None:
-    stage = primary(always=True, turns=frozenset(Turn))
+    stage = primary(always=True, role_changes=frozenset(RoleChange))
     stage.do("demoted", FIRST)
-    assert stage.supervisor.memo() is None
+    assert stage.supervisor.handoff() is None
     stage.do("told", True)
-    assert stage.supervisor.memo() is not None
+    assert stage.supervisor.handoff() is not None
 
 
 def test_a_program_of_the_primary_s_runs_only_there() -> None:
-    stage = Stage(always=False)
+    stage = AgentGroup(always=False)
     stage.renew()
     assert not stage.alive
     assert stage.do("promoted", FIRST) == [Start(FIRST)]
@@ -184,7 +183,7 @@ def test_beyond_the_budget_the_role_is_given_away_at_once() -> None:
 
 
 def test_a_program_that_always_crashes_is_started_ever_more_rarely() -> None:
-    stage = Stage(restarts=3)
+    stage = AgentGroup(restarts=3)
     starts = [stage.now]
     while len(starts) < 12:
         stage.do("started")
@@ -207,8 +206,8 @@ def test_what_cannot_be_told_of_its_demotion_is_ended_and_started_as_a_standby()
 
 
 def test_what_can_be_told_goes_on_running() -> None:
-    stage = primary(always=True, turns=frozenset({Turn.PROMOTE, Turn.DEMOTE}))
-    assert stage.do("demoted", FIRST) == [Tell(Turn.DEMOTE, FIRST)]
+    stage = primary(always=True, role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
+    assert stage.do("demoted", FIRST) == [ChangeRole(RoleChange.DEMOTE, FIRST)]
     assert stage.fuse is not None
     assert stage.do("told", True) == [Stopped()]
     assert stage.alive
@@ -216,24 +215,24 @@ def test_what_can_be_told_goes_on_running() -> None:
 
 
 def test_a_demotion_that_fails_ends_the_program_before_the_slot_moves() -> None:
-    stage = primary(always=True, turns=frozenset({Turn.DEMOTE}))
+    stage = primary(always=True, role_changes=frozenset({RoleChange.DEMOTE}))
     stage.do("demoted", FIRST)
     assert stage.do("told", False, "exit code 1") == [Stop("on_demote failed")]
     assert stage.exit()[0] == Stopped()
 
 
 def test_a_promotion_under_way_is_cut_short_when_it_no_longer_counts() -> None:
-    stage = Stage(turns=frozenset({Turn.PROMOTE, Turn.DEMOTE}))
+    stage = AgentGroup(role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
     stage.do("started")
     stage.renew()
-    assert stage.do("promoted", FIRST) == [Tell(Turn.PROMOTE, FIRST)]
+    assert stage.do("promoted", FIRST) == [ChangeRole(RoleChange.PROMOTE, FIRST)]
     stage.do("demoted", FIRST)
     assert stage.done[-1] == Interrupt()
-    assert stage.do("told", False, "called off") == [Tell(Turn.DEMOTE, FIRST)]
+    assert stage.do("told", False, "called off") == [ChangeRole(RoleChange.DEMOTE, FIRST)]
 
 
 def test_a_promotion_that_fails_gives_the_role_away() -> None:
-    stage = Stage(turns=frozenset({Turn.PROMOTE, Turn.DEMOTE}))
+    stage = AgentGroup(role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
     stage.do("started")
     stage.renew()
     stage.do("promoted", FIRST)
@@ -242,7 +241,7 @@ def test_a_promotion_that_fails_gives_the_role_away() -> None:
 
 
 def test_a_program_that_never_gets_ready_counts_as_failed() -> None:
-    stage = Stage(checks={"http": CheckRule()}, start_timeout_ms=5000, restarts=0)
+    stage = AgentGroup(checks={"http": CheckRule()}, start_timeout_ms=5000, restarts=0)
     stage.do("started")
     stage.do("checked", "http", False, "connection refused")
     assert stage.wait(4999) == []
@@ -253,7 +252,7 @@ def test_a_program_that_never_gets_ready_counts_as_failed() -> None:
 
 
 def test_a_check_counts_after_as_many_failures_as_asked_for() -> None:
-    stage = Stage(checks={"http": CheckRule(rise=2, fall=3)})
+    stage = AgentGroup(checks={"http": CheckRule(rise=2, fall=3)})
     stage.do("started")
     stage.do("checked", "http", True)
     assert stage.supervisor.phase == Phase.STARTING
@@ -264,10 +263,12 @@ def test_a_check_counts_after_as_many_failures_as_asked_for() -> None:
 
 
 def test_a_host_cut_off_gives_the_role_away_and_leaves_the_program_alone() -> None:
-    stage = primary(checks={"gateway": CheckRule(fall=1, host=True)}, turns=frozenset(Turn))
+    stage = primary(
+        checks={"gateway": CheckRule(fall=1, host=True)}, role_changes=frozenset(RoleChange)
+    )
     assert stage.do("checked", "gateway", False, "no answer") == [StepDown(0)]
     stage.do("demoted", FIRST)
-    while stage.supervisor.turn is not None:
+    while stage.supervisor.change is not None:
         stage.do("told", True)
     assert stage.alive
     assert not stage.stopping
@@ -283,8 +284,10 @@ def test_whatever_happens_nothing_works_past_its_fuse_nor_after_the_slot_moved(s
     What is checked is that there IS a fuse, before the lease's end, whenever anything may work."""
     dice = random.Random(seed)
     always = dice.random() < 0.5
-    turns = frozenset(turn for turn in Turn if dice.random() < 0.5)
-    stage = Stage(always=always, turns=turns, restarts=dice.randrange(3), within_ms=5000)
+    role_changes = frozenset(change for change in RoleChange if dice.random() < 0.5)
+    stage = AgentGroup(
+        always=always, role_changes=role_changes, restarts=dice.randrange(3), within_ms=5000
+    )
     supervisor, lease_end, given, terms = stage.supervisor, 0, None, 0
     for _ in range(400):
         stage.now += dice.choice((0, 1, 10, 200))
@@ -296,14 +299,14 @@ def test_whatever_happens_nothing_works_past_its_fuse_nor_after_the_slot_moved(s
             lease_end = stage.now + LEASE_MS
         elif event == 3 and given is None and stage.now < lease_end:
             terms += 1
-            given = Tenure(0, terms)
+            given = Grant(0, terms)
             stage.do("promoted", given)
         elif event == 4 and given is not None:
             before = len(stage.done)
             stage.do("demoted", given)
             while Stopped() not in stage.done[before:]:
                 stage.now += 1
-                if supervisor.turn is not None:
+                if supervisor.change is not None:
                     stage.do("told", dice.random() < 0.8)
                 elif stage.stopping:
                     stage.exit()
@@ -312,7 +315,7 @@ def test_whatever_happens_nothing_works_past_its_fuse_nor_after_the_slot_moved(s
             given = None
         elif event == 5 and stage.alive:
             stage.exit()
-        elif event == 6 and supervisor.turn is not None:
+        elif event == 6 and supervisor.change is not None:
             stage.do("told", dice.random() < 0.8)
         elif stage.alive and supervisor.phase == Phase.STARTING:
             stage.do("started")
@@ -326,11 +329,11 @@ def test_whatever_happens_nothing_works_past_its_fuse_nor_after_the_slot_moved(s
 
 
 def test_a_demotion_is_completed_when_the_lease_is_renewed_meanwhile():
-    stage = primary(turns=frozenset({Turn.PROMOTE, Turn.DEMOTE}))
+    stage = primary(role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
     for _ in range(2):
-        assert stage.wait(LEASE_MS * 3 // 4) == [Tell(Turn.DEMOTE, FIRST)]
+        assert stage.wait(LEASE_MS * 3 // 4) == [ChangeRole(RoleChange.DEMOTE, FIRST)]
         stage.renew()
-        assert stage.do("told", True) == [Tell(Turn.PROMOTE, FIRST)]
+        assert stage.do("told", True) == [ChangeRole(RoleChange.PROMOTE, FIRST)]
         stage.do("told", True)
 
 
@@ -341,20 +344,20 @@ def test_serving_ends_by_the_clock_without_a_tick():
 
 
 def test_a_promotion_that_waits_for_the_coordinator_keeps_the_role():
-    stage = Stage(turns=frozenset({Turn.PROMOTE}), restarts=0)
+    stage = AgentGroup(role_changes=frozenset({RoleChange.PROMOTE}), restarts=0)
     stage.do("started")
     stage.renew()
     stage.do("promoted", FIRST)
     for _ in range(10):
         assert stage.do("told", False, "no node answers", retry=True) == []
         stage.renew()
-        assert stage.wait(500) == [Tell(Turn.PROMOTE, FIRST)]
+        assert stage.wait(500) == [ChangeRole(RoleChange.PROMOTE, FIRST)]
     stage.do("told", True)
     assert stage.supervisor.role == "primary"
 
 
 def test_retries_and_requested_restarts_use_no_budget_and_are_paced():
-    stage = Stage(restarts=0)
+    stage = AgentGroup(restarts=0)
     for _ in range(10):
         stage.alive = False
         assert stage.do("exited", "no node answers", retry=True) == []
@@ -367,7 +370,7 @@ def test_retries_and_requested_restarts_use_no_budget_and_are_paced():
 
 
 def test_the_start_timeout_counts_from_the_last_progress():
-    stage = Stage(checks={"login": CheckRule()}, start_timeout_ms=1000)
+    stage = AgentGroup(checks={"login": CheckRule()}, start_timeout_ms=1000)
     stage.do("started")
     for _ in range(10):
         assert stage.wait(900) == []
@@ -377,7 +380,7 @@ def test_the_start_timeout_counts_from_the_last_progress():
 
 
 def test_a_server_started_before_joining_follows_nobody_and_stops_if_refused():
-    supervisor = Supervisor(Rules(turns=frozenset(Turn)))
+    supervisor = Supervisor(Rules(role_changes=frozenset(RoleChange)))
     assert supervisor.join_failed(1, refused=False) == [Start(None)]
     assert supervisor.started(2) == []
     assert isinstance(supervisor.join_failed(3, refused=True)[0], Stop)

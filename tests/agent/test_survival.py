@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from coord.agent.parent import Agent, Parent
+from coord.agent.parent import AgentProcess, Parent
 from tests.agent.conftest import eventually
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
@@ -89,7 +89,7 @@ def test_a_copy_that_died_unnoticed_is_not_counted_on() -> None:
     parent = Parent(["/bin/true"])
     near, far = socket.socketpair()
     with near, far:
-        parent._spare, parent._crashes = Agent(dead.pid, near, 0, ready=True), 1
+        parent._spare, parent._crashes = AgentProcess(dead.pid, near, 0, ready=True), 1
         parent._replace()
         assert parent._next is not None
         assert parent._next.pid != dead.pid

@@ -15,11 +15,11 @@ from typing import Any
 import pytest
 
 import coord
-from coord.agent.control_socket import Desk
+from coord.agent.control_socket import ControlSocket
 from coord.agent.process import procfs
 from coord.agent.witness import registry as wards
 from coord.agent.witness.monitor import Witness
-from coord.agent.witness.registry import Ward
+from coord.agent.witness.registry import MonitoredMember
 from coord.client.witness import entrust, register
 from coord.daemon.local import spawn
 from coord.errors import Conflict, NotFound, Unavailable
@@ -73,7 +73,7 @@ class Watch(Witness):
         self.ended: list[str] = []
         super().__init__(folder, SystemRandomSource(), self._note)
 
-    def _note(self, ward: Ward) -> None:
+    def _note(self, ward: MonitoredMember) -> None:
         self.ended.append(ward.member)
 
 
@@ -194,7 +194,7 @@ async def test_a_process_hidden_in_proc_is_not_dead(tmp_path, sleepers, monkeypa
 async def test_a_child_that_cannot_be_recorded_is_refused(tmp_path, sleepers):
     """The next agent would read the old file, and report a death while the child works."""
     witness, socket = Watch(tmp_path), tmp_path / "s"
-    server = Desk(socket, witness, dict, lambda: None)
+    server = ControlSocket(socket, witness, dict, lambda: None)
     await server.open()
     named = await register(str(socket), "payments", "a")
     await witness.saved()

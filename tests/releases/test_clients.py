@@ -12,7 +12,7 @@ import pytest
 
 import coord
 from coord.daemon.local import LocalCluster, spawn
-from tests.agent.conftest import WRITER, Stage, eventually
+from tests.agent.conftest import WRITER, AgentGroup, eventually
 from tests.releases.test_upgrade import running
 
 OLD_SERVICE = """
@@ -70,7 +70,7 @@ async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, former):
 async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(tmp_path, former, fault):
     settings = '[[group]]\nname = "g"\nlease = "6s"\n'
     async with LocalCluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster:
-        hosts = Stage(tmp_path, cluster.endpoints, "g")
+        hosts = AgentGroup(tmp_path, cluster.endpoints, "g")
         config = tmp_path / "a/agent.toml"
         config.parent.mkdir()
         config.write_text(

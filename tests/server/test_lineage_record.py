@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action
 from coord.agent.drivers.lineage_tracker import REFRESH_MS, LineageTracker
+from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.drivers.sync_state import SyncState
 from coord.api.v1 import admin_pb2, member_pb2
 from coord.core.commands import RaiseLevel
@@ -51,7 +51,9 @@ class Group:
         """As after a reboot."""
         endpoints = [f"127.0.0.1:{self.world.server.port}"]
         identity = SimpleNamespace(group="g", id=member, endpoints=endpoints, tls=None, token="")
-        settings = SimpleNamespace(copies=Copies.STRICT, data=self.directory / "absent")
+        settings = SimpleNamespace(
+            synchronous_mode=SynchronousMode.STRICT, data=self.directory / "absent"
+        )
         self.client = SyncState(identity, SystemClock())
         clock = self.world.node.clock
         return LineageTracker(identity, self.client, clock, settings, Acks.ANY, self.read)
@@ -69,7 +71,7 @@ async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path
         assert group.stored == before
         world.node.pass_ms(REFRESH_MS)
         await group.primary.refresh(gtid("0-1-7"))
-        record = (await group.client.look()).record
+        record = (await group.client.read()).record
         assert (str(record.position), str(record.confirmed)) == ("0-1-9", "0-1-8")
         assert record.promotable == ("a", "b")
         assert len(world.node.state.requests) == requests
@@ -107,7 +109,7 @@ async def test_an_older_agent_and_a_restore_clear_the_record(serving, tmp_path):
         group = await Group(world, tmp_path).start()
         assert group.stored.lineage
         assert restore_state(world.node.state, "other", 1).groups["g"].lineage is None
-        await group.client.name(0, group.term, "db", ())
+        await group.client.set_promotable(0, group.term, "db", ())
         assert group.stored.lineage is None
 
 
@@ -122,7 +124,7 @@ async def test_the_identifier_changes_only_if_the_old_one_is_named(serving, tmp_
         await group.primary.open(
             0, group.term, "new", gtid("0-1-1"), promotable=BOTH, replaces="db"
         )
-        left = await group.client.look()
+        left = await group.client.read()
         assert (left.data, str(left.record.confirmed)) == ("new", "0-1-1")
 
 

@@ -155,7 +155,7 @@ async def test_an_invalid_unary_heartbeat_opens_no_session(serving):
 
 
 async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
-    monkeypatch.setattr(sync_state, "ASK_S", 0.3)
+    monkeypatch.setattr(sync_state, "RPC_TIMEOUT_S", 0.3)
     monkeypatch.setattr(sync_state, "TIMEOUT_MS", 300)
     async with running() as cluster:
         cluster.partition()
@@ -164,9 +164,9 @@ async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
         )
         client = sync_state.SyncState(identity, SystemClock())
         with pytest.raises(OutcomeUnknown):
-            await client.name(0, 1, "data", ("a",))
+            await client.set_promotable(0, 1, "data", ("a",))
         with pytest.raises(Unavailable):
-            await client.look()
+            await client.read()
 
 
 async def test_the_retry_of_an_applied_request_is_not_rejected(serving):

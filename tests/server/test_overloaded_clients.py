@@ -8,7 +8,7 @@ import pytest
 
 import coord
 from coord.agent.drivers.sync_state import SyncState
-from coord.agent.witness.registry import Ward
+from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.errors import PermissionDenied, TooMuch, Unavailable
 from coord.server.member.sessions import Sessions
@@ -77,15 +77,17 @@ async def test_a_client_watches(overloaded):
 async def test_the_agent_records_heirs_with_its_session_id(overloaded):
     async with overloaded() as (node, endpoints):
         identity = SimpleNamespace(group="g", endpoints=endpoints, tls=None, token="")
-        await SyncState(identity, SystemClock(), lambda: PRIMARY).name(0, 1, "d", ("a",))
+        await SyncState(identity, SystemClock(), lambda: PRIMARY).set_promotable(0, 1, "d", ("a",))
         with pytest.raises(PermissionDenied):
-            await SyncState(identity, SystemClock(), lambda: STANDBY).name(0, 1, "d", ("b",))
+            await SyncState(identity, SystemClock(), lambda: STANDBY).set_promotable(
+                0, 1, "d", ("b",)
+            )
         assert node.state.groups["g"].heirs == ("a",)
 
 
 async def test_a_witness_reports(overloaded, eventually):
     async with overloaded() as (node, endpoints):
         reporter = Reporter(endpoints, tls=None, token="")
-        reporter.tell(Ward(group="g", member="a", secret=SECRET.hex()))
+        reporter.report(MonitoredMember(group="g", member="a", secret=SECRET.hex()))
         await eventually(lambda: PRIMARY not in node.state.handles)
         await reporter.close()

@@ -10,7 +10,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from coord.agent.config.member import Settings, read_connection, read_member
+from coord.agent.config.member import MemberConfig, read_connection, read_member
 from coord.config.load import read_text, refused, tables_of
 from coord.config.tables import Table
 
@@ -31,10 +31,10 @@ class WatchdogMode(IntEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class AgentConfig:
     """All that an agent does."""
 
-    members: tuple[Settings, ...]
+    members: tuple[MemberConfig, ...]
     """Those with a program. Without any, it is only the witness of others."""
     endpoints: tuple[str, ...]
     tls: "Tls | None"
@@ -48,7 +48,7 @@ class Plan:
     warnings: tuple[str, ...]
 
 
-def load(path: str | Path, command: Sequence[str] = ()) -> Plan:
+def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
     """Reads and checks a file. `command`: the program of its only member, from the command line.
 
     Raises ConfigError with every finding.
@@ -72,7 +72,7 @@ def load(path: str | Path, command: Sequence[str] = ()) -> Plan:
         if command:
             top.wrong("member", "each [[member]] has its own command: leave out the one after '--'")
         _compare(tables, found)
-    plan = Plan(
+    plan = AgentConfig(
         members=tuple(one for one in found if one.program.command),
         **connection,
         state=state,
@@ -115,7 +115,7 @@ def _places(agent: Table, witness: Table, folder: Path, name: str) -> tuple[Path
     return state, socket
 
 
-def _compare(tables: Sequence[Table], found: Sequence[Settings]) -> None:
+def _compare(tables: Sequence[Table], found: Sequence[MemberConfig]) -> None:
     """What members of one agent must not share."""
     names: set[str] = set()
     addresses: dict[str, str] = {}

@@ -5,15 +5,13 @@ The whole file, which may have several members, is read by `plan.py`.
 
 import shutil
 import signal
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from coord.agent.drivers.mysql.mariadb_settings import Mariadb, read_mariadb
-from coord.agent.drivers.mysql.mysql_settings import Mysql, read_mysql
-from coord.agent.drivers.postgres.settings import Postgres, read_postgres
+from coord.agent.config.databases import DATABASES, DatabaseSettings
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
 
@@ -117,7 +115,7 @@ class Hooks:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class MemberConfig:
     """One member, and how it is kept."""
 
     member: Identity
@@ -128,7 +126,7 @@ class Settings:
     """A folder that only this member uses."""
     socket: Path
     """The agent's, where processes register with their witness."""
-    database: Postgres | Mariadb | Mysql | None = None
+    database: DatabaseSettings | None = None
     """The program is a server that the agent knows how to keep."""
     http: tuple[str, int] | None = None
     """Host and port of its endpoint for load balancers."""
@@ -147,7 +145,7 @@ def read_member(
     command: tuple[str, ...],
     connection: Mapping[str, Any],
     places: tuple[Path, Path],
-) -> Settings:
+) -> MemberConfig:
     """`table`: who the member is; `sections`: what holds [process], [[check]] and so on; `command`:
     from the command line; `connection`: as arguments for an `Identity`; `places`: the member's
     folder and the agent's socket."""
@@ -158,8 +156,13 @@ def read_member(
         section = sections.table(kind)
         if command:
             section.wrong("data", "the server is the program: leave out the command after '--'")
-        read, default = DATABASES[kind]
-        database = read(section, address, folder)
+        spec = DATABASES[kind]
+        default = Program(
+            stop_signal=spec.stop_signal,
+            stop_timeout_ms=spec.stop_timeout_ms,
+            start_timeout_ms=spec.start_timeout_ms,
+        )
+        database = spec.read(section, address, folder)
         command = (kind,)  # The real one is known when the server starts.
     program = _program(sections.table("process"), command, default, kept=bool(kind))
     checks = _checks(sections)
@@ -170,7 +173,7 @@ def read_member(
     if program.run == Run.PRIMARY and hooks.on_standby:
         sections.table("hooks").doubtful("on_standby", "nothing runs on a standby: run = 'primary'")
     state, socket = places
-    return Settings(
+    return MemberConfig(
         member=_identity(table, address, connection, named=bool(program.command)),
         program=program,
         checks=checks,
@@ -238,19 +241,6 @@ def read_connection(table: Table, folder: Path) -> dict[str, Any]:
             ca=folder / ca, cert=folder / cert if cert else None, key=folder / key if key else None
         )
     return {"endpoints": endpoints, "tls": tls, "token": table.text("token")}
-
-
-_KEPT: Final = Program(stop_timeout_ms=60_000, start_timeout_ms=300_000)
-"""Both starting after a crash and stopping may take as long as there is to write."""
-DATABASES: Final[
-    dict[str, tuple[Callable[[Table, str, Path], Postgres | Mariadb | Mysql], Program]]
-] = {
-    # SIGINT ends PostgreSQL in good order without waiting for its clients; SIGTERM would wait.
-    "postgres": (read_postgres, replace(_KEPT, stop_signal=signal.SIGINT)),
-    "mariadb": (read_mariadb, _KEPT),
-    # Told to end, a primary whose commits wait for a standby would say that they are done.
-    "mysql": (read_mysql, replace(_KEPT, stop_signal=signal.SIGKILL)),
-}
 
 
 def _program(table: Table, command: tuple[str, ...], default: Program, *, kept: bool) -> Program:

@@ -1,30 +1,23 @@
 """What a program is told of its role, and how.
 
-The supervisor knows turns: promote, demote, stand by. What they mean for a program is a `Role`: the
+The supervisor knows turns: promote, demote, stand by. What they mean for a program is a `Driver`: the
 hooks of agent.toml are one, a database is another. A role starts processes through the guardian
-(`Processes.call`) wherever they work under the lease, so that they end with it.
+(`GuardianClient.call`) wherever they work under the lease, so that they end with it.
 """
 
-import asyncio
-import json
 from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from coord.agent.actions import Turn
-from coord.agent.config.member import Hooks, Program
-from coord.agent.process.guardian_client import Processes
+from coord.agent.actions import RoleChange
 from coord.client.session import LeaseKeeper
 from coord.core.replication import Replication
 from coord.errors import Unavailable
 
-GOOD = ("exit code 0", "status 200", "status 201", "status 202", "status 204")
-JSON = {"Content-Type": "application/json"}
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Station:
+class RoleContext:
     """Where the member stands at this moment."""
 
     group: str
@@ -51,35 +44,35 @@ class Station:
         }
 
 
-class Role(Protocol):
+class Driver(Protocol):
     """How one kind of program lives as a member. Methods raise CoordError to say that it failed."""
 
-    turns: frozenset[Turn]
+    role_changes: frozenset[RoleChange]
     """What `tell` shall be called for. Without DEMOTE, a program that was primary is ended."""
-    prepares: bool
+    role_specific_start: bool
     """`prepare` does something, and not the same for a primary and a standby."""
     trouble: str
     """Why this member cannot be primary now; empty: it can. Looked at once a heartbeat."""
 
-    async def prepare(self, station: Station) -> None:
+    async def prepare(self, context: RoleContext) -> None:
         """Before each start of the program. May take long; the start timeout does not count it."""
         ...
 
-    def resume(self, station: Station) -> None:
+    def resume(self, context: RoleContext) -> None:
         """In place of `prepare`: the program runs already, since before this agent. What it had
         been told of its role, it is not told again."""
         ...
 
-    def command(self, station: Station) -> tuple[str, ...]:
+    def command(self, context: RoleContext) -> tuple[str, ...]:
         """The program, with its arguments."""
         ...
 
-    async def tell(self, turn: Turn, station: Station) -> None:
+    async def change_role(self, change: RoleChange, context: RoleContext) -> None:
         """Returns when the program works in its new role. Told again after each restart, and on a
         standby whenever another member has become primary. Cancelled when it no longer counts."""
         ...
 
-    def will(self, station: Station) -> tuple[str, ...]:
+    def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
         """What takes authority away if the agent cannot; empty: ending the program is enough."""
         ...
 
@@ -93,7 +86,7 @@ class RetryLater(Unavailable):
     answers. The call is repeated after a short delay and uses none of the restart budget."""
 
 
-class Driver(Role):
+class DatabaseDriver(Driver):
     """The role of a database, which can examine its server.
 
     `prepare` without a term must not depend on the coordinator if there is data: the server starts
@@ -127,62 +120,3 @@ class Driver(Role):
         """Has the server stopped, prepared and started, outside the restart budget."""
         if self.on_restart is not None:
             self.on_restart(why)
-
-
-class HookRole:
-    """Any program, told by the commands or URLs of agent.toml."""
-
-    prepares = False
-    trouble = ""
-
-    def __init__(self, program: Program, hooks: Hooks, processes: Processes) -> None:
-        self._program = program
-        self._timeout_ms = hooks.timeout_ms
-        self._processes = processes
-        self._hooks = {turn: hook for turn in Turn if (hook := getattr(hooks, turn.value))}
-        self.turns = frozenset(self._hooks)
-
-    async def prepare(self, station: Station) -> None:
-        pass
-
-    def resume(self, station: Station) -> None:
-        pass
-
-    def command(self, station: Station) -> tuple[str, ...]:
-        return self._program.command
-
-    async def tell(self, turn: Turn, station: Station) -> None:
-        hook = self._hooks[turn]
-        try:
-            async with asyncio.timeout(self._timeout_ms / 1000):
-                if "://" in hook[0]:
-                    how = await _post(hook[0], station)
-                else:
-                    how = await self._processes.call(
-                        hook, station.environment(), spared=turn != Turn.PROMOTE
-                    )
-        except TimeoutError:
-            how = f"no end within {self._timeout_ms} ms; it was killed"
-        if how not in GOOD:
-            raise Unavailable(f"{' '.join(hook)}: {how}")
-
-    def will(self, station: Station) -> tuple[str, ...]:
-        hook = self._hooks.get(Turn.DEMOTE, ())
-        return () if not hook or "://" in hook[0] else hook
-
-    async def progress(self) -> int | None:
-        return None
-
-
-async def _post(url: str, station: Station) -> str:
-    """Tells a URL where the member stands, in JSON with the environment's names."""
-    import aiohttp  # A tenth of a second to load, for those who need it.
-
-    try:
-        async with (
-            aiohttp.ClientSession() as http,
-            http.post(url, data=json.dumps(station.environment()), headers=JSON) as answer,
-        ):
-            return f"status {answer.status}"
-    except aiohttp.ClientError as error:
-        return str(error) or type(error).__name__

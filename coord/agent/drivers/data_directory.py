@@ -6,12 +6,15 @@ half-done rewind leaves none. See the storage package for how, and docs/recovery
 """
 
 import asyncio
+import fcntl
+import os
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
-from coord.agent.drivers.database import Database
+from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import (
     MYSQL,
@@ -23,16 +26,29 @@ from coord.agent.drivers.storage.layout import (
 )
 from coord.agent.drivers.storage.leftovers import adopt_leftovers
 from coord.agent.drivers.storage.replacement import NEW, SEALED, Replacement
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
+from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError, Unavailable
 
-__all__ = ["MYSQL", "POSTGRES", "DataDirectory", "is_empty", "run_tool"]
+__all__ = [
+    "MYSQL",
+    "POSTGRES",
+    "DataDirectory",
+    "DataDirectoryLock",
+    "check_disk_space",
+    "is_empty",
+    "run_tool",
+]
 
 T = TypeVar("T")
 
+ROOM: Final = 48 << 20
+"""Bytes that a server's disk should have left: three segments of PostgreSQL's log."""
+FULL: Final = "its disk is full"
+
 
 class DataDirectory:
-    """The caller holds the `Sole` lock. Methods raise StorageError with a remedy for the operator.
+    """The caller holds the `DataDirectoryLock` lock. Methods raise StorageError with a remedy for the operator.
 
     `expendable` always means: it is proven that the primary has every acknowledged commit of the
     data that are replaced."""
@@ -77,7 +93,7 @@ class DataDirectory:
         return await self._do(Replacement.scratch)
 
     async def run_clone_command(
-        self, processes: Processes, target: Path, primary: str, environment: Mapping[str, str]
+        self, processes: GuardianClient, target: Path, primary: str, environment: Mapping[str, str]
     ) -> None:
         """Raises Unavailable if it fails."""
         host, _, port = primary.rpartition(":")
@@ -151,8 +167,104 @@ class DataDirectory:
         return await self.in_thread(lambda: work(Replacement(self._settings, self._layout)))
 
 
-async def run_tool(processes: Processes, argv: Sequence[str], env: Mapping[str, str]) -> str:
-    """As `Processes.call`, but a cancelled tool has stopped writing when this returns."""
+class DataDirectoryLock:
+    """A data folder is one agent's alone: two would rewind, clone and delete under each other's
+    servers. Whoever copies or changes files there has taken it before."""
+
+    def __init__(self, data: Path, pid_file: str) -> None:
+        """`pid_file`: in the folder, where a running server leaves its pid."""
+        self._data = data
+        self._pid_file = data / pid_file
+        self._locks: list[int] = []
+
+    def begin(self) -> None:
+        """Before anything is done to a folder without a server. Raises StorageError if there is
+        one, or if another agent keeps these data."""
+        if pid := self._server():
+            raise StorageError(
+                f"a server that this agent has not started (process {pid}) runs on {self._data}: "
+                f"stop it, and see to it that nothing but the agent starts it again",
+                directory=self._data,
+                pid=str(pid),
+            )
+        try:
+            self._take()
+        except BlockingIOError:
+            raise StorageError(
+                f"another agent keeps {self._data}: stop it, or name another folder: data = ...",
+                directory=self._data,
+            ) from None
+        except OSError as error:
+            raise StorageError(
+                f"the folder of {self._data} cannot be used: {error.strerror}. Make it "
+                f"writable for the agent",
+                directory=self._data,
+            ) from None
+
+    def resume(self) -> None:
+        """The server there is this agent's, though the last one has started it. Whoever else wants
+        the folder finds the server, so it does not matter if this fails."""
+        with suppress(OSError):
+            self._take()
+
+    def server_runs(self) -> bool:
+        """False if that is unknown; `begin` then reports why."""
+        with suppress(StorageError):
+            return bool(self._server())
+        return False
+
+    def _take(self) -> None:
+        """Until this process is gone."""
+        if self._locks:
+            return
+        path = Path(f"{os.path.realpath(self._data)}.lock")
+        if not self._data.is_symlink():  # Else its disk may not be mounted.
+            path.parent.mkdir(parents=True, exist_ok=True)
+        locks = []
+        try:
+            # Earlier releases lock only the file, which cannot be made in an unwritable parent.
+            if self._data.exists():
+                locks.append(os.open(self._data, os.O_RDONLY))
+            if not locks or path.exists() or os.access(path.parent, os.W_OK):
+                locks.append(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
+            for lock in locks:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            for lock in locks:
+                os.close(lock)
+            raise
+        self._locks = locks
+
+    def _server(self) -> int:
+        """Both kinds of server work in their data folder: the pid alone may be anybody's by now."""
+        try:
+            pid, owner = int(self._pid_file.read_text().split()[0]), self._pid_file.stat().st_uid
+        except (FileNotFoundError, NotADirectoryError, ValueError, IndexError):
+            return 0
+        except OSError as error:
+            raise StorageError(
+                f"cannot find out whether a server is running: {self._pid_file}: "
+                f"{error.strerror}. Make it readable for the agent",
+                directory=self._data,
+            ) from None
+        pid = abs(pid)  # PostgreSQL negates it in single-user mode.
+        return pid if may_work_in(pid, owner, self._data) else 0
+
+
+def check_disk_space(data: Path, trouble: str) -> str:
+    """The member's trouble, with or without that of a full disk: a server that can write no more
+    still answers, so no check would notice."""
+    try:
+        disk = os.statvfs(data)
+    except OSError:
+        return trouble
+    if disk.f_bavail * disk.f_frsize < ROOM:
+        return trouble or f"{FULL}: less than {ROOM >> 20} MiB are left for {data}"
+    return "" if trouble.startswith(FULL) else trouble
+
+
+async def run_tool(processes: GuardianClient, argv: Sequence[str], env: Mapping[str, str]) -> str:
+    """As `GuardianClient.call`, but a cancelled tool has stopped writing when this returns."""
     running = processes.run(argv, env)
     try:
         return await asyncio.shield(running.ended)

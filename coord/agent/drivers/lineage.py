@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
+from coord.agent.drivers.settings import SynchronousMode
 
 SETTLED_MAX = 16
 
@@ -72,7 +72,7 @@ class Candidate:
     group: str
     member: str
     history: History
-    copies: Copies
+    synchronous_mode: SynchronousMode
     acks: Acks
     verified: bool = False
     """Since its agent started, it has been primary or has caught up with one: it is no snapshot."""
@@ -142,11 +142,15 @@ def _unanswered(me: Candidate, record: Record, holders: Peers) -> str:
     if record.primary not in ("", me.member, *holders):
         unknown.append(record.primary)  # It was removed from the group.
     if me.verified:
-        enough = me.copies != Copies.STRICT or len(unknown) <= 1
+        enough = me.synchronous_mode != SynchronousMode.STRICT or len(unknown) <= 1
     elif me.unchanged:
-        spared = me.acks is Acks.ALL or me.copies != Copies.STRICT or me.member == record.primary
+        spared = (
+            me.acks is Acks.ALL
+            or me.synchronous_mode != SynchronousMode.STRICT
+            or me.member == record.primary
+        )
         enough = spared or unknown == [record.primary]
-    elif me.acks is Acks.ALL or me.copies == Copies.OFF:
+    elif me.acks is Acks.ALL or me.synchronous_mode == SynchronousMode.OFF:
         enough = any(history and history.contains(record.confirmed) for history in holders.values())
     else:
         enough = False
@@ -183,14 +187,14 @@ def _can_fetch(me: Candidate, record: Record, member: str, history: History) -> 
 
 
 def _behind(me: Candidate, ahead: Mapping[str, History]) -> str:
-    if not ahead or (me.verified and me.copies == Copies.OFF):
+    if not ahead or (me.verified and me.synchronous_mode == SynchronousMode.OFF):
         return ""
     member = max(ahead, key=lambda one: (ahead[one].timeline, ahead[one].progress))
     return f"{member} has commits that it lacks; promote {member}"
 
 
 def _stale(me: Candidate, record: Record) -> str:
-    if me.verified and me.copies == Copies.OFF and me.member != record.primary:
+    if me.verified and me.synchronous_mode == SynchronousMode.OFF and me.member != record.primary:
         return ""  # Asynchronous replication accepts the loss of a running standby's lag.
     missing = record.confirmed - me.history
     return f"its data is stale (lacks {missing}); start a current member" if missing else ""
@@ -205,7 +209,12 @@ def opened(
     # Standbys that hold every acknowledged commit need not have the rest of this copy.
     reopens = bool(before.term) and (before.promotable, before.writer) == (promotable, writer)
     shared = continues and (me.acks is Acks.ALL or reopens) and len(promotable) > 1
-    lossless = continues and before.term and me.copies == Copies.STRICT and not me.forced
+    lossless = (
+        continues
+        and before.term
+        and me.synchronous_mode == SynchronousMode.STRICT
+        and not me.forced
+    )
     settled = (*before.settled, before.writer or str(me.history.timeline)) if lossless else ()
     return Record(
         settled=tuple(one for one in dict.fromkeys(settled) if one != writer)[-SETTLED_MAX:],

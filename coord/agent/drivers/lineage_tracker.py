@@ -8,10 +8,10 @@ from typing import Final
 
 from coord.agent.config.member import Identity
 from coord.agent.drivers import continuity, lineage
-from coord.agent.drivers.database import Copies, Database
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action, Candidate, Decision, Record
-from coord.agent.drivers.sync_state import Left, SyncState
+from coord.agent.drivers.settings import Database, SynchronousMode
+from coord.agent.drivers.sync_state import GroupRecord, SyncState
 from coord.errors import Conflict, CoordError
 from coord.ports import Clock
 
@@ -51,7 +51,7 @@ class LineageTracker:
             group=identity.group,
             member=identity.id,
             history=History(),
-            copies=settings.copies,
+            synchronous_mode=settings.synchronous_mode,
             acks=acks,
         )
         self._sync_state = sync_state
@@ -98,7 +98,7 @@ class LineageTracker:
         can_rewind: bool = False,
         log_missing: bool = False,
         local_writer: str = "",
-        left: Left,
+        left: GroupRecord,
     ) -> Decision:
         """See `lineage.following`. `left` must have been read before `primary`."""
         decision = lineage.following(
@@ -132,7 +132,7 @@ class LineageTracker:
 
     async def objection(self, own: History) -> str:
         """Why this standby should not be granted the role now; empty: it may."""
-        left = await self._sync_state.look()
+        left = await self._sync_state.read()
         if left.owner_term and left.owner_term == left.record.term:
             return ""  # There is a primary to compare with: see `following`.
         decision = await self._decide(own, left, 0, ())
@@ -142,13 +142,13 @@ class LineageTracker:
 
     async def promotion(self, own: History, term: int, *, without: Iterable[str] = ()) -> Decision:
         """See `lineage.promotion`. `without`: members from which fetching has failed."""
-        decision = await self._decide(own, await self._sync_state.look(), term, tuple(without))
+        decision = await self._decide(own, await self._sync_state.read(), term, tuple(without))
         if decision.action is Action.PROMOTE and decision.reason:
             log.warning("promoted by an operator, although %s", decision.reason.partition(";")[0])
         return decision
 
     async def _decide(
-        self, own: History, left: Left, term: int, without: tuple[str, ...]
+        self, own: History, left: GroupRecord, term: int, without: tuple[str, ...]
     ) -> Decision:
         record = left.record
         me = replace(
@@ -173,7 +173,7 @@ class LineageTracker:
         # Before the first primary, members without data have no server that could answer.
         default = None if left.data else History()
         peers: dict[str, History | None] = dict.fromkeys(self.addresses, default)
-        required = me.copies == Copies.STRICT and not me.forced
+        required = me.synchronous_mode == SynchronousMode.STRICT and not me.forced
         # One that has just refused the role is restarting its server.
         expected = {m.member for m in members if m.progress and term and not left.data}
         until_ms = self._clock.member_ms() + RESTART_MS
@@ -203,7 +203,7 @@ class LineageTracker:
         self.peers, self._compared = peers, True
         return lineage.promotion(me, record, peers)
 
-    async def _ask(self, member: str, left: Left) -> History | None:
+    async def _ask(self, member: str, left: GroupRecord) -> History | None:
         """Falls back on an answer given since the last primary's term ended. A member that gives
         up the role restarts its server, so two candidates could otherwise keep missing each other.
         """
@@ -239,7 +239,7 @@ class LineageTracker:
         database identifier, if an operator has approved the change.
         """
         async with self._writing:
-            left = await self._sync_state.look()
+            left = await self._sync_state.read()
             before = left.record if left.data == data else Record()
             me = replace(self._me, history=own, forced=left.forced)
             self._record = lineage.opened(me, before, term, promotable, writer)

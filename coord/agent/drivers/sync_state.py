@@ -29,14 +29,14 @@ from coord.errors import (
 from coord.ports import Clock
 from coord.system import SystemRandomSource
 
-ASK_S = 2.0
+RPC_TIMEOUT_S = 2.0
 """How long one node may think."""
 TIMEOUT_MS = 5_000
 SEQUENCE_GAP = 1 << 20
 """A new agent skips so many numbers, to outrank its predecessor's writes in flight."""
 
 
-class Left(NamedTuple):
+class GroupRecord(NamedTuple):
     data: str
     heirs: tuple[str, ...]
     record: Record = Record()
@@ -74,11 +74,11 @@ class SyncState:
         )
         self.client = Client(identity.endpoints, clock=clock, **credentials)  # type: ignore[arg-type]
 
-    async def look(self) -> Left:
+    async def read(self) -> GroupRecord:
         """What was said last, as a majority has it."""
         return await self._ask(member_pb2.HeirsRequest(group=self._group))
 
-    async def name(self, slot: int, term: int, data: str, heirs: tuple[str, ...]) -> None:
+    async def set_promotable(self, slot: int, term: int, data: str, heirs: tuple[str, ...]) -> None:
         """Raises Conflict if the term is over, or the group has other data.
 
         Raises OutcomeUnknown if some node may still have the request. Repeat the call until there
@@ -106,7 +106,7 @@ class SyncState:
     async def record(self, slot: int, data: str, record: Record, *, replaces: str = "") -> None:
         """Like `name`, with lineage if the nodes support it. Call `look` first."""
         if not self.has_lineage:
-            await self.name(slot, record.term, data, record.promotable)
+            await self.set_promotable(slot, record.term, data, record.promotable)
             return
         self._sequence += 1
         request = member_pb2.HeirsRequest(
@@ -126,7 +126,7 @@ class SyncState:
         )
         await self._ask(request)
 
-    def _read(self, response: member_pb2.HeirsResponse) -> Left:
+    def _record_from_proto(self, response: member_pb2.HeirsResponse) -> GroupRecord:
         heirs, stored = tuple(response.heirs), response.lineage
         self.has_lineage = response.HasField("lineage")
         if stored.sequence > self._sequence:
@@ -148,11 +148,13 @@ class SyncState:
                 confirmed=confirmed,
                 settled=tuple(stored.settled),
             )
-        return Left(
+        return GroupRecord(
             response.data, heirs, record, self.has_lineage, response.owner_term, response.forced
         )
 
-    async def _ask(self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False) -> Left:
+    async def _ask(
+        self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False
+    ) -> GroupRecord:
         """`in_doubt`: an earlier attempt with this request id may be in a log."""
         changing = bool(request.slot_term.term)
         if changing:
@@ -164,7 +166,7 @@ class SyncState:
             await asyncio.sleep(wait_ms / 1000)
             stub = member_pb2_grpc.MemberServiceStub(nodes.channel(endpoint))
             try:
-                told = await stub.Heirs(request, timeout=ASK_S, metadata=nodes.metadata)
+                told = await stub.Heirs(request, timeout=RPC_TIMEOUT_S, metadata=nodes.metadata)
             except grpc.aio.AioRpcError as failure:
                 error = error_of(failure, changing=changing)
                 in_doubt |= changing and isinstance(error, OutcomeUnknown)
@@ -177,7 +179,7 @@ class SyncState:
                 nodes.endpoints.failed(endpoint, self._clock.member_ms())
                 continue
             nodes.endpoints.worked(endpoint)
-            return self._read(told)
+            return self._record_from_proto(told)
         if in_doubt:
             raise OutcomeUnknown(f"the heirs of {self._group} may have been recorded ({trouble})")
         raise Unavailable(f"no node took the heirs of {self._group} ({trouble})")

@@ -27,7 +27,7 @@ It speaks with the agent through a socket, a line of JSON each:
           what the coordinator is told when all has ended (`last_word.py`); null: it need not know
     <- {"held": {"bequest", "fuse", "margin_ms", "epitaph", "main": [ID, PID], "how", "last": ID,
                  "guardian": PID, "version": N}}
-          the first line: what there is from the last agent; `how` the last program ended; the
+          the first line: what there is from the last agent; `result` the last program ended; the
           highest ID so far
     <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
     <- {"ran": ID, "pid": PID}
@@ -74,7 +74,7 @@ RESEND_MS = 50
 FLUSH_S = 0.25
 DONE = "done"
 """To the parent, with the epitaph: nothing is left, and no agent can take over here any more."""
-EPITAPH = "COORD_EPITAPH"
+EXIT_REPORT_VARIABLE = "COORD_EPITAPH"
 """The environment variable that `last_word.py` reads."""
 
 
@@ -116,9 +116,11 @@ class Guardian:
             self._cgroup.kill()
         self._cgroup.close()
         with suppress(OSError):
-            self._parent.send(json.dumps({DONE: self._jobs.epitaph}).encode(), socket.MSG_DONTWAIT)
+            self._parent.send(
+                json.dumps({DONE: self._jobs.exit_report}).encode(), socket.MSG_DONTWAIT
+            )
             return None
-        return self._jobs.epitaph
+        return self._jobs.exit_report
 
     def flush(self) -> None:
         for pipe, output in self._relayed.items():
@@ -268,9 +270,9 @@ def main(options: str) -> NoReturn:
         os.set_inheritable(descriptor, False)
     parent = socket.socket(fileno=chosen["parent"])
     guardian = Guardian(parent, Cgroup(chosen["cgroup"], Path(chosen["state"])))
-    epitaph = guardian.serve()
+    exit_report = guardian.serve()
     guardian.flush()
-    if epitaph is None:
+    if exit_report is None:
         sys.exit()
-    os.environ[EPITAPH] = json.dumps(epitaph)
+    os.environ[EXIT_REPORT_VARIABLE] = json.dumps(exit_report)
     os.execv(chosen["last_word"][0], chosen["last_word"])

@@ -4,75 +4,28 @@ import asyncio
 import itertools
 import json
 import logging
-import os
 import signal
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.procfs import kill_tree
-from coord.errors import StorageError
 from coord.ports import Clock
-from coord.system import process_start_time, steady_ns
+from coord.system import steady_ns
 
 log = logging.getLogger("coord.agent")
 
 LOST = "its guardian was killed"
-LOCK = "lock"
 POLL_S = 0.02
 READ_S = 0.005
 """For reading what the guardian sent while this process was stalled."""
 LINE_MAX = 1 << 16
 
 
-async def take(folder: Path, timeout_ms: int, owner: int) -> int:
-    """Makes the folder this agent's alone; returns the lock, a file to be kept open. `owner`: the
-    process that lives as long as agents go on here.
-
-    The last agent's guardian holds it until its program has ended, and is waited for. Raises
-    StorageError if the folder cannot be used, or another agent lives.
-    """
-    import fcntl
-
-    try:
-        os.makedirs(folder, mode=0o700, exist_ok=True)
-        lock = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    except OSError as error:
-        raise StorageError(
-            f"the agent's state folder {folder} cannot be used: {error.strerror}. Make it writable "
-            f"for this user, or name another one: [agent] state = ...",
-            directory=folder,
-        ) from None
-    for _ in range(int(timeout_ms / 1000 / POLL_S) + 1):
-        with suppress(BlockingIOError):
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            with suppress(OSError):  # Only for the message below; the disk may be full.
-                os.ftruncate(lock, 0)
-                os.pwrite(lock, f"{owner} {process_start_time(owner) or 0}".encode(), 0)
-            return lock
-        holder = os.pread(lock, 64, 0).decode(errors="replace").split()
-        if len(holder) == 2 and str(process_start_time(holder[0])) == holder[1]:
-            os.close(lock)
-            raise StorageError(
-                f"another agent (process {holder[0]}) runs with the state folder {folder}. Two "
-                f"agents must not be one member: stop that one, or give this one an id of its own",
-                directory=folder,
-                pid=holder[0],
-            )
-        await asyncio.sleep(POLL_S)
-    os.close(lock)
-    raise StorageError(
-        f"the program of the last agent in {folder} has not ended within {timeout_ms} ms; nothing "
-        f"is started beside it",
-        directory=folder,
-    )
-
-
-class Running:
+class GuardedProcess:
     """A process under the guardian."""
 
     def __init__(self, name: int, *, spared: bool = False) -> None:
@@ -86,20 +39,20 @@ class Running:
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class Handoff:
     """What the last agent has left with the guardian."""
 
-    bequest: dict[str, Any]
+    state: dict[str, Any]
     until_ms: int
     """The end of the lease on this agent's clock; 0 if there was no kill deadline."""
-    main: Running | None
+    main: GuardedProcess | None
     """Its program, if that still runs."""
-    how: str
+    result: str
     """How the last one ended."""
-    epitaph: dict[str, Any]
+    exit_report: dict[str, Any]
 
 
-class Processes:
+class GuardianClient:
     """Everything that the agent starts for one member."""
 
     def __init__(
@@ -118,7 +71,7 @@ class Processes:
         self._connected = False
         self._version = 1
         self._names = itertools.count(1)
-        self._running: dict[int, Running] = {}
+        self._running: dict[int, GuardedProcess] = {}
         self._writer: asyncio.StreamWriter | None = None
         self._listening: asyncio.Task[None] | None = None
         self._standing: dict[str, dict[str, object]] = {}
@@ -126,7 +79,7 @@ class Processes:
         self.guardian = 0
         """Its pid."""
 
-    async def open(self) -> Held | None:
+    async def open(self) -> Handoff | None:
         """What there is to go on with, if anything."""
         reader, held = await self._open()
         self._listening = asyncio.create_task(self._listen(reader))
@@ -135,13 +88,13 @@ class Processes:
         main = None
         if held["main"] is not None:
             name, pid = held["main"]
-            main = self._running[name] = Running(name)
+            main = self._running[name] = GuardedProcess(name)
             main.pid.set_result(pid)
         until_ms = 0
         if deadline := KillDeadline.from_message(held):
             until_ms = deadline.lease_end_ms(member_ms=self._clock.member_ms(), now=steady_ns())
             self._watch(deadline)
-        return Held(held["bequest"], until_ms, main, held["how"], held["epitaph"])
+        return Handoff(held["bequest"], until_ms, main, held["how"], held["epitaph"])
 
     def run(
         self,
@@ -151,19 +104,19 @@ class Processes:
         main: bool = False,
         spared: bool = False,
         stop: tuple[int, int] = (signal.SIGKILL, 0),
-    ) -> Running:
+    ) -> GuardedProcess:
         """Starts a program. `main`: it has ended when all that it left running has, too. `spared`:
         the fuse does not hold for it. `stop`: which signal ends it, and after how many ms SIGKILL.
         """
-        running = Running(next(self._names), spared=spared)
+        running = GuardedProcess(next(self._names), spared=spared)
         self._running[running.name] = running
-        self._say(
+        self._send(
             run=running.name, argv=list(argv), env=dict(env), main=main, spared=spared, stop=stop
         )
         return running
 
-    def stop(self, running: Running) -> None:
-        self._say(stop=running.name)
+    def stop(self, running: GuardedProcess) -> None:
+        self._send(stop=running.name)
 
     async def call(
         self, argv: Sequence[str], env: Mapping[str, str], *, spared: bool = False
@@ -178,7 +131,7 @@ class Processes:
             self.stop(running)
             raise
 
-    def set_fuse(self, at_ms: int | None, margin_ms: int = 0, grace_ms: int = 0) -> None:
+    def set_kill_deadline(self, at_ms: int | None, margin_ms: int = 0, grace_ms: int = 0) -> None:
         """Everything shall be dead at this time of the member's clock; None: no longer. The lease
         ends `margin_ms` later; without an agent the program is told to stop `grace_ms` earlier."""
         if at_ms is None:
@@ -191,12 +144,14 @@ class Processes:
             self._hold("fuse", **deadline.to_message())
             self._watch(deadline)
 
-    def set_will(self, argv: Sequence[str], env: Mapping[str, str], timeout_ms: int) -> None:
+    def set_cleanup_command(
+        self, argv: Sequence[str], env: Mapping[str, str], timeout_ms: int
+    ) -> None:
         """What takes authority away where the agent no longer can; no words: nothing."""
         will = {"argv": list(argv), "env": dict(env), "patience_ms": timeout_ms}
         self._hold("will", will=will if argv else None)
 
-    def bequeath(self, bequest: dict[str, Any] | None) -> None:
+    def set_handoff(self, bequest: dict[str, Any] | None) -> None:
         """What the next agent must know to go on; None: nobody may, the program ends with this one.
         It is in the guardian's hands when this returns."""
         if bequest is not None and self._version == 1:
@@ -204,9 +159,9 @@ class Processes:
             bequest = {key: value for key, value in bequest.items() if key != "agent"}
         self._hold("bequest", bequest=bequest)
 
-    def set_epitaph(self, epitaph: dict[str, Any] | None) -> None:
+    def set_exit_report(self, exit_report: dict[str, Any] | None) -> None:
         """What the coordinator is told when all has ended and no agent is there to say so."""
-        self._hold("epitaph", epitaph=epitaph)
+        self._hold("epitaph", exit_report=exit_report)
 
     def close(self) -> None:
         """The guardian ends whatever runs, then itself. It is not waited for."""
@@ -237,9 +192,9 @@ class Processes:
 
     def _hold(self, name: str, **told: object) -> None:
         self._standing[name] = told
-        self._say(**told)
+        self._send(**told)
 
-    def _say(self, **told: object) -> None:
+    def _send(self, **told: object) -> None:
         assert self._writer is not None
         if not self._connected or self._writer.is_closing():
             return  # The next guardian hears what still holds; programs have ended.
@@ -276,7 +231,7 @@ class Processes:
             reader, _ = await self._open()
             lost, self._running = self._running, {}
             for told in self._standing.values():
-                self._say(**told)
+                self._send(**told)
             for running in lost.values():
                 _end(running, LOST)
 
@@ -286,11 +241,11 @@ class Processes:
                 self._watch(None)
             case {"ran": int(name), "pid": int(pid)} if name in self._running:
                 self._running[name].pid.set_result(pid)
-            case {"ended": int(name), "how": str(how)} if name in self._running:
-                _end(self._running.pop(name), how)
+            case {"ended": int(name), "how": str(result)} if name in self._running:
+                _end(self._running.pop(name), result)
 
 
-def _end(running: Running, how: str) -> None:
+def _end(running: GuardedProcess, result: str) -> None:
     if not running.pid.done():
         running.pid.cancel()
-    running.ended.set_result(how)
+    running.ended.set_result(result)

@@ -60,7 +60,7 @@ class Job:
     signal: int
     stop_timeout_ms: int
     kill_at_ns: int | None = None
-    how: str = ""
+    result: str = ""
     """How its first process ended."""
 
 
@@ -72,7 +72,7 @@ class Jobs:
         """No agent may take over any more, and everything is being stopped."""
         self.finished = False
         """Abandoned, and certain that no process is left."""
-        self.epitaph: dict[str, Any] | None = None
+        self.exit_report: dict[str, Any] | None = None
         self._host = host
         self._connected = False
         self._jobs: dict[int, Job] = {}
@@ -99,7 +99,7 @@ class Jobs:
             "last": self._last,
             "main": next(([job.name, job.pid] for job in self._jobs.values() if job.main), None),
             "how": self._how,
-            "epitaph": self.epitaph,
+            "epitaph": self.exit_report,
             "guardian": self._host.pid,
         }
         self._host.send({"held": held})
@@ -116,8 +116,8 @@ class Jobs:
                 self._cleanup, self._demoting = cleanup, False
             case {"bequest": handoff}:
                 self._handoff = handoff
-            case {"epitaph": epitaph}:
-                self.epitaph = epitaph
+            case {"epitaph": exit_report}:
+                self.exit_report = exit_report
 
     def disconnect(self) -> None:
         """Keeps the program for the next agent, if there can be one. That restarts all else."""
@@ -142,7 +142,7 @@ class Jobs:
     def step(self) -> None:
         exited = self._host.reap()
         for job in self._jobs.values():
-            job.how = job.how or exited.get(job.pid, "")
+            job.result = job.result or exited.get(job.pid, "")
         due = self._due()
         if due.stop_program:
             self.abandon()
@@ -154,10 +154,10 @@ class Jobs:
             self._host.kill(agent)  # As long as the link is open, this pid is the agent's.
             self._host.log("the agent hung, and was killed")
         for job in list(self._jobs.values()):
-            if job.how and not (job.main and self._leftovers):
+            if job.result and not (job.main and self._leftovers):
                 del self._jobs[job.name]
-                self._how = job.how if job.main else self._how
-                self._host.send({"ended": job.name, "how": job.how})
+                self._how = job.result if job.main else self._how
+                self._host.send({"ended": job.name, "how": job.result})
         ended = not self._leftovers and all(job.spared for job in self._jobs.values())
         if ended and (due.kill_program or self.abandoned):
             self._run_cleanup()
@@ -191,8 +191,8 @@ class Jobs:
             host.signal_group(job.pid, signal.SIGKILL)
         main = next((job for job in jobs if job.main), None)
         left: list[int] | None = []
-        if expired or (main.how if main else self.abandoned):
-            left = host.orphans({job.pid for job in jobs if not job.how and job not in overdue})
+        if expired or (main.result if main else self.abandoned):
+            left = host.orphans({job.pid for job in jobs if not job.result and job not in overdue})
         for pid in left or ():
             host.kill(pid)
         if left is None and main is not None and not self._leftovers:
@@ -206,8 +206,8 @@ class Jobs:
         self._last = max(self._last, job.name)
         if not job.spared:
             if self._due().kill_program:
-                how = "not started: the lease is about to end"
-                self._host.send({"ended": job.name, "how": how})
+                result = "not started: the lease is about to end"
+                self._host.send({"ended": job.name, "how": result})
                 return
             self._host.arm(self._deadline)
         try:
@@ -238,7 +238,7 @@ class Jobs:
         if CLEANUP in self._jobs:
             self._jobs[CLEANUP].kill_at_ns = self._after(cleanup["patience_ms"])
         elif self.abandoned:
-            self.epitaph = None  # Not cleaned up, so the role must not move early.
+            self.exit_report = None  # Not cleaned up, so the role must not move early.
 
     def _due(self) -> Due:
         if self._deadline is None:

@@ -14,7 +14,7 @@ from coord.agent.parent import CHANNEL
 from coord.agent.process.linux import end_with, receive
 
 
-class Turn(NamedTuple):
+class Activation(NamedTuple):
     """This process is the agent from now on, and the only one."""
 
     channel: socket.socket
@@ -23,7 +23,7 @@ class Turn(NamedTuple):
     """Of the state folder, if an agent had it before."""
 
 
-def await_turn(*, watchdog: str, required: bool) -> Turn:
+def wait_until_active(*, watchdog: str, required: bool) -> Activation:
     """Says that an agent can start here, and returns when it may.
 
     Leaves a copy of this process behind, which waits: when the agent crashes, it goes on at once,
@@ -35,7 +35,7 @@ def await_turn(*, watchdog: str, required: bool) -> Turn:
     gc.collect()
     gc.freeze()
     channel = socket.socket(fileno=int(os.environ.pop(CHANNEL)))
-    _say(channel, {"ready": True, "watchdog": {"device": watchdog, "required": required}})
+    _send(channel, {"ready": True, "watchdog": {"device": watchdog, "required": required}})
     while True:
         told, files = receive(channel, 2)
         if not told:
@@ -46,15 +46,15 @@ def await_turn(*, watchdog: str, required: bool) -> Turn:
             end_with(os.getppid())
             channel.set_inheritable(False)
             channel.setblocking(False)
-            return Turn(channel, locks[0] if locks else None)
+            return Activation(channel, locks[0] if locks else None)
         for file in locks:
             os.close(file)
         channel.close()
         channel = socket.socket(fileno=spare)
-        _say(channel, {"spare": os.getpid()})
+        _send(channel, {"spare": os.getpid()})
 
 
-class ParentLink:
+class ParentClient:
     """Must be made in a running event loop."""
 
     def __init__(self, channel: socket.socket) -> None:
@@ -68,7 +68,7 @@ class ParentLink:
 
     def keep(self, lock: int) -> None:
         """Has the state folder's lock kept for as long as anything of this agent runs."""
-        self._say({"lock": True}, [lock])
+        self._send({"lock": True}, [lock])
 
     async def guardian(
         self, name: str, *, cgroup: str, state: Path, last_word: Sequence[str]
@@ -77,25 +77,25 @@ class ParentLink:
         has ended when this returns."""
         coming: asyncio.Future[socket.socket] = asyncio.get_running_loop().create_future()
         self._guardians[name] = coming
-        self._say(
+        self._send(
             {"guard": name, "cgroup": cgroup, "state": str(state), "last_word": list(last_word)}
         )
         return await coming
 
     def only(self, names: Sequence[str]) -> None:
         """Whoever else has a guardian is no longer a member here: that program ends."""
-        self._say({"only": list(names)})
+        self._send({"only": list(names)})
 
     def reload(self) -> None:
         """Has this agent replaced by another one, if that can start."""
-        self._say({"reload": True})
+        self._send({"reload": True})
 
     def over(self, code: int) -> None:
         """This agent ends for good, with its parent."""
-        self._say({"over": code})
+        self._send({"over": code})
 
-    def _say(self, told: dict[str, object], files: Sequence[int] = ()) -> None:
-        _say(self._channel, told, files)
+    def _send(self, told: dict[str, object], files: Sequence[int] = ()) -> None:
+        _send(self._channel, told, files)
 
     def _hear(self) -> None:
         told, files = receive(self._channel)
@@ -112,5 +112,5 @@ class ParentLink:
                 self._guardians.pop(name).set_result(socket.socket(fileno=files[0]))
 
 
-def _say(channel: socket.socket, told: dict[str, object], files: Sequence[int] = ()) -> None:
+def _send(channel: socket.socket, told: dict[str, object], files: Sequence[int] = ()) -> None:
     socket.send_fds(channel, [json.dumps(told).encode()], files)

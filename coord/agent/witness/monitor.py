@@ -15,23 +15,25 @@ from pathlib import Path
 
 from coord.agent.process.procfs import open_process
 from coord.agent.witness import registry as wards
-from coord.agent.witness.registry import Ward
+from coord.agent.witness.registry import MonitoredMember
 from coord.errors import Conflict, NotFound, TooMuch, Unavailable
 from coord.ports import RandomSource
 
 log = logging.getLogger("coord.agent.witness")
 
-WARDS_MAX = 4096
+MEMBERS_MAX = 4096
 """Each holds a file descriptor and a line of the file that every new one rewrites."""
 
 
 class Witness:
-    def __init__(self, folder: Path, rng: RandomSource, ended: Callable[[Ward], object]) -> None:
+    def __init__(
+        self, folder: Path, rng: RandomSource, ended: Callable[[MonitoredMember], object]
+    ) -> None:
         """`ended`: every process that held a member's authority is gone."""
         self._folder = folder
         self._rng = rng
         self._ended = ended
-        self._wards: dict[str, Ward] = {}
+        self._wards: dict[str, MonitoredMember] = {}
         self._watched: dict[tuple[int, int], int] = {}
         """(pid, birth) -> pidfd"""
         self._changed = False
@@ -65,9 +67,13 @@ class Witness:
             ):
                 return known
         secret = self._rng.token(32).hex()
-        return self._add(Ward(group=group, member=member, secret=secret, holders=dict(holders)))
+        return self._add(
+            MonitoredMember(group=group, member=member, secret=secret, holders=dict(holders))
+        )
 
-    def guard(self, group: str, member: str, holders: Mapping[int, int], secret: str = "") -> Ward:
+    def guard(
+        self, group: str, member: str, holders: Mapping[int, int], secret: str = ""
+    ) -> MonitoredMember:
         """The same for a program of this agent, which has ended when its guardian says so.
         `secret`: of the last agent's ward, if its session goes on."""
         self._wards = {
@@ -75,7 +81,7 @@ class Witness:
             for known, ward in self._wards.items()
             if not (ward.guarded and (ward.group, ward.member) == (group, member))
         }
-        ward = Ward(
+        ward = MonitoredMember(
             group=group,
             member=member,
             secret=secret or self._rng.token(32).hex(),
@@ -85,9 +91,9 @@ class Witness:
         self._add(ward)
         return ward
 
-    def _add(self, ward: Ward) -> str:
-        if len(self._wards) >= WARDS_MAX:
-            raise TooMuch(f"this agent watches {WARDS_MAX} members, as many as it can")
+    def _add(self, ward: MonitoredMember) -> str:
+        if len(self._wards) >= MEMBERS_MAX:
+            raise TooMuch(f"this agent watches {MEMBERS_MAX} members, as many as it can")
         for pid, birth in ward.holders.items():
             # A guardian reports the end of its program itself.
             with suppress(*((NotFound, Unavailable) if ward.guarded else ())):
@@ -106,7 +112,7 @@ class Witness:
         ward.holders[pid] = birth
         self._save()
 
-    def forget(self, ward: Ward) -> None:
+    def forget(self, ward: MonitoredMember) -> None:
         """The member said goodbye itself."""
         if self._wards.pop(_digest(ward), None) is not None:
             self._save()
@@ -149,7 +155,7 @@ class Witness:
                 self._look_at(ward)
         self._save()
 
-    def _look_at(self, ward: Ward) -> None:
+    def _look_at(self, ward: MonitoredMember) -> None:
         if ward.over():
             del self._wards[_digest(ward)]
             self._ended(ward)
@@ -176,5 +182,5 @@ class Witness:
         return failure
 
 
-def _digest(ward: Ward) -> str:
+def _digest(ward: MonitoredMember) -> str:
     return hashlib.sha256(bytes.fromhex(ward.secret)).hexdigest()

@@ -20,7 +20,7 @@ FILE = "wards.json"
 
 
 @dataclass(slots=True, kw_only=True)
-class Ward:
+class MonitoredMember:
     """A member whose death shall be told."""
 
     group: str
@@ -55,7 +55,7 @@ def place(folder: Path) -> dict[str, str]:
 
 def trusted(
     stored: Mapping[str, Any], here: Mapping[str, str], alive: Callable[[int, int], bool | None]
-) -> list[Ward]:
+) -> list[MonitoredMember]:
     """The wards of a file whose processes can be judged `here`."""
     if (stored["boot"], stored["namespace"]) != (here["boot"], here["namespace"]):
         return []
@@ -66,7 +66,7 @@ def trusted(
     return [ward for ward in wards if any(alive(*holder) for holder in ward.holders.items())]
 
 
-def read(folder: Path) -> list[Ward]:
+def read(folder: Path) -> list[MonitoredMember]:
     """The last agent's wards, if it ran in this folder, on this host, since the last boot."""
     try:
         return trusted(json.loads((folder / FILE).read_text()), place(folder), procfs.alive)
@@ -74,7 +74,7 @@ def read(folder: Path) -> list[Ward]:
         return []  # Without them, leases run their full length: slower, and as safe.
 
 
-def write(folder: Path, wards: list[Ward]) -> None:
+def write(folder: Path, wards: list[MonitoredMember]) -> None:
     """Readable by the owner only: it has their secrets. Raises OSError."""
     fresh = folder / f"{FILE}.new"
     fresh.unlink(missing_ok=True)
@@ -84,6 +84,6 @@ def write(folder: Path, wards: list[Ward]) -> None:
     fresh.replace(folder / FILE)
 
 
-def _ward(kept: dict[str, Any]) -> Ward:
+def _ward(kept: dict[str, Any]) -> MonitoredMember:
     holders = {int(pid): int(birth) for pid, birth in kept.pop("holders").items()}
-    return Ward(**kept, holders=holders)
+    return MonitoredMember(**kept, holders=holders)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import grpc.aio
 
-from coord.agent.witness.registry import Ward
+from coord.agent.witness.registry import MonitoredMember
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import MEMBER_OPTIONS, Tls, dial, metadata_for
 
@@ -34,13 +34,13 @@ class Reporter:
         for channel in self._channels:
             channel.get_state(try_to_connect=True)
 
-    def tell(self, ward: Ward) -> None:
+    def report(self, ward: MonitoredMember) -> None:
         """Sees to it that the coordinator learns of it, whatever nodes do meanwhile."""
         task = asyncio.create_task(self._see_through(ward))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def told(self) -> None:
+    async def wait(self) -> None:
         """Returns when everything has been told, or given up."""
         if self._tasks:
             await asyncio.wait(self._tasks)
@@ -51,7 +51,7 @@ class Reporter:
         for channel in self._channels:
             await channel.close()
 
-    async def _see_through(self, ward: Ward) -> None:
+    async def _see_through(self, ward: MonitoredMember) -> None:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 ended = await self._until_heard(ward)
@@ -64,7 +64,7 @@ class Reporter:
         except TimeoutError:
             log.error("no node heard that %s/%s has ended", ward.group, ward.member)
 
-    async def _until_heard(self, ward: Ward) -> bool:
+    async def _until_heard(self, ward: MonitoredMember) -> bool:
         """Asks all nodes at once: the quickest answer counts, and one request has one effect."""
         request = member_pb2.WitnessRequest(
             group=ward.group, member=ward.member, secret=bytes.fromhex(ward.secret)

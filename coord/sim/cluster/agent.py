@@ -8,11 +8,11 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, cast
 
-from coord.agent.config.member import Hooks, Identity, Program, Run, Settings
-from coord.agent.drivers.base import HookRole
-from coord.agent.member import Agent
+from coord.agent.config.member import Hooks, Identity, MemberConfig, Program, Run
+from coord.agent.drivers.hooks import HookDriver
+from coord.agent.member import ManagedMember
 from coord.agent.process.deadline import POLL_MAX_MS
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.client.shared_connection import Company
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.cluster.member import HEALTH, SimMember
@@ -33,7 +33,7 @@ RESTART_MAX_S = 1.0
 """Until the next agent runs. Mostly it is much sooner."""
 
 
-class _Role(HookRole):
+class _Role(HookDriver):
     """Reports health and progress the way a database's role does."""
 
     member: SimMember
@@ -137,28 +137,28 @@ class SimAgent(SimMember):
         settings = self._settings()
         witness = resume_witness(self.rng, self.reporter)
         self.kernel.witness = current(), witness
-        processes = Processes(self.clock, self._connect, self.kernel.kill)
+        processes = GuardianClient(self.clock, self._connect, self.kernel.kill)
         held = await processes.open()
         self.kernel.read("settings")  # A role may read its files here.
         holders = {current().pid: BIRTH, processes.guardian: BIRTH}
-        secret = held.epitaph["ward"]["secret"] if held else ""
+        secret = held.exit_report["ward"]["secret"] if held else ""
         own = witness.guard(self.group, self.name, holders, secret)
-        processes.set_epitaph({"ward": {"secret": own.secret}})
+        processes.set_exit_report({"ward": {"secret": own.secret}})
         role = _Role(settings.program, settings.hooks, processes)
         role.member = self
         company = cast(Company, self)  # The agent only calls `member`.
-        agent = Agent(settings, role, processes, held, company=company, clock=self.clock)
+        agent = ManagedMember(settings, role, processes, held, company=company, clock=self.clock)
         await agent.run(self._stop)
         witness.forget(own)
-        processes.set_epitaph(None)
-        processes.bequeath(None)
+        processes.set_exit_report(None)
+        processes.set_handoff(None)
         processes.close()
 
-    def _settings(self) -> Settings:
+    def _settings(self) -> MemberConfig:
         rng = self.rng.child("settings")
         run, on_promote, on_demote = rng.one_of(self.setups)
         timeout_ms = int(rng.one_of([100, 1000, 5000]) * self.pace)
-        return Settings(
+        return MemberConfig(
             member=Identity(
                 group=self.group,
                 id=self.name,

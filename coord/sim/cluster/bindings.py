@@ -31,7 +31,7 @@ INTERVALS = (
     (driver, "GOODBYE_MS"),
     (endpoints, "HOME_MS"),
     (stream, "SPARE_KEPT_MS"),
-    (agent, "JOIN_AGAIN_S"),
+    (agent, "JOIN_RETRY_S"),
     (processes, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
 )
@@ -81,13 +81,13 @@ async def _register(socket: str, group: str, member: str) -> str:
     return caller.witness_id
 
 
-def _read_wards(folder: Path) -> list[wards.Ward]:
+def _read_wards(folder: Path) -> list[wards.MonitoredMember]:
     kernel = current().kernel
     stored = kernel.read(wards.FILE)
     return wards.trusted(stored, kernel.place, procfs.alive) if stored else []
 
 
-def _write_wards(folder: Path, watched: list[wards.Ward]) -> None:
+def _write_wards(folder: Path, watched: list[wards.MonitoredMember]) -> None:
     kernel = current().kernel
     kernel.write(wards.FILE, {**kernel.place, "wards": [asdict(ward) for ward in watched]})
 

@@ -106,8 +106,8 @@ class SimGuardian:
         if self._timer is not None:
             self._timer.cancel()
         if self.jobs.finished:
-            if self.jobs.epitaph is not None:
-                self._member.reporter.report(self.jobs.epitaph["ward"]["secret"])
+            if self.jobs.exit_report is not None:
+                self._member.reporter.report(self.jobs.exit_report["ward"]["secret"])
             self.process.kill()
         elif (timeout_ms := self.jobs.timeout_ms()) is not None:
             self._timer = self.process.call_later(timeout_ms / 1000, self._step)

@@ -6,10 +6,10 @@ from dataclasses import replace
 from typing import Any
 
 from coord.agent.actions import Stopped
-from coord.agent.member import Agent
+from coord.agent.member import ManagedMember
 from coord.agent.process import procfs
 from coord.agent.process.deadline import KillDeadline
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor import Supervisor
 from coord.agent.witness import registry as wards
@@ -25,7 +25,7 @@ Original = Callable[..., Any]
 
 
 def handoff_as_time_left(patches: Patches) -> None:
-    async def open_(original: Original, self: Processes) -> Any:
+    async def open_(original: Original, self: GuardianClient) -> Any:
         held = await original(self)
         return held and replace(held, until_ms=held.until_ms - self._clock.member_ms())
 
@@ -34,8 +34,8 @@ def handoff_as_time_left(patches: Patches) -> None:
         held = held and replace(held, until_ms=held.until_ms + named["clock"].member_ms())
         original(*others, held, **named)
 
-    patches.around(Processes, "open", open_)
-    patches.around(Agent, "__init__", init)
+    patches.around(GuardianClient, "open", open_)
+    patches.around(ManagedMember, "__init__", init)
 
 
 def deadline_as_time_left(patches: Patches) -> None:
@@ -45,7 +45,9 @@ def deadline_as_time_left(patches: Patches) -> None:
         both = zip(message["fuse"], current().clock.steady_ns(), strict=True)
         return message | {"fuse": [at + sign * now for at, now in both]}
 
-    patches.around(Processes, "_say", lambda say, self, **sent: say(self, **shifted(sent, -1)))
+    patches.around(
+        GuardianClient, "_send", lambda say, self, **sent: say(self, **shifted(sent, -1))
+    )
     patches.around(Jobs, "handle", lambda handle, self, sent: handle(self, shifted(sent, 1)))
 
 
@@ -69,7 +71,7 @@ def error_is_death(patches: Patches) -> None:
 
 def orphans_survive(patches: Patches) -> None:
     def kill(original: Original, self: Jobs, *, expired: bool) -> None:
-        if not any(job.main and job.how for job in self._jobs.values()):
+        if not any(job.main and job.result for job in self._jobs.values()):
             original(self, expired=expired)
 
     patches.around(Jobs, "_kill", kill)
@@ -93,7 +95,9 @@ def supervisor_does_not_wait(patches: Patches) -> None:
 
 
 def kill_after_stop_timeout(patches: Patches) -> None:
-    patches.put(Supervisor, "_fuse_ms", lambda self: self._until_ms + self.rules.stop_timeout_ms)
+    patches.put(
+        Supervisor, "_kill_deadline_ms", lambda self: self._until_ms + self.rules.stop_timeout_ms
+    )
 
 
 HOSTS = (

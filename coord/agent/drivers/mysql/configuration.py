@@ -15,12 +15,12 @@ import os
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.mysql.accounts import account_statements
 from coord.agent.drivers.mysql.layout import LOGS, detect_options
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import PLUGINS, Options, canonical, parse, remove_persisted
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
+from coord.agent.drivers.settings import SynchronousMode
 
 log = logging.getLogger("coord.agent")
 
@@ -45,7 +45,7 @@ def write_private(path: Path, text: str, settings: ServerSettings) -> Path:
             file.write(text.encode())
             file.flush()
             os.fsync(file.fileno())
-        settings.give(temporary)
+        settings.chown(temporary)
         temporary.replace(path)
     return path
 
@@ -103,7 +103,7 @@ class Configuration:
     def required(self) -> Options:
         settings = self._settings
         options = {"port": str(settings.port), "bind-address": settings.listen, "sync-binlog": "1"}
-        if settings.copies != Copies.OFF:
+        if settings.synchronous_mode != SynchronousMode.OFF:
             # A standby acknowledges only what is on its disk.
             options |= {"sync-relay-log": "1", "innodb-flush-log-at-trx-commit": "1"}
         if not self._mysql:
@@ -132,7 +132,9 @@ class Configuration:
         if not self._mysql:
             # With either of these, crash recovery truncates the binary log (MDEV-33465).
             return options | {"rpl-semi-sync-slave-enabled": "OFF", "init-rpl-role": "MASTER"}
-        acknowledges = self._settings.copies != Copies.OFF and not self._settings.nosync
+        acknowledges = (
+            self._settings.synchronous_mode != SynchronousMode.OFF and not self._settings.nosync
+        )
         return options | {
             "rpl-semi-sync-replica-enabled": "ON" if acknowledges else "OFF",
             "super-read-only": "ON",

@@ -11,7 +11,7 @@ from coord.agent.drivers.lineage import Acks
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.mysql.control import Control
 from coord.agent.drivers.mysql.state import ServerState
-from coord.agent.drivers.sync_state import Left, SyncState
+from coord.agent.drivers.sync_state import GroupRecord, SyncState
 from coord.errors import CoordError, Unavailable
 from coord.ports import Clock
 
@@ -58,7 +58,7 @@ class Context:
             log.warning("not promotable: %s", reason)
         self.objection = reason
 
-    def unmanaged_source(self, own: ServerState, left: Left) -> str:
+    def unmanaged_source(self, own: ServerState, left: GroupRecord) -> str:
         """An objection for a replica that is adopted before its source, which may be writable or
         ahead. Not with older nodes, which cannot report an operator's override."""
         if left.data or not left.has_lineage or own.replica is None:
@@ -85,7 +85,7 @@ class Context:
             log.debug("cannot read the state of a peer: %s", error)
             return None
 
-    async def source(self, left: Left) -> Source | None:
+    async def source(self, left: GroupRecord) -> Source | None:
         """Return the primary, if it is another member. One that is still being promoted does not
         count: it may have to fetch transactions from this very server."""
         primary = await self.sync_state.client.primary(self.group)

@@ -6,12 +6,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import ClassVar, Final
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.options import canonical, sql_value
 from coord.agent.drivers.mysql.semisync_server import NEVER_MS, Server
 from coord.agent.drivers.mysql.state import ServerState
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 
@@ -91,7 +91,7 @@ class Control(ABC):
         defaults: dict[str, int | str] = {"sync_binlog": 1, f"{self.replica_word}_net_timeout": 10}
         defaults |= self.required
         fixed: Variables = {}
-        if settings.copies != Copies.OFF:
+        if settings.synchronous_mode != SynchronousMode.OFF:
             defaults["innodb_flush_log_at_trx_commit"] = 1
             if not settings.nosync:
                 defaults["sync_relay_log"] = 1

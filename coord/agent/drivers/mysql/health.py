@@ -21,7 +21,7 @@ class Health:
         self._rejected = False
 
     async def check(self) -> str:
-        """See `Driver.check`."""
+        """See `DatabaseDriver.check`."""
         try:
             await self._server.ask("SELECT 1", timeout_s=READ_TIMEOUT_S)
         except Unavailable as error:

@@ -11,8 +11,8 @@ import re
 from typing import ClassVar, Final
 
 from coord.agent.config.member import Identity
-from coord.agent.drivers.base import HookRole
 from coord.agent.drivers.history import History
+from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.control import READ_TIMEOUT_S, SEMISYNC_STATUS, Control, Variables
 from coord.agent.drivers.mysql.mariadb_server import MariadbServer
@@ -20,9 +20,9 @@ from coord.agent.drivers.mysql.mariadb_settings import Mariadb
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.promotion import INTERNAL_USERS
 from coord.agent.drivers.mysql.relay_logs import unapplied
-from coord.agent.drivers.mysql.semisync import SemisyncRole
+from coord.agent.drivers.mysql.semisync import SemisyncDriver
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState, with_status
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 from coord.system import SystemRandomSource
@@ -185,13 +185,13 @@ class MariadbControl(Control):
             await self.execute("FLUSH PRIVILEGES")
 
 
-class MariadbRole(SemisyncRole):
+class MariadbDriver(SemisyncDriver):
     def __init__(
         self,
         identity: Identity,
         settings: Mariadb,
-        hooks: HookRole,
-        processes: Processes,
+        hooks: HookDriver,
+        processes: GuardianClient,
         clock: Clock,
     ) -> None:
         server = MariadbServer(settings, identity.id, processes, SystemRandomSource())

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import ClassVar, Final
 
 from coord.agent.config.member import Identity
-from coord.agent.drivers.base import HookRole
 from coord.agent.drivers.history import History
+from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.connections import error_number
 from coord.agent.drivers.mysql.control import (
     POLL_S,
@@ -23,14 +23,14 @@ from coord.agent.drivers.mysql.control import (
 )
 from coord.agent.drivers.mysql.mysql_server import MysqlServer
 from coord.agent.drivers.mysql.mysql_settings import Mysql
-from coord.agent.drivers.mysql.semisync import SemisyncRole
+from coord.agent.drivers.mysql.semisync import SemisyncDriver
 from coord.agent.drivers.mysql.state import (
     RELAY_LOG_ERRORS,
     ReplicaStatus,
     ServerState,
     with_status,
 )
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
 from coord.ports import Clock
 from coord.system import SystemRandomSource
@@ -147,13 +147,13 @@ class MysqlControl(Control):
         await self.execute(f"SET gtid_next = '{MARKERS}:{term}'", "BEGIN", "COMMIT")
 
 
-class MysqlRole(SemisyncRole):
+class MysqlDriver(SemisyncDriver):
     def __init__(
         self,
         identity: Identity,
         settings: Mysql,
-        hooks: HookRole,
-        processes: Processes,
+        hooks: HookDriver,
+        processes: GuardianClient,
         clock: Clock,
     ) -> None:
         server = MysqlServer(settings, identity.id, processes, SystemRandomSource())

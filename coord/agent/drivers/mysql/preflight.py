@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.data_directory import MYSQL, is_empty
+from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.mysql.accounts import NO_PASSWORD
 from coord.agent.drivers.mysql.configuration import NAME, Configuration
 from coord.agent.drivers.mysql.connections import Connections, Row, error_number
@@ -27,7 +28,6 @@ from coord.agent.drivers.mysql.layout import (
 from coord.agent.drivers.mysql.mysql_settings import Mysql
 from coord.agent.drivers.mysql.options import TOOL_TIMEOUT_S, Options, canonical, is_on, quoted
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
-from coord.agent.findings import Finding
 from coord.errors import Unavailable
 
 CANNOT_CONNECT: Final = 2003
@@ -193,7 +193,7 @@ def _binary(settings: ServerSettings) -> Iterator[Finding]:
     # Plugins that are installed in the database are not loaded here.
     plugins = (settings.data / "mysql").is_dir() or any("plugin" in option for option in given)
     with tempfile.TemporaryDirectory() as empty:
-        settings.give(Path(empty))
+        settings.chown(Path(empty))
         mode = ("--validate-config",) if isinstance(settings, Mysql) else ("--help", "--verbose")
         result = _run(settings, *server, *options, f"--datadir={empty}", *mode)
     for line in result.stderr.splitlines():

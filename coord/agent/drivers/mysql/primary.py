@@ -12,8 +12,7 @@ import logging
 import signal
 from typing import Final
 
-from coord.agent.drivers.base import RetryLater, Station
-from coord.agent.drivers.database import Copies
+from coord.agent.drivers.base import RetryLater, RoleContext
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.context import Context, repeat
 from coord.agent.drivers.mysql.control import POLL_S
@@ -21,7 +20,8 @@ from coord.agent.drivers.mysql.mysql_server import BEHIND, CLOSED
 from coord.agent.drivers.mysql.promotable import Promotable, eligible
 from coord.agent.drivers.mysql.semisync_server import FIRST
 from coord.agent.drivers.mysql.state import ServerState
-from coord.agent.drivers.sync_state import Left
+from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.sync_state import GroupRecord
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")
@@ -36,12 +36,12 @@ DEMOTE_CATCH_UP_MS: Final = 2500
 class Primary:
     """For one term and one run of the server. Methods raise CoordError."""
 
-    def __init__(self, context: Context, station: Station) -> None:
+    def __init__(self, context: Context, role_context: RoleContext) -> None:
         self._context = context
         self._control = context.control
         self._server = context.server
-        self._copies = context.settings.copies
-        self._station = station
+        self._synchronous_mode = context.settings.synchronous_mode
+        self._station = role_context
         self._promotable: Promotable | None = None
         self._recorded: tuple[str, ...] | None = None
         """The standbys in the coordinator's record. None: the last write has no known outcome."""
@@ -64,7 +64,7 @@ class Primary:
         await control.enforce({control.wait_variable: 0})
         if server.marked(FIRST):
             await self._run_first_sql()
-        left = await self._context.sync_state.look()
+        left = await self._context.sync_state.read()
         if left.forced and left.owner_term == self._station.term != left.record.term:
             await self._avoid_lost_gtids(left.record.position)
         await control.begin_term(self._station.term)
@@ -91,12 +91,12 @@ class Primary:
             await self._control.execute(*statements)
         self._server.mark(FIRST, on=False)
 
-    async def _record(self, left: Left, *, resumed: bool) -> None:
-        context, station = self._context, self._station
+    async def _record(self, left: GroupRecord, *, resumed: bool) -> None:
+        context, role_context = self._context, self._station
         self._peers = await context.peers()
         if left.record.primary == context.member:
             names = set(left.heirs)  # Its standbys reconnect by themselves.
-        elif resumed or (not left.heirs and self._copies == Copies.STRICT):
+        elif resumed or (not left.heirs and self._synchronous_mode == SynchronousMode.STRICT):
             names = set(self._peers)  # Older agents kept no list.
         else:
             names = {
@@ -104,14 +104,14 @@ class Primary:
                 for name, address in self._peers.items()
                 if context.tracker.peers.get(name)
                 and (state := context.peer_states.get(address))
-                and eligible(self._copies, state)
+                and eligible(self._synchronous_mode, state)
             }
         names &= self._peers.keys()
-        promotable = Promotable(self._copies, context.address, names, context.now())
+        promotable = Promotable(self._synchronous_mode, context.address, names, context.now())
         own = await self._control.read()
         await context.tracker.open(
-            station.slot,
-            station.term,
+            role_context.slot,
+            role_context.term,
             self._server.name(),
             own.applied,
             promotable=(context.member, *promotable.listed),
@@ -125,7 +125,9 @@ class Primary:
         log.info("who may follow: %s", ", ".join(listed) or "nobody")
 
     def _waits(self) -> bool:
-        return self._copies == Copies.STRICT or (self._copies == Copies.ON and self._recorded != ())
+        return self._synchronous_mode == SynchronousMode.STRICT or (
+            self._synchronous_mode == SynchronousMode.ON and self._recorded != ()
+        )
 
     async def run(self) -> None:
         try:
@@ -152,13 +154,13 @@ class Primary:
         await context.tracker.refresh(position, self._confirmed)
         if not own.waiting:
             self._confirmed = own.applied
-        if self._control.commits_block_clones and self._copies == Copies.STRICT:
+        if self._control.commits_block_clones and self._synchronous_mode == SynchronousMode.STRICT:
             await self._allow_first_clone(own)
         self._peers = await context.peers()
 
     async def _resume(self) -> None:
         """Take over from the previous agent, if it had completed the promotion."""
-        left, own = await self._context.sync_state.look(), await self._control.read()
+        left, own = await self._context.sync_state.read(), await self._control.read()
         term = self._station.term
         completed = own.writable or term in (left.record.term, own.term)
         if completed and not self._server.marked(FIRST):
@@ -190,7 +192,7 @@ class Primary:
         """Correct whatever differs from a primary's settings. Return the state after that."""
         control, waits = self._control, self._waits()
         wanted = {**control.durability(), control.wait_variable: int(waits)}
-        if self._copies != Copies.STRICT:
+        if self._synchronous_mode != SynchronousMode.STRICT:
             self._server.mark(CLOSED, on=False)
         if not self._server.marked(CLOSED):
             wanted["read_only"] = 0

@@ -12,25 +12,27 @@ listed members, and fetches what it lacks.
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.state import ServerState
+from coord.agent.drivers.settings import SynchronousMode
 
 STALL_MS: Final = 1000
 """With `on`, how long commits wait without any acknowledgement."""
-ABSENT_MS: Final = {Copies.ON: 3000, Copies.OFF: 30_000}
+ABSENT_MS: Final = {SynchronousMode.ON: 3000, SynchronousMode.OFF: 30_000}
 
 
-def eligible(copies: Copies, standby: ServerState) -> bool:
-    if copies == Copies.OFF:
+def eligible(synchronous_mode: SynchronousMode, standby: ServerState) -> bool:
+    if synchronous_mode == SynchronousMode.OFF:
         return not (standby.replica and standby.replica.delayed)
     return standby.ack_enabled or standby.ack_active
 
 
 class Promotable:
-    def __init__(self, copies: Copies, address: str, listed: Iterable[str], now: int) -> None:
+    def __init__(
+        self, synchronous_mode: SynchronousMode, address: str, listed: Iterable[str], now: int
+    ) -> None:
         """`address`: the primary's."""
-        self._copies = copies
+        self._synchronous_mode = synchronous_mode
         self._address = address
         self._seen_ms = dict.fromkeys(listed, now)
         self._acknowledged = (-1, now)
@@ -51,23 +53,29 @@ class Promotable:
                 continue
             replica = standby.replica
             connected = bool(replica and replica.connected and replica.source == self._address)
-            if not eligible(self._copies, standby):
+            if not eligible(self._synchronous_mode, standby):
                 if connected:  # Otherwise it may just have restarted.
                     seen.pop(name, None)
-            elif self._copies == Copies.STRICT or (connected and self._admits(standby)):
+            elif self._synchronous_mode == SynchronousMode.STRICT or (
+                connected and self._admits(standby)
+            ):
                 seen[name] = now
-        if self._copies != Copies.STRICT:
-            seen = {name: at for name, at in seen.items() if now - at <= ABSENT_MS[self._copies]}
+        if self._synchronous_mode != SynchronousMode.STRICT:
+            seen = {
+                name: at
+                for name, at in seen.items()
+                if now - at <= ABSENT_MS[self._synchronous_mode]
+            }
         if not primary.waiting or primary.acknowledged != self._acknowledged[0]:
             self._acknowledged = (primary.acknowledged, now)
-        if self._copies == Copies.ON and now - self._acknowledged[1] >= STALL_MS:
+        if self._synchronous_mode == SynchronousMode.ON and now - self._acknowledged[1] >= STALL_MS:
             seen = {}
         self._seen_ms, self._earlier = seen, primary.applied
         return self.listed
 
     def _admits(self, standby: ServerState) -> bool:
         """The first standby must have caught up, or commits would wait until it has."""
-        if self._copies == Copies.OFF or self._seen_ms:
+        if self._synchronous_mode == SynchronousMode.OFF or self._seen_ms:
             return True
         received = standby.history or History()
         return standby.ack_active and bool(self._earlier) and received.contains(self._earlier)

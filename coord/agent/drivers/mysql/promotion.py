@@ -24,7 +24,7 @@ async def catch_up(context: Context, term: int) -> None:
     the loss. Otherwise set the objection and raise RetryLater."""
     tracker = context.tracker
     if not tracker.verified:
-        left = await context.sync_state.look()
+        left = await context.sync_state.read()
         why = context.unmanaged_source(await context.control.read(), left)
         if why and not (left.forced and left.owner_term == term):
             _refuse(context, why)
@@ -78,7 +78,7 @@ async def _drain(context: Context, term: int) -> History:
     try:
         return (await context.control.drain()).applied
     except StorageError as error:
-        left = await context.sync_state.look()
+        left = await context.sync_state.read()
         if not (left.forced and left.owner_term == term):
             _refuse(context, f"{error.message}; {_remedy(context)}")
         log.warning("promoted by an operator without its relay log: %s", error.message)

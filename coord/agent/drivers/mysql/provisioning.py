@@ -18,7 +18,7 @@ from coord.agent.drivers.mysql.layout import DIRECTORIES, find_logs, locations
 from coord.agent.drivers.mysql.options import Options, option_file
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
 from coord.agent.drivers.storage import files
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
 
 FIRST: Final = "coord.first"
@@ -61,7 +61,7 @@ class Provisioner(ABC):
         settings: ServerSettings,
         configuration: Configuration,
         directory: DataDirectory,
-        processes: Processes,
+        processes: GuardianClient,
     ) -> None:
         self._settings = settings
         self._configuration = configuration
@@ -176,7 +176,7 @@ class Provisioner(ABC):
     def _move(self, source: Path, patterns: list[str], target: Path) -> None:
         for entry in {entry for pattern in patterns for entry in source.glob(pattern)}:
             for moved in files.walk(Path(shutil.move(entry, target))):
-                self._settings.give(moved)
+                self._settings.chown(moved)
 
     async def _remove(self, directory: Path, *patterns: str) -> None:
         def remove() -> None:

@@ -12,10 +12,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from coord.agent.actions import Turn
+from coord.agent.actions import RoleChange
 from coord.agent.config.member import Identity
-from coord.agent.drivers.base import Driver, HookRole, RetryLater, Station
-from coord.agent.drivers.database import Copies, Sole, mind_the_disk
+from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
+from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
+from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.mysql.configuration import INIT_FILE
 from coord.agent.drivers.mysql.connections import error_number, rejected
 from coord.agent.drivers.mysql.context import Context, repeat
@@ -27,6 +28,7 @@ from coord.agent.drivers.mysql.semisync_server import EMPTY, PID_FILE
 from coord.agent.drivers.mysql.standby import Standby
 from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState
+from coord.agent.drivers.settings import SynchronousMode
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, OutcomeUnknown, Unavailable
 from coord.ports import Clock
@@ -38,19 +40,21 @@ HOOK_DELAY_S: Final = 10
 """How long `on_standby` waits for replication to start."""
 
 
-class SemisyncRole(Driver):
-    """See `roles.Driver`. Must be created in a running event loop."""
+class SemisyncDriver(DatabaseDriver):
+    """See `roles.DatabaseDriver`. Must be created in a running event loop."""
 
-    turns = frozenset(Turn)
-    prepares = True
+    role_changes = frozenset(RoleChange)
+    role_specific_start = True
 
-    def __init__(self, identity: Identity, control: Control, hooks: HookRole, clock: Clock) -> None:
+    def __init__(
+        self, identity: Identity, control: Control, hooks: HookDriver, clock: Clock
+    ) -> None:
         """`hooks` run after the server has taken its role."""
         self._context = Context(identity, control, clock, self._restart, self.session)
         self._control = control
         self._server = control.server
         self._hooks = hooks
-        self._sole = Sole(self._server.data, PID_FILE)
+        self._lock = DataDirectoryLock(self._server.data, PID_FILE)
         self._startup = Startup(self._context)
         self._health = Health(self._server)
         self._role: Primary | Standby | None = None
@@ -65,7 +69,7 @@ class SemisyncRole(Driver):
         """An agent has run this data before, and others may have moved on since."""
         if not self._cold_start and os.path.isdir(self._server.data / "mysql"):
             self._progress = 0  # See `LineageTracker.creation_objection`.
-        if self._sole.server_runs():
+        if self._lock.server_runs():
             # The first heartbeat precedes `resume`, and an objection would cost a primary its role.
             self._cold_start, self._no_state = False, None
 
@@ -76,34 +80,34 @@ class SemisyncRole(Driver):
 
     # ---- before the server starts ----
 
-    async def prepare(self, station: Station) -> None:
+    async def prepare(self, role_context: RoleContext) -> None:
         self._stop_tasks()
-        self._sole.begin()
+        self._lock.begin()
         await self._server.prepare()
         # On a full disk the server would wait too, but notice free space a minute late.
         while True:
-            self._disk_full = mind_the_disk(self._server.data, "")
+            self._disk_full = check_disk_space(self._server.data, "")
             if not self._disk_full:
                 break
             await asyncio.sleep(MONITOR_S)
-        if station.term:
+        if role_context.term:
             self._cold_start = False
-            await self._startup.for_primary(station)
+            await self._startup.for_primary(role_context)
         else:
             await self._startup.for_standby()
         await self._server.prepare()
 
-    def resume(self, station: Station) -> None:
-        self._sole.resume()
+    def resume(self, role_context: RoleContext) -> None:
+        self._lock.resume()
         self._cold_start = False
         self._no_state = None  # The previous agent's status holds until the first read.
-        self._run(Primary(self._context, station) if station.term else self._standby())
+        self._run(Primary(self._context, role_context) if role_context.term else self._standby())
 
-    def command(self, station: Station) -> tuple[str, ...]:
+    def command(self, role_context: RoleContext) -> tuple[str, ...]:
         return self._server.command()
 
-    def will(self, station: Station) -> tuple[str, ...]:
-        return self._hooks.will(station)
+    def cleanup_command(self, role_context: RoleContext) -> tuple[str, ...]:
+        return self._hooks.cleanup_command(role_context)
 
     # ---- status ----
 
@@ -135,39 +139,42 @@ class SemisyncRole(Driver):
 
     # ---- roles ----
 
-    async def tell(self, turn: Turn, station: Station) -> None:
-        if turn == Turn.PROMOTE:
-            await self._promote(station)
-        elif turn == Turn.DEMOTE:
+    async def change_role(self, change: RoleChange, role_context: RoleContext) -> None:
+        if change == RoleChange.PROMOTE:
+            await self._promote(role_context)
+        elif change == RoleChange.DEMOTE:
             await self._demote()
         else:
             standby = self._standby()
             standby.following.clear()
             self._run(standby)
-            if turn in self._hooks.turns and station.primary not in ("", station.member):
+            if change in self._hooks.role_changes and role_context.primary not in (
+                "",
+                role_context.member,
+            ):
                 with suppress(TimeoutError):
                     await asyncio.wait_for(standby.following.wait(), HOOK_DELAY_S)
-        if turn in self._hooks.turns:
-            await self._hooks.tell(turn, station)
+        if change in self._hooks.role_changes:
+            await self._hooks.change_role(change, role_context)
 
     def _standby(self) -> Standby:
         if isinstance(self._role, Standby):
             return self._role
         return Standby(self._context, self._startup.request_clone)
 
-    async def _promote(self, station: Station) -> None:
+    async def _promote(self, role_context: RoleContext) -> None:
         self._run(None)
-        if self._granted_term != station.term:  # An operator may have overruled the objection.
-            self._granted_term, self._cold_start = station.term, False
+        if self._granted_term != role_context.term:  # An operator may have overruled the objection.
+            self._granted_term, self._cold_start = role_context.term, False
             self._context.object("")
         if self._server.marked(EMPTY):
             raise Unavailable("its copy of the data is incomplete")
         unblocking = asyncio.create_task(release_locks(self._server))
         try:
-            await catch_up(self._context, station.term)
+            await catch_up(self._context, role_context.term)
             self._context.object("")
             self._stop_tasks()  # A running monitoring cycle would enforce a standby's settings.
-            self._role = primary = Primary(self._context, station)
+            self._role = primary = Primary(self._context, role_context)
             await primary.open()
         except OutcomeUnknown as error:
             raise RetryLater(error.message) from None
@@ -187,7 +194,7 @@ class SemisyncRole(Driver):
         if not isinstance(role, Primary):
             return
         self._role = role  # It may stay writable for a moment without being fenced.
-        if self._disk_full and self._server.settings.copies != Copies.OFF:
+        if self._disk_full and self._server.settings.synchronous_mode != SynchronousMode.OFF:
             # A server that waits for disk space cannot shut down.
             self._server.signal(signal.SIGKILL)
             return
@@ -216,7 +223,7 @@ class SemisyncRole(Driver):
     async def _monitor(self) -> None:
         """Uses only the local server, so that no outage elsewhere delays fencing."""
         control = self._control
-        self._disk_full = mind_the_disk(self._server.data, "")
+        self._disk_full = check_disk_space(self._server.data, "")
         try:
             self._state = state = await control.read()
         except Unavailable:

@@ -17,7 +17,7 @@ from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner
 from coord.agent.drivers.mysql.reload import Reloader
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
 from coord.agent.drivers.storage import files
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
 from coord.ports import RandomSource
 
@@ -37,7 +37,7 @@ class Server:
     """What replication statements and status columns call the source."""
 
     def __init__(
-        self, settings: ServerSettings, member: str, processes: Processes, rng: RandomSource
+        self, settings: ServerSettings, member: str, processes: GuardianClient, rng: RandomSource
     ) -> None:
         self.settings = settings
         self.data = settings.data

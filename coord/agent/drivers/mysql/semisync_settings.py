@@ -7,8 +7,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from coord.agent.drivers.database import Database, read_database
 from coord.agent.drivers.mysql.options import is_on, parse, read_option_file
+from coord.agent.drivers.settings import Database, read_database
 from coord.config.tables import Table
 
 

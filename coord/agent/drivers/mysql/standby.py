@@ -7,7 +7,6 @@ from typing import Final
 
 from pymysql.constants import CR
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Action, Decision
 from coord.agent.drivers.mysql.connections import error_number
@@ -17,7 +16,8 @@ from coord.agent.drivers.mysql.options import canonical
 from coord.agent.drivers.mysql.promotable import eligible
 from coord.agent.drivers.mysql.semisync_server import EMPTY
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
-from coord.agent.drivers.sync_state import Left
+from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.sync_state import GroupRecord
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import StorageError, Unavailable
 
@@ -94,7 +94,7 @@ class Standby:
             return
         try:
             own = await self._read()
-            left = await context.sync_state.look()
+            left = await context.sync_state.read()
         except Unavailable:
             self._lag = None
             raise
@@ -143,7 +143,7 @@ class Standby:
         return own
 
     def _compare(
-        self, own: ServerState, source: Source, left: Left, *, log_missing: bool = False
+        self, own: ServerState, source: Source, left: GroupRecord, *, log_missing: bool = False
     ) -> Decision:
         was_replica = own.replica is not None or self._context.server.marked(BEHIND)
         return self._context.tracker.following(
@@ -170,16 +170,18 @@ class Standby:
             )
         return ""
 
-    async def _follow(self, own: ServerState, source: Source, left: Left) -> None:
+    async def _follow(self, own: ServerState, source: Source, left: GroupRecord) -> None:
         context, control, replica = self._context, self._control, own.replica
         settings = context.settings
         delayed = replica is not None and replica.delayed
-        acks = settings.copies != Copies.OFF and not settings.nosync and not delayed
+        acks = (
+            settings.synchronous_mode != SynchronousMode.OFF and not settings.nosync and not delayed
+        )
         if own.ack_enabled != acks:
             # Not a start-up option: before 10.6.19 and 10.11.9, MariaDB would then truncate its
             # last commits after a crash, acknowledged or not (MDEV-33465).
             await control.enforce({control.ack_variable: int(acks)})
-        if acks and settings.copies == Copies.STRICT and not self._listed:
+        if acks and settings.synchronous_mode == SynchronousMode.STRICT and not self._listed:
             self._waiting = "the primary has not listed it yet; can its agent reach this server?"
             if replica and replica.receiving:
                 await control.execute("STOP REPLICA IO_THREAD")
@@ -212,7 +214,7 @@ class Standby:
         elif not self._retried or context.now() >= self._retry_at or not self._lag:
             self._retried = False
             context.object(self._defect(own))
-            if replica.connected and (self._listed or not eligible(settings.copies, own)):
+            if replica.connected and (self._listed or not eligible(settings.synchronous_mode, own)):
                 self.following.set()
 
     def _started(self, source: Source) -> None:
@@ -224,7 +226,7 @@ class Standby:
         self._context.server.mark(CLOSED, on=False)
 
     async def _retry(
-        self, own: ServerState, replica: ReplicaStatus, source: Source, left: Left
+        self, own: ServerState, replica: ReplicaStatus, source: Source, left: GroupRecord
     ) -> None:
         control = self._control
         repeated, self._retried = self._retried, True

@@ -4,11 +4,11 @@ import asyncio
 import logging
 from typing import Final
 
-from coord.agent.drivers.base import RetryLater, Station
+from coord.agent.drivers.base import RetryLater, RoleContext
 from coord.agent.drivers.lineage import Action, Decision
 from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.semisync_server import ASTRAY, EMPTY
-from coord.agent.drivers.sync_state import Left
+from coord.agent.drivers.sync_state import GroupRecord
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -40,7 +40,7 @@ class Startup:
     def _has_data(self) -> bool:
         return bool(self._server.name()) and not self._server.marked(EMPTY)
 
-    def _foreign(self, left: Left) -> str:
+    def _foreign(self, left: GroupRecord) -> str:
         name = self._server.name()
         if not name or not left.data or name == left.data:
             return ""
@@ -50,13 +50,13 @@ class Startup:
             f"this member will be a copy of the primary"
         )
 
-    async def _look(self) -> Left:
-        left = await self._context.sync_state.look()
+    async def _look(self) -> GroupRecord:
+        left = await self._context.sync_state.read()
         if left.data and not self._server.name():
             await self._server.finish_creation(left.data)
         return left
 
-    async def for_primary(self, station: Station) -> None:
+    async def for_primary(self, role_context: RoleContext) -> None:
         context, server = self._context, self._server
         self._requested = None
         try:
@@ -73,7 +73,9 @@ class Startup:
             name = await server.create()
             await self._require_no_database()  # A member may have joined meanwhile.
             try:
-                await context.sync_state.name(station.slot, station.term, name, (context.member,))
+                await context.sync_state.set_promotable(
+                    role_context.slot, role_context.term, name, (context.member,)
+                )
             except (Unavailable, OutcomeUnknown) as error:
                 raise RetryLater(error.message) from None
             await server.finish_creation(name)
@@ -98,7 +100,7 @@ class Startup:
                     if not left.data and not server.name():
                         context.object(await context.tracker.creation_objection())
             except (Unavailable, TimeoutError):
-                left = Left("", ())
+                left = GroupRecord("", ())
             foreign = self._foreign(left)
             usable = self._has_data() and not foreign
             if server.directory.reinit_requested():
@@ -113,7 +115,7 @@ class Startup:
                 return
             await asyncio.sleep(POLL_S)
 
-    async def _clone(self, decision: Decision, left: Left) -> bool:
+    async def _clone(self, decision: Decision, left: GroupRecord) -> bool:
         context = self._context
         context.object("; ".join(filter(None, (decision.reason, self._failure))))
         if context.now() < self._retry_at:

@@ -13,7 +13,7 @@ from coord.agent.drivers.postgres.timeline import Control, read_control
 from coord.agent.drivers.postgres.tools import Tools
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import leads_elsewhere
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import CoordError, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -40,7 +40,7 @@ ACCESS: Final = "host all all all scram-sha-256\nhost replication all all scram-
 class Cloner:
     """Methods raise Unavailable (try again, from `recover`) or StorageError (needs an operator)."""
 
-    def __init__(self, server: Server, member: str, processes: Processes) -> None:
+    def __init__(self, server: Server, member: str, processes: GuardianClient) -> None:
         self.directory = DataDirectory(server.settings, POSTGRES)
         self._server = server
         self._settings = server.settings

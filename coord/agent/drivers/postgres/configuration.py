@@ -21,7 +21,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres import parameters
 from coord.agent.drivers.postgres.binaries import data_version
 from coord.agent.drivers.postgres.conf_syntax import (
@@ -35,6 +34,7 @@ from coord.agent.drivers.postgres.conf_syntax import (
 )
 from coord.agent.drivers.postgres.files import remove_file, server_can_read, write_file
 from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import StorageError
 
 log = logging.getLogger("coord.agent")
@@ -209,7 +209,7 @@ class Configuration:
             remove_file(self._settings, MAIN_CONF)
 
     def _forced(self, configured: Mapping[str, str]) -> dict[str, str]:
-        synchronous = self._settings.copies != Copies.OFF
+        synchronous = self._settings.synchronous_mode != SynchronousMode.OFF
         forced = {name: "" for name in sorted(parameters.CLEARED) if name in configured}
         forced["recovery_target_timeline"] = "latest"
         if synchronous:

@@ -17,12 +17,13 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from coord.agent.actions import Turn
+from coord.agent.actions import RoleChange
 from coord.agent.config.member import Identity
 from coord.agent.drivers import continuity
-from coord.agent.drivers.base import Driver, HookRole, RetryLater, Station
-from coord.agent.drivers.database import Copies, Sole, mind_the_disk
+from coord.agent.drivers.base import DatabaseDriver, RetryLater, RoleContext
+from coord.agent.drivers.data_directory import DataDirectoryLock, check_disk_space
 from coord.agent.drivers.history import History
+from coord.agent.drivers.hooks import HookDriver
 from coord.agent.drivers.lineage import Acks, Action
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.postgres import eligibility, rejoin
@@ -37,8 +38,9 @@ from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.postgres.standby import Standby
 from coord.agent.drivers.postgres.state import ServerState, read_final_state
 from coord.agent.drivers.postgres.timeline import Control
-from coord.agent.drivers.sync_state import Left, SyncState
-from coord.agent.process.guardian_client import Processes
+from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.sync_state import GroupRecord, SyncState
+from coord.agent.process.guardian_client import GuardianClient
 from coord.core.replication import Replication
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 from coord.ports import Clock
@@ -56,25 +58,25 @@ CHECKPOINT_RECORD_BYTES: Final = 120
 """The least space that a shutdown checkpoint takes in the WAL."""
 
 
-class PostgresRole(Driver):
-    """See `roles.Driver`. Must be created in a running event loop."""
+class PostgresDriver(DatabaseDriver):
+    """See `roles.DatabaseDriver`. Must be created in a running event loop."""
 
-    turns = frozenset(Turn)
-    prepares = True
+    role_changes = frozenset(RoleChange)
+    role_specific_start = True
 
     def __init__(
         self,
         identity: Identity,
         settings: Postgres,
-        hooks: HookRole,
-        processes: Processes,
+        hooks: HookDriver,
+        processes: GuardianClient,
         clock: Clock,
     ) -> None:
         """`hooks` run after the server has changed its role, for example to move an address."""
         self._hooks = hooks
         self._server = server = Server(settings, identity.id)
         self._cloner = Cloner(server, identity.id, processes)
-        self._sole = Sole(settings.data, PID_FILE)
+        self._lock = DataDirectoryLock(settings.data, PID_FILE)
         self._sync_state = SyncState(identity, clock, self.session)
         self._lineage = LineageTracker(
             identity, self._sync_state, clock, settings, Acks.ALL, self._read_peer
@@ -107,7 +109,7 @@ class PostgresRole(Driver):
         stalled = isinstance(self._monitor, Standby) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
         known = self._trouble or running or self._health.trouble
-        return known or mind_the_disk(self._server.data, "") or unchecked
+        return known or check_disk_space(self._server.data, "") or unchecked
 
     async def check(self) -> str:
         return await self._health.run()
@@ -127,29 +129,35 @@ class PostgresRole(Driver):
         self._recovery.advanced()
         return self._recovery.steps
 
-    def command(self, station: Station) -> tuple[str, ...]:
+    def command(self, role_context: RoleContext) -> tuple[str, ...]:
         return self._server.command()
 
-    def will(self, station: Station) -> tuple[str, ...]:
-        return self._hooks.will(station)
+    def cleanup_command(self, role_context: RoleContext) -> tuple[str, ...]:
+        return self._hooks.cleanup_command(role_context)
 
     # ---- before the server starts ----
 
-    async def prepare(self, station: Station) -> None:
+    async def prepare(self, role_context: RoleContext) -> None:
         self._stop_resuming()
         # A primary that was stopped cleanly is compared under its next term, before it starts.
         recovers = self._server.is_copy or self._server.marked(PID_FILE)
-        self._must_compare = not station.term and recovers and self._server.marked(MANAGED_CONF)
+        self._must_compare = (
+            not role_context.term and recovers and self._server.marked(MANAGED_CONF)
+        )
         if self._monitor:
             self._monitor.stop()
             self._monitor.replication = None
         self._health = HealthCheck(self._server, self._context.clock)
         await self._server.hang_up()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
-        self._sole.begin()
+        self._lock.begin()
         try:
             await self._cloner.recover()
-            await (self._prepare_primary(station) if station.term else self._prepare_standby())
+            await (
+                self._prepare_primary(role_context)
+                if role_context.term
+                else self._prepare_standby()
+            )
         except StorageError as error:
             self._trouble = error.message
             raise RetryLater(error.message) from None
@@ -160,7 +168,7 @@ class PostgresRole(Driver):
             continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
         await self._cloner.finish_creation(identifier)
 
-    async def _check_data(self, left: Left | None) -> Control | None:
+    async def _check_data(self, left: GroupRecord | None) -> Control | None:
         if left and left.data:
             self._unadopted = None
             await self._finish_creation(left.data)
@@ -171,18 +179,20 @@ class PostgresRole(Driver):
             await self._server.validate()
         return control
 
-    async def _prepare_primary(self, station: Station) -> None:
+    async def _prepare_primary(self, role_context: RoleContext) -> None:
         server, last = self._server, self._monitor
-        same_term = isinstance(last, Primary) and last.term == station.term and not last.trouble
+        same_term = (
+            isinstance(last, Primary) and last.term == role_context.term and not last.trouble
+        )
         if isinstance(last, Primary) and same_term and server.control() and not server.is_copy:
             await last.write_settings()
             return
         with _retried():
-            left = await self._sync_state.look()
+            left = await self._sync_state.read()
         control = await self._check_data(left)
         if control is None and left.data:
             raise StorageError(
-                f"{server.data} is empty, but group {station.group} has a database: only a member "
+                f"{server.data} is empty, but group {role_context.group} has a database: only a member "
                 f"with a copy can be primary. If all copies are lost, delete the group and create "
                 f"it again",
                 directory=server.data,
@@ -192,17 +202,17 @@ class PostgresRole(Driver):
             log.info("making a new database in %s", server.data)
             control, own = await self._cloner.create(), History()
             await self._require_no_database()  # A member may have joined meanwhile.
-        elif await self._may_skip_recovery(station, control, left):
+        elif await self._may_skip_recovery(role_context, control, left):
             own = rejoin.stored_history(server, control.timeline, control.checkpoint)
         elif isinstance(last, Standby) and last.stalled and server.marked(REWIND):
             # Hot standby cannot start from a checkpoint with too many open subtransactions.
             own = rejoin.replayed_history(server, control)
             with _retried():
-                await self._require_promotable(station, own, left)
+                await self._require_promotable(role_context, own, left)
         else:
             await self._start_standby("", candidate=True)
             return
-        primary = Primary(self._context, station)
+        primary = Primary(self._context, role_context)
         with _retried():
             await primary.claim(left, control.data, own)
         await self._finish_creation(control.data)
@@ -217,7 +227,9 @@ class PostgresRole(Driver):
             if why := await self._lineage.creation_objection():
                 raise StorageError(why, directory=self._server.data)
 
-    async def _may_skip_recovery(self, station: Station, control: Control, left: Left) -> bool:
+    async def _may_skip_recovery(
+        self, role_context: RoleContext, control: Control, left: GroupRecord
+    ) -> bool:
         """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
         server = self._server
         if server.is_copy or server.marked(REWIND) or (self._monitor and self._monitor.trouble):
@@ -227,13 +239,13 @@ class PostgresRole(Driver):
         if not left.data:  # It may be a former primary: no member may be on a newer timeline.
             own = History.postgres(control.timeline, rejoin.END_OF_WAL)
             with _retried():
-                return not (await self._lineage.promotion(own, station.term)).reason
-        if not control.clean or left.record.primary != station.member:
+                return not (await self._lineage.promotion(own, role_context.term)).reason
+        if not control.clean or left.record.primary != role_context.member:
             return False
         end = control.checkpoint + CHECKPOINT_RECORD_BYTES
         with _retried():
             own = rejoin.stored_history(server, control.timeline, end)
-            decision = await self._lineage.promotion(own, station.term)
+            decision = await self._lineage.promotion(own, role_context.term)
         # It keeps its timeline, so no member that is down may be ahead of it.
         current = self._lineage.verified or continuity.unchanged(server.data)
         current = current or all(self._lineage.peers.values())
@@ -244,7 +256,7 @@ class PostgresRole(Driver):
         left, source = None, None
         with suppress(CoordError, TimeoutError):
             async with asyncio.timeout(OFFLINE_S):
-                left = await self._sync_state.look()
+                left = await self._sync_state.read()
         if cloner.directory.reinit_requested():
             with suppress(Unavailable):
                 source = await rejoin.find_source(context, OFFLINE_S, wait=False)
@@ -287,19 +299,19 @@ class PostgresRole(Driver):
 
     # ---- a server that the last agent started ----
 
-    def resume(self, station: Station) -> None:
-        self._sole.resume()
+    def resume(self, role_context: RoleContext) -> None:
+        self._lock.resume()
         self._health = HealthCheck(self._server, self._context.clock, was_ready=True)
-        if not station.term:
+        if not role_context.term:
             self._monitor = Standby(self._context, self._cloner.directory)
             self._monitor.start()
         elif not self._server.is_copy:
-            self._resuming = asyncio.create_task(self._resume_primary(station))
+            self._resuming = asyncio.create_task(self._resume_primary(role_context))
 
-    async def _resume_primary(self, station: Station) -> None:
+    async def _resume_primary(self, role_context: RoleContext) -> None:
         while True:
             try:
-                return await self._open(station)
+                return await self._open(role_context)
             except (CoordError, OSError) as error:
                 log.warning("cannot take over the running primary yet: %s", error)
                 await asyncio.sleep(CYCLE_S)
@@ -311,31 +323,34 @@ class PostgresRole(Driver):
 
     # ---- role changes ----
 
-    async def tell(self, turn: Turn, station: Station) -> None:
+    async def change_role(self, change: RoleChange, role_context: RoleContext) -> None:
         self._stop_resuming()
         server = self._server
-        if turn == Turn.PROMOTE:
-            await self._open(station)
+        if change == RoleChange.PROMOTE:
+            await self._open(role_context)
             if server.marked(FIRST) and server.settings.first_sql:
                 await server.ask(server.settings.first_sql.read_text())
                 server.mark(FIRST, on=False)
-        elif turn == Turn.DEMOTE:
+        elif change == RoleChange.DEMOTE:
             await self._demote()
         elif isinstance(self._monitor, Standby):
             # The owner may refuse to open. The monitor redirects an adopted standby once it has.
-            other = station.primary not in ("", station.member)
+            other = role_context.primary not in ("", role_context.member)
             if other and not server.keeps_upstream:
                 with _retried():
-                    await self._monitor.follow(station.primary_address)
-        if turn in self._hooks.turns:
-            await self._hooks.tell(turn, station)
+                    await self._monitor.follow(role_context.primary_address)
+        if change in self._hooks.role_changes:
+            await self._hooks.change_role(change, role_context)
 
     async def _demote(self) -> None:
         """The supervisor stops the server afterwards."""
         server = self._server
         if not isinstance(self._monitor, Primary):
             return
-        if mind_the_disk(server.data, "") and server.settings.copies != Copies.OFF:
+        if (
+            check_disk_space(server.data, "")
+            and server.settings.synchronous_mode != SynchronousMode.OFF
+        ):
             # There is no room for a checkpoint, and the standbys have every acknowledged commit.
             server.signal(signal.SIGQUIT)
             return
@@ -344,7 +359,7 @@ class PostgresRole(Driver):
             async with asyncio.timeout(STALLED_S):
                 await self._monitor.checkpoint()
 
-    async def _open(self, station: Station) -> None:
+    async def _open(self, role_context: RoleContext) -> None:
         """Returns when the server accepts writes and is monitored as the primary."""
         monitor, self._must_compare = self._monitor, False
         with _retried():
@@ -357,7 +372,9 @@ class PostgresRole(Driver):
             else:
                 with closing(Session(self._server)) as session:
                     state = await read_final_state(session)
-            primary = monitor if isinstance(monitor, Primary) else await self._claim(station, state)
+            primary = (
+                monitor if isinstance(monitor, Primary) else await self._claim(role_context, state)
+            )
             if monitor is not None:
                 monitor.stop()
             self._monitor = primary
@@ -372,36 +389,38 @@ class PostgresRole(Driver):
         with _retried():
             await primary.start(promoted=state.in_recovery)
 
-    async def _claim(self, station: Station, state: ServerState) -> Primary:
-        left, control = await self._sync_state.look(), self._server.control()
+    async def _claim(self, role_context: RoleContext, state: ServerState) -> Primary:
+        left, control = await self._sync_state.read(), self._server.control()
         if control is None:
             raise StorageError(f"{self._server.data} is empty", directory=self._server.data)
         own = left.record.confirmed if state.stored.contains(left.record.confirmed) else History()
         # A writable server that the last agent recorded has passed the checks.
-        if state.in_recovery or left.record.primary != station.member:
-            await self._require_promotable(station, state.stored, left)
+        if state.in_recovery or left.record.primary != role_context.member:
+            await self._require_promotable(role_context, state.stored, left)
         if state.in_recovery:
             own |= state.applied  # Not `stored`, which may end inside a record.
-        primary = Primary(self._context, station)
+        primary = Primary(self._context, role_context)
         await primary.claim(left, control.data, own, runs=not state.in_recovery)
         return primary
 
-    async def _require_promotable(self, station: Station, own: History, left: Left) -> None:
-        self._trouble = self._refusal = await self._objection(station, own, left)
+    async def _require_promotable(
+        self, role_context: RoleContext, own: History, left: GroupRecord
+    ) -> None:
+        self._trouble = self._refusal = await self._objection(role_context, own, left)
         if isinstance(self._monitor, Standby):
             self._monitor.trouble = ""
         if self._trouble:
             raise RetryLater(self._trouble)
 
-    async def _objection(self, station: Station, own: History, left: Left) -> str:
+    async def _objection(self, role_context: RoleContext, own: History, left: GroupRecord) -> str:
         if why := eligibility.foreign_data(self._context, left):
             return why
         if eligibility.upgraded(self._server, left):
             return ""
-        forced = left.forced and left.owner_term == station.term
+        forced = left.forced and left.owner_term == role_context.term
         if not forced and (why := eligibility.obstacle(self._context, left)):
             return why
-        decision = await self._lineage.promotion(own, station.term)
+        decision = await self._lineage.promotion(own, role_context.term)
         return "" if decision.action is Action.PROMOTE else decision.reason
 
     async def _await_promotion(self) -> None:

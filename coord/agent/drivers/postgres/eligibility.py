@@ -7,17 +7,17 @@ from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.server import REWIND, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import read_final_state, read_identifier
-from coord.agent.drivers.sync_state import Left
+from coord.agent.drivers.sync_state import GroupRecord
 
 
-def upgraded(server: Server, left: Left) -> bool:
+def upgraded(server: Server, left: GroupRecord) -> bool:
     """Whether the operator has declared this data the successor of the group's database."""
     control = server.control()
     approved = left.has_lineage and left.data and left.data == server.settings.upgraded_from
     return bool(approved and control and control.data != left.data)
 
 
-def foreign_data(context: Context, left: Left) -> str:
+def foreign_data(context: Context, left: GroupRecord) -> str:
     server, control = context.server, context.server.control()
     if control is None or left.data in ("", control.data) or upgraded(server, left):
         return ""
@@ -29,7 +29,7 @@ def foreign_data(context: Context, left: Left) -> str:
     )
 
 
-def obstacle(context: Context, left: Left) -> str:
+def obstacle(context: Context, left: GroupRecord) -> str:
     """Why only an operator may promote this copy, whatever its position."""
     server, me = context.server, context.identity
     override = f"coordctl failover {me.group} --to {me.id}"
@@ -57,7 +57,7 @@ async def read_peer(context: Context, address: str) -> History | None:
     if state.in_recovery and not at_end:
         return None
     if state.needs_rewind or not state.in_recovery:
-        last_primary = (await context.sync_state.look()).record.primary
+        last_primary = (await context.sync_state.read()).record.primary
         if last_primary and context.lineage.addresses.get(last_primary) != address:
             return None  # Promoted by hand: its timeline is newer, but not the group's.
     return state.stored

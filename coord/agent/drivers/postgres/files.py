@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import Database
+from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage.files import sync
 from coord.errors import StorageError
 

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import Copies
+from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.postgres import parameters
 from coord.agent.drivers.postgres import preflight_access as access
 from coord.agent.drivers.postgres.adoption import (
@@ -27,7 +27,7 @@ from coord.agent.drivers.postgres.configuration import AUTO_CONF, MANAGED_CONF, 
 from coord.agent.drivers.postgres.connections import one_line
 from coord.agent.drivers.postgres.server import PID_FILE, load_control, startup_problems
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.findings import Finding
+from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.process.procfs import may_work_in
 from coord.errors import StorageError
 
@@ -153,7 +153,7 @@ def _check_port(settings: Postgres) -> Iterator[Finding]:
 def _check_parameters(
     settings: Postgres, configured: Mapping[str, str], control: Mapping[str, str]
 ) -> Iterator[Finding]:
-    synchronous = settings.copies != Copies.OFF
+    synchronous = settings.synchronous_mode != SynchronousMode.OFF
     for name, value in parameters.corrections(configured, synchronous=synchronous).items():
         yield _warning(f"{name} = {configured[name]} is overridden: the agent needs {value}")
     for name, value in Configuration(settings).altered().items():
@@ -205,7 +205,10 @@ def _check_takeover(
         yield _warning(f"the port changes from {port} to {settings.port}, as in [member] address")
     if settings.listen == "*" and configured.get("listen_addresses") != "*":
         yield _warning("the server will listen on all addresses: set [postgres] listen to limit it")
-    if configured.get("synchronous_standby_names") and settings.copies == Copies.OFF:
+    if (
+        configured.get("synchronous_standby_names")
+        and settings.synchronous_mode == SynchronousMode.OFF
+    ):
         yield _warning(
             "the agent clears synchronous_standby_names: to keep synchronous replication, set "
             '[postgres] synchronous to "on" or "strict"'

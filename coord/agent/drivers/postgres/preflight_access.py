@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import Copies
+from coord.agent.drivers.findings import Finding
 from coord.agent.drivers.postgres import hba
 from coord.agent.drivers.postgres.adoption import upstream_of
 from coord.agent.drivers.postgres.conf_syntax import is_true, read_text
@@ -17,7 +17,7 @@ from coord.agent.drivers.postgres.configuration import Configuration
 from coord.agent.drivers.postgres.connections import Connector
 from coord.agent.drivers.postgres.files import server_can_read
 from coord.agent.drivers.postgres.settings import SSL_FILES, SSL_MODES, Postgres
-from coord.agent.findings import Finding
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import Unavailable
 
 QUERY_TIMEOUT_S: Final = 10
@@ -55,7 +55,7 @@ async def check_login(settings: Postgres, port: int) -> tuple[list[Finding], lis
         return [Finding(message, fatal="certificate" in error.message)], []
     if not superuser:
         return [Finding(f"{settings.role} is not a superuser: {_role_remedy(settings)}")], []
-    if weak_commits and settings.copies != Copies.OFF:
+    if weak_commits and settings.synchronous_mode != SynchronousMode.OFF:
         message = (
             "a role or database lowers synchronous_commit (psql: \\drds): a failover can lose "
             'its commits, so with synchronous = "strict" the agent resets it'

@@ -6,8 +6,7 @@ import signal
 from contextlib import suppress
 from typing import Final
 
-from coord.agent.drivers.base import Station
-from coord.agent.drivers.database import Copies
+from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.history import History
 from coord.agent.drivers.postgres import slots, verify
 from coord.agent.drivers.postgres.binaries import data_version
@@ -16,7 +15,8 @@ from coord.agent.drivers.postgres.server import slot_of
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_state
 from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
-from coord.agent.drivers.sync_state import Left
+from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.sync_state import GroupRecord
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import ConfigError, CoordError
 
@@ -37,21 +37,23 @@ that waited for a lost standby would wait until the next periodic report."""
 
 
 class Primary(Monitor):
-    def __init__(self, context: Context, station: Station) -> None:
+    def __init__(self, context: Context, role_context: RoleContext) -> None:
         super().__init__()
-        self.term = station.term
-        self._slot = station.slot
+        self.term = role_context.term
+        self._slot = role_context.slot
         self._context = context
         self._server = context.server
-        self._copies = context.server.settings.copies
-        self._sync = SyncStandbys(context.identity.id, self._copies)
+        self._synchronous_mode = context.server.settings.synchronous_mode
+        self._sync = SyncStandbys(context.identity.id, self._synchronous_mode)
         self._session = Session(context.server)
         self._sessions.append(self._session)
         self._settings = verify.ServerSettings(context.server, self._session)
         self._members: list[str] = []
         self._warnings: dict[str, str] = {}
 
-    async def claim(self, left: Left, data: str, own: History, *, runs: bool = False) -> None:
+    async def claim(
+        self, left: GroupRecord, data: str, own: History, *, runs: bool = False
+    ) -> None:
         """Records this copy as the primary's. `runs`: it already accepts writes."""
         replaces = left.data if left.data != data else ""
         now = self._context.clock.member_ms()
@@ -129,7 +131,7 @@ class Primary(Monitor):
         except ConfigError as error:
             self._warn("settings", error.message)
             settings = await self._settings.read()
-            if self._copies == Copies.STRICT and not settings.awaited:
+            if self._synchronous_mode == SynchronousMode.STRICT and not settings.awaited:
                 self._context.restart("commits wait for no standby")
                 self._server.signal(signal.SIGQUIT)
             raise
@@ -141,7 +143,7 @@ class Primary(Monitor):
     async def _verify(self) -> None:
         sync, settings = self._sync, await self._settings.read()
         sync.bypassed([one for one in sync.awaited if slot_of(one) not in settings.awaited])
-        mismatch = settings.primary_mismatch(self._copies, sync.awaited)
+        mismatch = settings.primary_mismatch(self._synchronous_mode, sync.awaited)
         if sync.applied and (problem := mismatch or verify.pending_override(self._server)):
             log.warning("%s; restoring the agent's setting", problem)
             sync.applied = False
@@ -160,7 +162,10 @@ class Primary(Monitor):
                     await self._context.lineage.refresh(promotable=members)
                     sync.done(step)
                     self._log_promotable()
-                    if self._copies == Copies.OFF and self._server.runtime_options:
+                    if (
+                        self._synchronous_mode == SynchronousMode.OFF
+                        and self._server.runtime_options
+                    ):
                         sync.applied = False  # synchronized_standby_slots follows this list.
                 case WaitFor(members):
                     await self.apply_settings(members)
@@ -183,7 +188,7 @@ class Primary(Monitor):
 
     def _report(self, state: ServerState) -> None:
         self.progress = state.applied_lsn
-        waits = self._sync.awaited or self._copies == Copies.STRICT
+        waits = self._sync.awaited or self._synchronous_mode == SynchronousMode.STRICT
         self.replication = Replication(
             state=ReplicationState.PRIMARY,
             sync=SyncMode.SYNC if waits and not self.trouble else SyncMode.ASYNC,

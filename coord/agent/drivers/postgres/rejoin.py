@@ -18,7 +18,7 @@ from coord.agent.drivers.postgres.server import CLONE, REWIND, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_identifier, read_state
 from coord.agent.drivers.postgres.timeline import Control
-from coord.agent.drivers.sync_state import Left
+from coord.agent.drivers.sync_state import GroupRecord
 from coord.errors import CoordError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -36,7 +36,7 @@ class Source:
 
     address: str
     state: ServerState
-    left: Left
+    left: GroupRecord
 
 
 async def find_source(context: Context, timeout_s: float, *, wait: bool) -> Source:
@@ -59,7 +59,7 @@ async def _read_source(context: Context) -> Source:
     owner = await context.sync_state.client.primary(context.identity.group)
     if owner is None or owner.member == context.identity.id:
         raise Unavailable("no other member has the role")
-    left = await context.sync_state.look()
+    left = await context.sync_state.read()
     with closing(Session(context.server, owner.address)) as session:
         state, identifier = await read_state(session), await read_identifier(session)
     if state.in_recovery or identifier != left.data or left.record.primary != owner.member:

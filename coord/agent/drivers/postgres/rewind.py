@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.data_directory import POSTGRES, DataDirectory
-from coord.agent.drivers.database import Database
 from coord.agent.drivers.postgres.server import REWIND, Server
 from coord.agent.drivers.postgres.timeline import lsn
 from coord.agent.drivers.postgres.tools import Result, Tools
+from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.errors import Unavailable
 

@@ -15,7 +15,6 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 from coord.agent.drivers.data_directory import POSTGRES, is_empty
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres.adoption import Adoption, upstream_of
 from coord.agent.drivers.postgres.binaries import version_problem
 from coord.agent.drivers.postgres.configuration import Configuration
@@ -24,6 +23,7 @@ from coord.agent.drivers.postgres.files import remove_file, write_file
 from coord.agent.drivers.postgres.parameters import LIMITS, RECOVERY_TARGETS
 from coord.agent.drivers.postgres.settings import Postgres
 from coord.agent.drivers.postgres.timeline import Control, read_control
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import CoordError, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -149,7 +149,7 @@ class Server:
         write_file(self.settings, PASSWORD_FILE, f"*:*:*:*:{password}\n", secret=True)
         slot = slot_of(self._member)
         # The primary never waits for a standby whose application name is not a member's slot.
-        nosync = self.settings.nosync and self.settings.copies != Copies.OFF
+        nosync = self.settings.nosync and self.settings.synchronous_mode != SynchronousMode.OFF
         if upstream_of(self.configuration.written()).get("sslmode") == "require":
             self._connector.assume_tls(primary)
         offered_tls = self._connector.offers_tls(primary)
@@ -170,7 +170,7 @@ class Server:
     def lead(self, awaited: Iterable[str]) -> None:
         """Configures a primary whose commits wait for these members."""
         slots = tuple(slot_of(one) for one in awaited)
-        if not slots and self.settings.copies == Copies.STRICT:
+        if not slots and self.settings.synchronous_mode == SynchronousMode.STRICT:
             slots = (NOBODY,)
         self._configure(slots, ("", ""))
 

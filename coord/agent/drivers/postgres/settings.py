@@ -8,10 +8,10 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import Database, read_database
 from coord.agent.drivers.postgres.binaries import OLDEST, data_version, find_programs
 from coord.agent.drivers.postgres.conf_syntax import parse_option
 from coord.agent.drivers.postgres.parameters import MANAGED
+from coord.agent.drivers.settings import Database, read_database
 from coord.config.tables import Table
 
 SSL_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.agent.drivers.data_directory import DataDirectory
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.lineage import Action
 from coord.agent.drivers.postgres import eligibility, slots, verify
 from coord.agent.drivers.postgres.health import RecoveryProgress
@@ -15,7 +14,8 @@ from coord.agent.drivers.postgres.monitor import Context, Monitor
 from coord.agent.drivers.postgres.server import CLONE, REWIND, slot_of
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_final_state, read_state
-from coord.agent.drivers.sync_state import Left
+from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.drivers.sync_state import GroupRecord
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
 
@@ -165,7 +165,7 @@ class Standby(Monitor):
             return
         if server.keeps_upstream:
             return
-        nosync = server.settings.nosync and server.settings.copies != Copies.OFF
+        nosync = server.settings.nosync and server.settings.synchronous_mode != SynchronousMode.OFF
         settings = await verify.read_settings(self.session)
         mismatch = settings.standby_mismatch(
             self._context.identity.id, self._address, nosync=nosync
@@ -216,7 +216,7 @@ class Standby(Monitor):
         context = self._context
         if self.candidate:
             return None
-        left = await context.sync_state.look()
+        left = await context.sync_state.read()
         if why := eligibility.foreign_data(context, left):
             self._restart(why)
             return None
@@ -269,7 +269,7 @@ class Standby(Monitor):
         synchronous, lag_ms = sender[0] if sender else (False, None)
         return Upstream(state, synchronous, lag_ms, self._context.clock.member_ms())
 
-    async def _find_objection(self, left: Left) -> str:
+    async def _find_objection(self, left: GroupRecord) -> str:
         context = self._context
         if eligibility.upgraded(self._server, left):
             return ""
@@ -277,7 +277,7 @@ class Standby(Monitor):
             return why
         return await context.lineage.objection((await read_final_state(self.session)).stored)
 
-    async def _compare(self, own: ServerState, primary: ServerState, left: Left) -> None:
+    async def _compare(self, own: ServerState, primary: ServerState, left: GroupRecord) -> None:
         server, lineage, address = self._server, self._context.lineage, self._remote.address
         starved = await self._lacks_wal(own)
         self._blocked = ""

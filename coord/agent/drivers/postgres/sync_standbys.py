@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
-from coord.agent.drivers.database import Copies
+from coord.agent.drivers.settings import SynchronousMode
 
 RECONNECT_MS: Final = 1000
 """How long a standby may be disconnected, for example to follow a new primary."""
@@ -53,7 +53,7 @@ class SyncStandbys:
     """
 
     me: str
-    copies: Copies
+    synchronous_mode: SynchronousMode
     promotable: tuple[str, ...] = ()
     """As in the coordinator; this member first."""
     awaited: tuple[str, ...] = ()
@@ -81,7 +81,7 @@ class SyncStandbys:
     def begin(self, promotable: tuple[str, ...], *, runs: bool = False) -> None:
         """The inherited list was recorded. `runs`: the server already accepts writes."""
         self.promotable = promotable
-        self.awaited = () if self.copies == Copies.OFF else promotable[1:]
+        self.awaited = () if self.synchronous_mode == SynchronousMode.OFF else promotable[1:]
         self._pending, self.applied = None, not runs
 
     def bypassed(self, members: Collection[str]) -> None:
@@ -108,14 +108,14 @@ class SyncStandbys:
         self._seen_ms.update(dict.fromkeys(streaming, now))
         if self._pending is not None:
             return self._pending
-        if self.copies == Copies.OFF:
+        if self.synchronous_mode == SynchronousMode.OFF:
             return self._next_asynchronous(now)
         others = self.promotable[1:]
         self._bypassed.intersection_update(others)
         if self._bypassed or not self.promotable:
             return SetPromotable((self.me, *(one for one in others if one not in self._bypassed)))
         present = tuple(one for one in others if now - self._seen_ms.get(one, 0) <= RECONNECT_MS)
-        if present != others and (present or self.copies == Copies.ON):
+        if present != others and (present or self.synchronous_mode == SynchronousMode.ON):
             return SetPromotable((self.me, *present))
         wanted = tuple(sorted({*others, *streaming}))
         if set(wanted) != set(self.awaited) or not self.applied:

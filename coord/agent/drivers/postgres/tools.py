@@ -8,7 +8,7 @@ from coord.agent.drivers.data_directory import DataDirectory, run_tool
 from coord.agent.drivers.postgres.binaries import find_programs
 from coord.agent.drivers.postgres.connections import CONNECT_S
 from coord.agent.drivers.postgres.settings import Postgres
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -33,7 +33,9 @@ class Result:
 
 
 class Tools:
-    def __init__(self, settings: Postgres, directory: DataDirectory, processes: Processes) -> None:
+    def __init__(
+        self, settings: Postgres, directory: DataDirectory, processes: GuardianClient
+    ) -> None:
         self._settings = settings
         self._directory = directory
         self._processes = processes

@@ -11,9 +11,9 @@ from typing import Final
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from coord.agent.drivers.database import Copies
 from coord.agent.drivers.postgres.server import NOBODY, Server, slot_of
 from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import CoordError
 
 log = logging.getLogger("coord.agent")
@@ -56,11 +56,13 @@ class EffectiveSettings:
         names = set(found[2].split(", ")) if found else set()
         return names if found and int(found[1]) == len(names) and self.durable else set()
 
-    def primary_mismatch(self, copies: Copies, members: Iterable[str]) -> str:
+    def primary_mismatch(self, synchronous_mode: SynchronousMode, members: Iterable[str]) -> str:
         """Why commits do not wait for exactly these members; empty: they do."""
-        if copies != Copies.OFF and not self.durable:
+        if synchronous_mode != SynchronousMode.OFF and not self.durable:
             return self._describe("synchronous_commit")
-        wanted = set(map(slot_of, members)) or ({NOBODY} if copies == Copies.STRICT else set())
+        wanted = set(map(slot_of, members)) or (
+            {NOBODY} if synchronous_mode == SynchronousMode.STRICT else set()
+        )
         if self.awaited != wanted or (not wanted and self.values["synchronous_standby_names"]):
             return self._describe("synchronous_standby_names")
         return ""
@@ -125,7 +127,9 @@ class ServerSettings:
         """Like `primary_mismatch`, but gives the server time to read its files."""
         for delay in RELOAD_DELAYS_S:
             await asyncio.sleep(delay)
-            mismatch = (await self.read()).primary_mismatch(self._server.settings.copies, members)
+            mismatch = (await self.read()).primary_mismatch(
+                self._server.settings.synchronous_mode, members
+            )
             if not mismatch:
                 break
         return mismatch
@@ -135,7 +139,9 @@ def pending_override(server: Server) -> str:
     """An ALTER SYSTEM that would take replication from the agent at the next reload."""
     for name, value in server.configuration.altered().items():
         weak = name == "synchronous_commit" and value.lower() not in DURABLE
-        if name == "synchronous_standby_names" or (weak and server.settings.copies != Copies.OFF):
+        if name == "synchronous_standby_names" or (
+            weak and server.settings.synchronous_mode != SynchronousMode.OFF
+        ):
             return f"postgresql.auto.conf sets {name}"
     return ""
 
@@ -143,12 +149,12 @@ def pending_override(server: Server) -> str:
 async def check_commit_defaults(server: Server) -> str:
     """Handles roles and databases whose commits wait for no standby. Under `strict` their setting
     is reset. Returns a warning about those that remain."""
-    copies, remaining = server.settings.copies, []
-    if copies == Copies.OFF:
+    synchronous_mode, remaining = server.settings.synchronous_mode, []
+    if synchronous_mode == SynchronousMode.OFF:
         return ""
     for alter, entry in await server.ask(WEAK_DEFAULTS, list(DURABLE)):
         reset = f"{alter} RESET synchronous_commit"
-        if copies == Copies.STRICT:
+        if synchronous_mode == SynchronousMode.STRICT:
             try:
                 await server.ask(reset)
             except CoordError as error:

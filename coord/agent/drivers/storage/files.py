@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from coord.agent.drivers.database import Database
+from coord.agent.drivers.settings import Database
 
 
 def entries(directory: Path) -> list[Path]:
@@ -48,7 +48,7 @@ def write(path: Path, text: str, owner: Database | None = None) -> None:
         os.fchmod(file.fileno(), 0o600 | path.parent.stat().st_mode & 0o040)
         file.write(text)
     if owner:
-        owner.give(temporary)
+        owner.chown(temporary)
     sync(temporary)
     temporary.replace(path)
     sync(path.parent)
@@ -69,7 +69,7 @@ def make_directory(path: Path, owner: Database) -> Path:
     if not path.is_dir():
         make_directory(path.parent, owner)
         path.mkdir(mode=0o700)
-        owner.give(path)
+        owner.chown(path)
         sync(path.parent)
     return path
 
@@ -77,7 +77,7 @@ def make_directory(path: Path, owner: Database) -> Path:
 def copy_tree(source: Path, target: Path, owner: Database) -> None:
     shutil.copytree(source, target, symlinks=True, dirs_exist_ok=True)
     for path in walk(target):
-        owner.give(path)
+        owner.chown(path)
     sync_tree(target)
 
 

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 from typing import Literal
 
-from coord.agent.drivers.database import Database
+from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.errors import StorageError
 

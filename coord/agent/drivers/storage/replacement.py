@@ -21,7 +21,8 @@ from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import ROOM, Database
+from coord.agent.drivers.data_directory import ROOM
+from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files, journal
 from coord.agent.drivers.storage.layout import (
     DISCARD,
@@ -82,7 +83,7 @@ class Replacement:
         for pattern in ("", "pg_wal/", "pg_tblspc/*/"):
             for path in self.data.glob(pattern + LOST_AND_FOUND):
                 with suppress(PermissionError):
-                    self.settings.give(path)
+                    self.settings.chown(path)
 
     # ---- a new database ----
 
@@ -238,7 +239,7 @@ class Replacement:
         scratch = self.scratch()
         self.require_room({scratch: sum(path.stat().st_size for path in paths)})
         for path in paths:
-            self.settings.give(Path(shutil.copy(path, scratch)))
+            self.settings.chown(Path(shutil.copy(path, scratch)))
         files.sync_tree(scratch)
         target = self.work / REPLACED / self.aside.new_name(WAL)
         self.aside.record(target.name, [target], reason, expendable=expendable)
@@ -325,7 +326,7 @@ class Replacement:
         for one in (path, *path.parents, volume.path):
             ours = one.is_relative_to(volume.work) or one.is_relative_to(volume.path)
             if ours and one.stat().st_uid == os.geteuid():
-                self.settings.give(one)
+                self.settings.chown(one)
         return path
 
     def _sync(self, place: str) -> None:

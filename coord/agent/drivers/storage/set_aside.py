@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.database import Database
+from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.errors import StorageError
 from coord.system import SystemClock

@@ -10,7 +10,7 @@ import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.agent.config.member import About, Check, CheckKind
-from coord.agent.process.guardian_client import Processes
+from coord.agent.process.guardian_client import GuardianClient
 
 log = logging.getLogger(__name__)
 
@@ -28,7 +28,7 @@ class Checks:
     def __init__(
         self,
         checks: tuple[Check, ...],
-        processes: Processes,
+        processes: GuardianClient,
         heard: Heard,
         driver_check: Callable[[], Awaitable[str]] | None = None,
     ) -> None:
@@ -96,12 +96,12 @@ class Checks:
             case CheckKind.GRPC:
                 return await _grpc(check.target[0])
             case CheckKind.COMMAND:
-                how = await self._processes.call(check.target, {})
+                result = await self._processes.call(check.target, {})
             case CheckKind.PING:
                 seconds = str(max(1, check.timeout_ms // 1000))
                 ping = ("ping", "-n", "-q", "-c", "1", "-W", seconds, check.target[0])
-                how = await self._processes.call(ping, {})
-        return "" if how == "exit code 0" else how
+                result = await self._processes.call(ping, {})
+        return "" if result == "exit code 0" else result
 
 
 def _stopped(pid: int) -> bool:

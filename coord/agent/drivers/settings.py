@@ -1,25 +1,18 @@
 """What [postgres], [mariadb] and [mysql] in agent.toml have in common."""
 
-import fcntl
 import os
 import pwd
-from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
 from typing import Any, Final
 
-from coord.agent.process.procfs import may_work_in
 from coord.config.tables import Table
-from coord.errors import StorageError
 
-ROOM: Final = 48 << 20
-"""Bytes that a server's disk should have left: three segments of PostgreSQL's log."""
 KEEP_REPLACED: Final = 3
-FULL: Final = "its disk is full"
 
 
-class Copies(IntEnum):
+class SynchronousMode(IntEnum):
     """What a commit waits for (`synchronous` in agent.toml)."""
 
     OFF = 0
@@ -47,7 +40,7 @@ class Database:
     port: int
     """Where all members, and this agent, reach the server."""
     listen: str
-    copies: Copies
+    synchronous_mode: SynchronousMode
     options: tuple[str, ...] = ()
     """Settings of the server: "shared_buffers=1GB". They win over its own files."""
     first_sql: Path | None = None
@@ -68,107 +61,11 @@ class Database:
         drop = ("--reuid", self.account, "--regid", group, "--init-groups")
         return ("setpriv", *drop, "--pdeathsig", "KILL", "--", *argv)
 
-    def give(self, path: Path) -> None:
+    def chown(self, path: Path) -> None:
         """Makes it the servers' user's."""
         if self.account:
             owner = pwd.getpwnam(self.account)
             os.chown(path, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
-
-
-class Sole:
-    """A data folder is one agent's alone: two would rewind, clone and delete under each other's
-    servers. Whoever copies or changes files there has taken it before."""
-
-    def __init__(self, data: Path, pid_file: str) -> None:
-        """`pid_file`: in the folder, where a running server leaves its pid."""
-        self._data = data
-        self._pid_file = data / pid_file
-        self._locks: list[int] = []
-
-    def begin(self) -> None:
-        """Before anything is done to a folder without a server. Raises StorageError if there is
-        one, or if another agent keeps these data."""
-        if pid := self._server():
-            raise StorageError(
-                f"a server that this agent has not started (process {pid}) runs on {self._data}: "
-                f"stop it, and see to it that nothing but the agent starts it again",
-                directory=self._data,
-                pid=str(pid),
-            )
-        try:
-            self._take()
-        except BlockingIOError:
-            raise StorageError(
-                f"another agent keeps {self._data}: stop it, or name another folder: data = ...",
-                directory=self._data,
-            ) from None
-        except OSError as error:
-            raise StorageError(
-                f"the folder of {self._data} cannot be used: {error.strerror}. Make it "
-                f"writable for the agent",
-                directory=self._data,
-            ) from None
-
-    def resume(self) -> None:
-        """The server there is this agent's, though the last one has started it. Whoever else wants
-        the folder finds the server, so it does not matter if this fails."""
-        with suppress(OSError):
-            self._take()
-
-    def server_runs(self) -> bool:
-        """False if that is unknown; `begin` then reports why."""
-        with suppress(StorageError):
-            return bool(self._server())
-        return False
-
-    def _take(self) -> None:
-        """Until this process is gone."""
-        if self._locks:
-            return
-        path = Path(f"{os.path.realpath(self._data)}.lock")
-        if not self._data.is_symlink():  # Else its disk may not be mounted.
-            path.parent.mkdir(parents=True, exist_ok=True)
-        locks = []
-        try:
-            # Earlier releases lock only the file, which cannot be made in an unwritable parent.
-            if self._data.exists():
-                locks.append(os.open(self._data, os.O_RDONLY))
-            if not locks or path.exists() or os.access(path.parent, os.W_OK):
-                locks.append(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
-            for lock in locks:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
-            for lock in locks:
-                os.close(lock)
-            raise
-        self._locks = locks
-
-    def _server(self) -> int:
-        """Both kinds of server work in their data folder: the pid alone may be anybody's by now."""
-        try:
-            pid, owner = int(self._pid_file.read_text().split()[0]), self._pid_file.stat().st_uid
-        except (FileNotFoundError, NotADirectoryError, ValueError, IndexError):
-            return 0
-        except OSError as error:
-            raise StorageError(
-                f"cannot find out whether a server is running: {self._pid_file}: "
-                f"{error.strerror}. Make it readable for the agent",
-                directory=self._data,
-            ) from None
-        pid = abs(pid)  # PostgreSQL negates it in single-user mode.
-        return pid if may_work_in(pid, owner, self._data) else 0
-
-
-def mind_the_disk(data: Path, trouble: str) -> str:
-    """The member's trouble, with or without that of a full disk: a server that can write no more
-    still answers, so no check would notice."""
-    try:
-        disk = os.statvfs(data)
-    except OSError:
-        return trouble
-    if disk.f_bavail * disk.f_frsize < ROOM:
-        return trouble or f"{FULL}: less than {ROOM >> 20} MiB are left for {data}"
-    return "" if trouble.startswith(FULL) else trouble
 
 
 def read_database(table: Table, address: str, folder: Path, account: str) -> dict[str, Any]:
@@ -199,7 +96,7 @@ def read_database(table: Table, address: str, folder: Path, account: str) -> dic
         "host": host.strip("[]"),
         "port": int(port),
         "listen": table.text("listen", "*"),
-        "copies": table.choice("synchronous", Copies.OFF),
+        "synchronous_mode": table.choice("synchronous", SynchronousMode.OFF),
         "options": options,
         "first_sql": folder / first if first else None,
         "nosync": table.flag("nosync", False),

@@ -7,8 +7,8 @@ from typing import Final
 
 from aiohttp import web
 
-from coord.agent.health_api import document, passes
-from coord.agent.member import Agent
+from coord.agent.health.http_routes import document, passes
+from coord.agent.member import ManagedMember
 from coord.errors import InvalidArgument, NotFound
 from coord.limits.http import HttpGuards
 from coord.limits.ports import BoundedPort, open_port
@@ -29,7 +29,7 @@ METHODS: Final = ("GET", "HEAD", "OPTIONS")
 
 
 class HttpServer:
-    def __init__(self, address: tuple[str, int], agent: Agent) -> None:
+    def __init__(self, address: tuple[str, int], agent: ManagedMember) -> None:
         self._address = address
         self._agent = agent
         self._clock = SystemClock()

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from coord.agent.condition import Condition
+from coord.agent.health.condition import Condition
 from coord.core.replication import SyncMode
 from coord.errors import InvalidArgument, NotFound
 

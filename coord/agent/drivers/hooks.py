@@ -1,0 +1,74 @@
+"""The driver for any program: runs the hooks of agent.toml when the role changes."""
+
+import asyncio
+import json
+
+from coord.agent.actions import RoleChange
+from coord.agent.config.member import Hooks, Program
+from coord.agent.drivers.base import RoleContext
+from coord.agent.process.guardian_client import GuardianClient
+from coord.errors import Unavailable
+
+GOOD = ("exit code 0", "status 200", "status 201", "status 202", "status 204")
+JSON = {"Content-Type": "application/json"}
+
+
+class HookDriver:
+    """Any program, told by the commands or URLs of agent.toml."""
+
+    role_specific_start = False
+    trouble = ""
+
+    def __init__(self, program: Program, hooks: Hooks, processes: GuardianClient) -> None:
+        self._program = program
+        self._timeout_ms = hooks.timeout_ms
+        self._processes = processes
+        self._hooks = {
+            change: hook for change in RoleChange if (hook := getattr(hooks, change.value))
+        }
+        self.role_changes = frozenset(self._hooks)
+
+    async def prepare(self, context: RoleContext) -> None:
+        pass
+
+    def resume(self, context: RoleContext) -> None:
+        pass
+
+    def command(self, context: RoleContext) -> tuple[str, ...]:
+        return self._program.command
+
+    async def change_role(self, change: RoleChange, context: RoleContext) -> None:
+        hook = self._hooks[change]
+        try:
+            async with asyncio.timeout(self._timeout_ms / 1000):
+                if "://" in hook[0]:
+                    result = await _post(hook[0], context)
+                else:
+                    result = await self._processes.call(
+                        hook, context.environment(), spared=change != RoleChange.PROMOTE
+                    )
+        except TimeoutError:
+            result = f"no end within {self._timeout_ms} ms; it was killed"
+        if result not in GOOD:
+            raise Unavailable(f"{' '.join(hook)}: {result}")
+
+    def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
+        hook = self._hooks.get(RoleChange.DEMOTE, ())
+        return () if not hook or "://" in hook[0] else hook
+
+    async def progress(self) -> int | None:
+        return None
+
+
+async def _post(url: str, context: RoleContext) -> str:
+    """Tells a URL where the member stands, in JSON with the environment's names."""
+    import aiohttp  # A tenth of a second to load, for those who need it.
+
+    try:
+        async with (
+            aiohttp.ClientSession() as http,
+            http.post(url, data=json.dumps(context.environment()), headers=JSON) as answer,
+        ):
+            return f"status {answer.status}"
+    except aiohttp.ClientError as error:
+        return str(error) or type(error).__name__

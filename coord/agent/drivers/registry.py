@@ -1,0 +1,65 @@
+"""Maps a member's database settings to its driver and its preflight check.
+
+A driver's modules are imported on first use, because its client library is optional.
+"""
+
+from collections.abc import Callable
+from importlib import import_module
+from typing import Final, NamedTuple
+
+from coord.agent.config.databases import DatabaseSettings
+from coord.agent.config.member import MemberConfig
+from coord.agent.drivers.base import DatabaseDriver, Driver
+from coord.agent.drivers.findings import Finding
+from coord.agent.drivers.hooks import HookDriver
+from coord.agent.drivers.mysql.mariadb_settings import Mariadb
+from coord.agent.drivers.mysql.mysql_settings import Mysql
+from coord.agent.drivers.postgres.settings import Postgres
+from coord.agent.process.guardian_client import GuardianClient
+from coord.errors import CoordError
+from coord.system import SystemClock
+
+
+class DriverEntry(NamedTuple):
+    """Where a driver is. Module names are relative to `coord.agent.drivers`."""
+
+    module: str
+    class_name: str
+    preflight_module: str
+    """Defines `async def preflight(settings) -> list[Finding]`."""
+
+
+DRIVERS: Final[dict[type, DriverEntry]] = {
+    Postgres: DriverEntry(".postgres.driver", "PostgresDriver", ".postgres.preflight"),
+    Mariadb: DriverEntry(".mysql.mariadb", "MariadbDriver", ".mysql.preflight"),
+    Mysql: DriverEntry(".mysql.mysql", "MysqlDriver", ".mysql.preflight"),
+}
+
+
+def driver_class(database: DatabaseSettings) -> Callable[..., DatabaseDriver]:
+    """Imports and returns the driver for these settings."""
+    entry = DRIVERS[type(database)]
+    module = import_module(entry.module, __package__)
+    driver: Callable[..., DatabaseDriver] = getattr(module, entry.class_name)
+    return driver
+
+
+def create_driver(settings: MemberConfig, processes: GuardianClient) -> Driver:
+    """The member's database driver, or a `HookDriver` if its program is not a database."""
+    hooks = HookDriver(settings.program, settings.hooks, processes)
+    database = settings.database
+    if database is None:
+        return hooks
+    return driver_class(database)(settings.member, database, hooks, processes, SystemClock())
+
+
+async def run_preflight(member: MemberConfig) -> list[Finding]:
+    """Examines the member's database, if it has one. May block: for `coord-agent check` only."""
+    if member.database is None:
+        return []
+    try:
+        module = import_module(DRIVERS[type(member.database)].preflight_module, __package__)
+        findings: list[Finding] = await module.preflight(member.database)
+    except (CoordError, OSError) as error:
+        return [Finding(f"the database could not be examined: {error}")]
+    return findings
