@@ -12,10 +12,10 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from claims import vacancy_ms
 from coord.errors import CoordError
-from picture import DEAD, LEADER, PRIMARY, STANDBY, Picture
-from stage import GATEWAYS, LEASE_MS, Accounts, Stage
+from tools.harness.ownership import vacancy_ms
+from tools.harness.payments import GATEWAYS, LEASE_MS, Accounts, Stage
+from tools.harness.timeline import DEAD, LEADER, PRIMARY, STANDBY, Picture
 
 CALM_S = 2.5
 """Between two blows: long enough to see that all goes on, and to notice a role lost late."""

@@ -9,20 +9,22 @@ The nodes' addresses come from COORD_ENDPOINTS (host:port,host:port,...).
 
 import argparse
 import json
+import os
 import signal
 import threading
 import time
+from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
 import coord
 import coord.sync
-from claims import write_claims
 from coord.errors import StaleTerm
 from coord.fencing.sqlite import SQLiteGuard
 
 GROUP = "payments"
+CLAIM_INTERVAL_S = 0.005
 
 
 class Ledger:
@@ -93,6 +95,24 @@ def tell(event: str, tenure: coord.Tenure) -> None:
     print(
         json.dumps({"event": event, "term": tenure.term, "at_ns": time.monotonic_ns()}), flush=True
     )
+
+
+def write_claims(path: Path, ask: Callable[[], int | None]) -> None:
+    """Asks again and again, in a thread of its own, under which term the member is primary."""
+    file = os.open(path, os.O_RDWR | os.O_CREAT)
+
+    def watch() -> None:
+        held, since, line = None, 0, os.fstat(file).st_size
+        while True:
+            before = time.monotonic_ns()
+            term = ask()
+            if term != held:
+                held, since, line = term, time.monotonic_ns(), os.fstat(file).st_size
+            elif term is not None:
+                os.pwrite(file, b"%20d %20d %20d\n" % (term, since, before), line)
+            time.sleep(CLAIM_INTERVAL_S)
+
+    threading.Thread(target=watch, daemon=True).start()
 
 
 def main() -> None:

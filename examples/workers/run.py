@@ -8,19 +8,47 @@ import argparse
 import asyncio
 import json
 import socket
+import sqlite3
 import sys
 import tempfile
 import time
+from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
 import coord
 from coord.daemon.local import LocalCluster, spawn
-from jobs import GROUP, SLOTS, Jobs
 
+GROUP = "workers"
+SLOTS = 12
+"""As many as the group has. Several for each worker, so that a dead one's jobs are shared out."""
 SETTINGS = f'[[group]]\nname = "{GROUP}"\nslots = {SLOTS}\nlease = "1s"\n'
 JOBS, ACCOUNTS, AT_ONCE = 300, 40, 20
 TIMEOUT_S = 60.0
 """For what takes some seconds on an idle machine."""
+
+
+class Jobs:
+    """The producer's side of the job table. The workers create the table."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        # Changing the journal mode can fail while several workers open the file at once.
+        with closing(sqlite3.connect(file)) as database:
+            database.execute("PRAGMA journal_mode = WAL")
+
+    def submit(self, job: str, account: str) -> int:
+        """Returns the job's slot. All jobs of an account share one, so they are run in order."""
+        slot = coord.slot_for(account, SLOTS)
+        with closing(sqlite3.connect(self._file, timeout=10)) as database, database:
+            database.execute("INSERT INTO jobs VALUES (?, ?, ?, NULL)", (job, account, slot))
+        return slot
+
+    def runs(self) -> tuple[Counter[str], Counter[str]]:
+        """How often each job was run, and how many each worker ran."""
+        with closing(sqlite3.connect(self._file, timeout=10)) as database:
+            found = database.execute("SELECT job, worker FROM runs").fetchall()
+        return Counter(job for job, _ in found), Counter(worker for _, worker in found)
 
 
 class Pool:

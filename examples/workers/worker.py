@@ -8,15 +8,53 @@ nodes' addresses come from COORD_ENDPOINTS (host:port,host:port,...).
 
 import argparse
 import socket
-from contextlib import suppress
+import sqlite3
+from contextlib import closing, suppress
 from pathlib import Path
 
 import coord.sync
 from coord.errors import StaleTerm
-from jobs import GROUP, Jobs
+from coord.fencing.sqlite import SQLiteGuard
 
+GROUP = "workers"
+TABLES = """
+PRAGMA journal_mode = WAL;
+CREATE TABLE IF NOT EXISTS jobs (id TEXT PRIMARY KEY, account TEXT, slot INTEGER, worker TEXT);
+CREATE TABLE IF NOT EXISTS runs (job TEXT, worker TEXT, term INTEGER);
+"""
+"""`runs` would take a job twice: so that it would show."""
 LOOK_EVERY_S = 0.2
 """If nobody rings: jobs of a slot that was taken over were announced to its last owner."""
+
+
+class Jobs:
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._guards: dict[int, SQLiteGuard] = {}
+        with closing(sqlite3.connect(file)) as database:
+            database.executescript(TABLES)
+
+    def run_next(self, slot: int, term: int, worker: str) -> bool:
+        """Runs one job of this slot; False: there is none. Raises StaleTerm, and runs nothing, if
+        the slot has a newer owner.
+
+        Check, job and its mark are one transaction: whoever dies in the midst of it has not run it.
+        """
+        guard = self._guards.get(slot)
+        if guard is None:
+            guard = SQLiteGuard(self._file, f"{GROUP}/{slot}", timeout_ms=10_000)
+            self._guards[slot] = guard
+        with guard.writing(term) as database:
+            job = database.execute(
+                "SELECT id FROM jobs WHERE slot = ? AND worker IS NULL ORDER BY rowid LIMIT 1",
+                (slot,),
+            ).fetchone()
+            if job is None:
+                return False
+            # Here the real work would be done, with its results written to this database.
+            database.execute("INSERT INTO runs VALUES (?, ?, ?)", (*job, worker, term))
+            database.execute("UPDATE jobs SET worker = ? WHERE id = ?", (worker, *job))
+            return True
 
 
 def main() -> None:

@@ -12,13 +12,13 @@ import pytest
 
 from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.errors import StorageError
-from maria import NO_MYSQL, mysql_programs
-from payer import Payer, overlaps
 from tests.agent.test_survival import kill_unseen
-from trio import Trio
+from tools.harness.mysql import NO_MYSQL, find_mysql_bin_dir
+from tools.harness.postgres import PostgresGroup
+from tools.harness.workload import PaymentClient, overlaps
 
 
-class Pair(Trio):
+class Pair(PostgresGroup):
     members = ("db-1", "db-2")
 
 
@@ -28,9 +28,11 @@ async def test_a_server_runs_on_under_the_next_agent_and_ends_with_its_lease_wit
     async with Pair(synchronous="on", fsync=False, nodes=1) as pair:
         primary = await pair.primary()
         (standby,) = set(pair.members) - {primary}
-        payers = [Payer(pair.dsn(name), 10**9 * place) for place, name in enumerate(pair.members)]
+        payers = [
+            PaymentClient(pair.dsn(name), 10**9 * place) for place, name in enumerate(pair.members)
+        ]
         for payer in payers:
-            payer.begin()
+            payer.start()
         customer = payers[pair.members.index(primary)]
         await customer.paid_after(0)
 
@@ -55,17 +57,17 @@ async def test_a_server_runs_on_under_the_next_agent_and_ends_with_its_lease_wit
         # is no heir any more.
         await pair.kill_host(standby)
         await customer.paid_after(time.monotonic())
-        await pair.revive(standby)
-        assert await pair.complete() == primary
+        await pair.restart_host(standby)
+        assert await pair.wait_until_healthy() == primary
 
         # No agent comes back: the server is dead before another one takes payments.
         (pair.folder / primary / "agent.toml").write_text("nonsense")
         kill_unseen(pair.agents[primary].pid, last["agent"])
-        assert await pair.primary(but=primary) == standby
+        assert await pair.primary(other_than=primary) == standby
         assert not lives(servers[primary])
         await payers[pair.members.index(standby)].paid_after(time.monotonic())
         for payer in payers:
-            await payer.finish()
+            await payer.stop()
         assert [await payer.lost(pair.dsn(standby)) for payer in payers] == [set()] * 2
         assert overlaps(payment for payer in payers for payment in payer.payments) == 0
 
@@ -116,7 +118,7 @@ def test_what_waits_to_go_on_for_an_agent_has_loaded_all_its_code(
     """A package that was upgraded meanwhile would give it the other half."""
     where = ""
     if kind == "mysql":
-        where = f'programs = "{mysql_programs() or pytest.skip(NO_MYSQL)}"\n'
+        where = f'programs = "{find_mysql_bin_dir() or pytest.skip(NO_MYSQL)}"\n'
     (tmp_path / "password").write_text("secret")
     config = tmp_path / "agent.toml"
     config.write_text(

@@ -8,12 +8,12 @@ from coord.agent.actions import Grant, Start, Stop
 from coord.agent.config.load import load
 from coord.agent.supervisor import Rules, Supervisor
 from coord.errors import ConfigError
-from payer import Payer, overlaps
-from routing import haproxy
-from trio import AGENT, MEMBERS, Trio, until
+from tools.harness.haproxy import haproxy
+from tools.harness.postgres import AGENT, MEMBERS, PostgresGroup, until
+from tools.harness.workload import PaymentClient, overlaps
 
 
-class Silent(Trio):
+class Silent(PostgresGroup):
     """Standbys that have nothing new say nothing."""
 
     agent = AGENT.replace(
@@ -24,68 +24,70 @@ class Silent(Trio):
 
 
 async def test_no_acknowledged_commit_is_lost_and_never_do_two_servers_take_any() -> None:
-    async with Silent(synchronous="on", fsync=False, nodes=1) as trio, haproxy(trio) as anywhere:
-        payers = [Payer(trio.dsn(name), 10**9 * place) for place, name in enumerate(MEMBERS, 1)]
-        guest = Payer(anywhere)
+    async with Silent(synchronous="on", fsync=False, nodes=1) as group, haproxy(group) as anywhere:
+        payers = [
+            PaymentClient(group.dsn(name), 10**9 * place) for place, name in enumerate(MEMBERS, 1)
+        ]
+        guest = PaymentClient(anywhere)
         payers.append(guest)
         for payer in payers:
-            payer.begin()
-        first = await trio.primary()
+            payer.start()
+        first = await group.primary()
         its_customer = payers[MEMBERS.index(first)]
         await its_customer.paid_after(0)
 
         # The server alone: it is started again where it is.
-        await trio.kill_server(first)
+        await group.kill_server(first)
         await its_customer.paid_after(time.monotonic())
-        assert await trio.primary() == first
-        await trio.complete()
+        assert await group.primary() == first
+        await group.wait_until_healthy()
 
         # All of its host's processes: another one follows, when the lease is over.
-        await trio.kill_host(first)
-        second = await trio.primary(but=first)
+        await group.kill_host(first)
+        second = await group.primary(other_than=first)
         await payers[MEMBERS.index(second)].paid_after(time.monotonic())
         await guest.paid_after(time.monotonic())
 
         # It comes back with another database's data, and is told so.
-        await trio.agents[first].wait()
-        control = trio.folder / first / "data/global/pg_control"
+        await group.agents[first].wait()
+        control = group.folder / first / "data/global/pg_control"
         stored = control.read_bytes()
         control.write_bytes(struct.pack("=Q", 42) + stored[8:])
-        await trio.start(first)
+        await group.start(first)
         await until(
-            lambda: _says(trio, first, "is another database's: its system identifier is 42")
+            lambda: _says(group, first, "is another database's: its system identifier is 42")
         )
 
         # With its own, it is rewound to the second one's, and may follow again.
-        trio.agents[first].terminate()
-        await trio.agents[first].wait()
+        group.agents[first].terminate()
+        await group.agents[first].wait()
         control.write_bytes(stored)
-        await trio.start(first)
-        assert await trio.complete() == second
-        await trio.switchover()
-        third = await trio.primary(but=second)
+        await group.start(first)
+        assert await group.wait_until_healthy() == second
+        await group.switchover()
+        third = await group.primary(other_than=second)
         await payers[MEMBERS.index(third)].paid_after(time.monotonic())
         await guest.paid_after(time.monotonic())
 
         for payer in payers:
-            await payer.finish()
-        assert [await payer.lost(trio.dsn(third)) for payer in payers] == [set()] * 4
+            await payer.stop()
+        assert [await payer.lost(group.dsn(third)) for payer in payers] == [set()] * 4
         payments = [payment for payer in payers for payment in payer.payments]
         assert len({payment.timeline for payment in payments}) == 3
         assert overlaps(payments) == 0
 
         # A commit that waits for a lost standby is let go, also if nobody else writes. By itself
         # PostgreSQL looks again when the other standby reports, which takes 15 s here.
-        assert await trio.complete() == third
-        await trio.kill_host(second)
+        assert await group.wait_until_healthy() == third
+        await group.kill_host(second)
         begun_s = time.monotonic()
-        async with await trio.connect(third) as customer:
+        async with await group.connect(third) as customer:
             await customer.execute("INSERT INTO payments VALUES (0)")
         assert time.monotonic() - begun_s < 8
 
 
-async def _says(trio: Trio, name: str, sentence: str) -> bool:
-    return sentence in trio.log(name)
+async def _says(group: PostgresGroup, name: str, sentence: str) -> bool:
+    return sentence in group.log(name)
 
 
 def test_a_standby_that_becomes_primary_while_it_is_being_cloned_is_prepared_anew() -> None:

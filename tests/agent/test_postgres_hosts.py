@@ -1,30 +1,26 @@
 """Database servers on hosts of their own: what only a network or a disk can do to them."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
-from campaign import REAPER
-from chaos import NOTHING_PROVED, namespaces
 from coord.agent.drivers.data_directory import FULL, check_disk_space
+from tools.chaos.namespaces import REAPER, UNSUPPORTED, build_namespace_prefix
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = (".", "examples/postgres", "examples/mariadb", "scripts/chaos.d", "scripts/postgres.d")
-ENVIRONMENT = {**os.environ, "PYTHONPATH": ":".join(str(ROOT / one) for one in FOLDERS)}
 
 
 def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_full() -> None:
     done = subprocess.run(
         (
-            *(sys.executable, ROOT / "scripts/postgres.d/campaign.py"),
+            *(sys.executable, "-m", "tools.chaos.databases.postgres_campaign"),
             *("--rounds=2", "--nodes=1", "--synchronous=on", "--events", "cut", "disk"),
         ),
-        env=ENVIRONMENT,
+        cwd=ROOT,
         capture_output=True,
         text=True,
     )
-    if done.returncode == NOTHING_PROVED:
+    if done.returncode == UNSUPPORTED:
         # Some sandboxes let nobody make hosts. Then it has to say just that, and to claim nothing.
         assert "this system lets it make no hosts" in done.stderr
         assert not done.stdout
@@ -35,13 +31,11 @@ def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_ful
 
 def test_a_mariadb_server_without_room_hands_over_and_comes_back() -> None:
     try:
-        apart = namespaces()
+        apart = build_namespace_prefix()
     except OSError:
         return  # Here nobody can give it a disk of its own: the test above says so.
-    program = (sys.executable, str(ROOT / "scripts/postgres.d/full_disk.py"))
-    done = subprocess.run(
-        (*apart, *REAPER, *program), env=ENVIRONMENT, capture_output=True, text=True
-    )
+    program = (sys.executable, "-m", "tools.chaos.databases.mysql_full_disk")
+    done = subprocess.run((*apart, *REAPER, *program), cwd=ROOT, capture_output=True, text=True)
     assert done.stdout == "lost 0\n", done.stderr
 
 

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from coord.config.certs import issue
-from secure_cluster import SecureCluster
+from tools.harness.secure_cluster import SecureCluster
 
 ROOT = Path(__file__).parents[2]
 NODES_NAME = "nodes.coord.internal"

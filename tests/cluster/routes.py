@@ -7,8 +7,8 @@ from pathlib import Path
 
 import coord
 from coord.client.channel import Tls
-from secure_cluster import SecureCluster
 from tests.cluster.nginx import NODES_NAME, find_nginx, nginx
+from tools.harness.secure_cluster import SecureCluster
 
 ROUTES = ("token", "certificate", "nginx")
 

@@ -7,19 +7,19 @@ from functools import partial
 
 import pytest
 
-import measure_overload
-from blows import fault_of, smallest
-from comparison import Samples, scale_table
 from coord.api.v1 import admin_pb2
 from coord.api.v1.admin_pb2_grpc import AdminServiceStub
 from coord.client.channel import Tls, metadata_for
 from coord.daemon.local import LocalCluster
 from coord.errors import Unavailable
-from grpc_client import open_channel
-from measure_members import Plan, start_crowd
-from systems import System, ours
-from times import LADDER, USUAL
-from troupe import three_nodes
+from tools.bench.cases import overload
+from tools.bench.cases.members import Plan, start_crowd
+from tools.bench.cluster import three_nodes
+from tools.bench.generators.grpc_client import open_channel
+from tools.bench.kills import fault_of, smallest
+from tools.bench.report import Samples, scale_table
+from tools.bench.systems.registry import System, ours
+from tools.bench.timing import LADDER, USUAL
 
 
 async def test_the_smallest_setting_is_the_first_that_holds() -> None:
@@ -42,7 +42,7 @@ async def test_members_are_lost_when_their_lease_ends_though_no_node_says_so() -
     plan = Plan(members=6, streams=3, seconds=0, lease_ms=3000)
     settings = '[[group]]\nname = "group-0"\n'
     async with three_nodes(settings=settings) as cluster, AsyncExitStack() as ending:
-        seen = await start_crowd(cluster, plan, "crowd_streams.py", ending)
+        seen = await start_crowd(cluster, plan, "coord", ending)
 
         async def until(held: int, lost: int) -> None:
             async with asyncio.timeout(30):
@@ -56,9 +56,7 @@ async def test_members_are_lost_when_their_lease_ends_though_no_node_says_so() -
 
 
 async def test_overload_reconnects_every_member_beside_reads() -> None:
-    figures = await measure_overload.measure(
-        quick=True, members=8, seconds=4, lease_ms=6000, streams=8
-    )
+    figures = await overload.measure(quick=True, members=8, seconds=4, lease_ms=6000, streams=8)
     assert (figures["roles_lost"], figures["primaries"], figures["reconnected"]) == (0, 2, 8)
     assert figures["connections"] >= 16
     assert 0 < figures["reads_answered_per_s"] <= figures["reads_offered_per_s"] <= 2000
@@ -67,7 +65,7 @@ async def test_overload_reconnects_every_member_beside_reads() -> None:
 
 
 async def test_overload_counts_closed_sessions_and_expired_leases() -> None:
-    async with measure_overload.start_nodes(members=8, lease_ms=3000) as run:
+    async with overload.start_nodes(members=8, lease_ms=3000) as run:
 
         async def until_lost(count: int) -> dict[str, int]:
             async with asyncio.timeout(30):
@@ -85,7 +83,7 @@ async def test_overload_counts_closed_sessions_and_expired_leases() -> None:
         for node in cluster.running:
             node.process.send_signal(signal.SIGSTOP)
         assert await until_lost(8) == {"session closed": 1, "no ack within the lease": 7}
-        figures = measure_overload.summarize_members(run.counts)
+        figures = overload.summarize_members(run.counts)
         assert (figures["roles_lost"], figures["primaries_lost"]) == (8, 2)
 
 

@@ -11,10 +11,8 @@ from pathlib import Path
 
 import pytest
 
-import agents
-from claims import Claim
-from log_pipe import LogPipe
-from verdict import (
+from tools.chaos import agents
+from tools.chaos.checker import (
     SLACK_MS,
     STALLS_COUNT,
     ProgramRun,
@@ -26,6 +24,8 @@ from verdict import (
     steps_back,
     vacancies,
 )
+from tools.chaos.log_pipe import LogPipe
+from tools.harness.ownership import Claim
 
 ROOT = Path(__file__).parent.parent.parent
 MS = 1_000_000
@@ -36,8 +36,9 @@ AGENT = Path(sys.executable).with_name("coord-agent")
 
 def chaos(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, ROOT / "scripts/chaos.d/chaos.py", *options],
-        env={**os.environ, "PYTHONPATH": str(ROOT / "examples/payments"), **variables},
+        [sys.executable, "-m", "tools.chaos", *options],
+        env={**os.environ, **variables},
+        cwd=ROOT,
         capture_output=True,
         text=True,
     )

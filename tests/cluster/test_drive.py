@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos import namespaces
+from tools.chaos.namespaces import build_namespace_prefix
 
 ROOT = Path(__file__).parent.parent.parent
 WRITER = """
@@ -26,7 +26,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 POWER_LOSS = """
 import subprocess, sys
 from pathlib import Path
-from drive import Drive
+from tools.chaos.fuse_disk import Drive
 
 class Unlucky:
     def fraction(self):
@@ -47,12 +47,12 @@ def test_a_killed_program_loses_nothing_and_a_power_loss_takes_what_was_not_sync
     tmp_path: Path,
 ) -> None:
     try:
-        apart = namespaces()
+        apart = build_namespace_prefix()
     except OSError as error:
         pytest.skip(f"cannot create namespaces: {error}")
     done = subprocess.run(
         [*apart, sys.executable, "-c", POWER_LOSS, str(tmp_path), WRITER],
-        cwd=ROOT / "scripts/chaos.d",
+        cwd=ROOT,
         capture_output=True,
         text=True,
     )

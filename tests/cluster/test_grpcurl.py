@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from secure_cluster import SecureCluster
 from tests.cluster.nginx import ROOT, find_nginx, nginx
 from tests.cluster.routes import ROUTES, Route, open_route
+from tools.harness.secure_cluster import SecureCluster
 
 GRPCURL = shutil.which(ROOT / ".venv/grpcurl/bin/grpcurl") or shutil.which("grpcurl")
 GET_PRIMARY = "coord.api.v1.DiscoveryService/GetPrimary"

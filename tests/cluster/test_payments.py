@@ -5,8 +5,8 @@ import signal
 from pathlib import Path
 
 import coord
-from customers import post
-from stage import Stage
+from examples.payments.customers import post
+from tools.harness.payments import Stage
 
 TIMEOUT_S = 30
 

@@ -1,4 +1,4 @@
-"""Fixtures for tests on real database servers. The harness is scripts/databases.d/dbcluster.py.
+"""Fixtures for tests on real database servers. The harness is tools/harness/databases.py.
 
 A test that takes `cluster` or `make_cluster` runs once per database. To restrict that:
 
@@ -13,7 +13,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from dbcluster import DATABASES, Cluster, bin_dir
+from tools.harness.databases import DATABASES, Cluster, bin_dir
 
 
 def pytest_generate_tests(metafunc):

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dbcluster import GROUP, wait_for
 from tests.databases.test_mysql_adoption import replicate, start_without_agent
-from unmanaged_postgres import base_backup, initdb, running
+from tools.harness.databases import GROUP, wait_for
+from tools.harness.unmanaged_postgres import base_backup, initdb, running
 
 
 def wait_until_refused(host, reason):

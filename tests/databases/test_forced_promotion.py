@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from dbcampaign import reboot
-from dbcluster import GROUP, SQL_ERRORS, wait_for
+from tools.chaos.databases.crash_campaign import reboot
+from tools.harness.databases import GROUP, SQL_ERRORS, wait_for
 
 pytestmark = pytest.mark.matrix
 

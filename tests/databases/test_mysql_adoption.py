@@ -4,7 +4,7 @@ import pymysql
 import pytest
 
 from coord.agent.drivers.mysql.semisync_settings import find_server
-from dbcluster import wait_for
+from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
 

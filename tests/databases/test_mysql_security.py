@@ -7,7 +7,7 @@ import pymysql
 import pytest
 
 from coord.config import certs
-from dbcluster import wait_for
+from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
 REPOSITORY = Path(__file__).parents[2]

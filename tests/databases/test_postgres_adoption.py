@@ -6,8 +6,8 @@ from contextlib import ExitStack
 import pytest
 
 from coord.agent.drivers.postgres.binaries import find_programs
-from dbcluster import wait_for
-from unmanaged_postgres import (
+from tools.harness.databases import wait_for
+from tools.harness.unmanaged_postgres import (
     PATRONI_PYTHON,
     Patroni,
     append,

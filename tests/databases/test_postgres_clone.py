@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dbcluster import wait_for
+from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("postgres")
 

@@ -6,8 +6,8 @@ import signal
 import psycopg
 import pytest
 
-from dbcluster import wait_for
-from unmanaged_postgres import append, initdb
+from tools.harness.databases import wait_for
+from tools.harness.unmanaged_postgres import append, initdb
 
 pytestmark = pytest.mark.databases("postgres")
 

@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 import psycopg
 import pytest
 
-from dbcluster import GROUP, wait_for
+from tools.harness.databases import GROUP, wait_for
 
 pytestmark = pytest.mark.databases("postgres")
 

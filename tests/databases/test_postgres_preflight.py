@@ -2,7 +2,7 @@
 
 import pytest
 
-from unmanaged_postgres import append, initdb, running
+from tools.harness.unmanaged_postgres import append, initdb, running
 
 pytestmark = pytest.mark.databases("postgres")
 

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from coord.agent.drivers.postgres.standby import SLOT_SYNC, SLOTS_CYCLE_MS
-from dbcluster import wait_for
+from tools.harness.databases import wait_for
 
 
 @pytest.mark.databases(matrix=["postgres"])

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from dbcluster import wait_for
+from tools.harness.databases import wait_for
 
 
 def replaced(host):

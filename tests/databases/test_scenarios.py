@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-import dbcampaign
-from dbcampaign import reboot
-from dbcluster import GROUP, SQL_ERRORS, wait_for
+from tools.chaos.databases import crash_campaign
+from tools.chaos.databases.crash_campaign import reboot
+from tools.harness.databases import GROUP, SQL_ERRORS, wait_for
 
 PREVIOUS = Path(__file__).parents[1] / "releases/previous/coord.tar.xz"
 
@@ -248,5 +248,5 @@ def test_servers_of_the_previous_release_are_taken_over_without_a_clone(cluster,
 @pytest.mark.matrix
 @pytest.mark.usefixtures("make_cluster")
 def test_a_full_outage_under_load_loses_no_commit(database):
-    result = dbcampaign.run(database, rounds=1, seed=1, events=["outage"], lease=6)
+    result = crash_campaign.run(database, rounds=1, seed=1, events=["outage"], lease=6)
     assert result.passed, result

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dbcluster import LOOPBACK, http_status, wait_for
+from tools.harness.databases import LOOPBACK, http_status, wait_for
 
 
 def bootstrap(cluster):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dbcluster import wait_for
+from tools.harness.databases import wait_for
 
 
 @pytest.mark.matrix

@@ -1,0 +1,6 @@
+"""Development tools. They are not shipped; the launchers in scripts/ run them with `python -m`.
+
+harness  local test clusters and workloads, shared by tests, demos and the other tools
+bench    benchmarks, and comparisons with etcd, ZooKeeper, Redis Sentinel and Patroni
+chaos    fault injection on real processes, with checks of coord's guarantees
+"""

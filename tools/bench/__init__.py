@@ -1,0 +1,6 @@
+"""Benchmarks, run by scripts/bench. Read `__main__` first.
+
+cases       one module for each benchmark
+systems     how to start and load coord and each system that it is compared with
+generators  the parts of the load generators that all systems share
+"""

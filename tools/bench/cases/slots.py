@@ -1,0 +1,111 @@
+"""Ten thousand slots over a hundred members: one member dies. In how many entries do the others get
+its slots, and how long is it from the leader's decision until the last new owner was told?"""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+
+import grpc.aio
+
+from coord.api.v1 import admin_pb2, admin_pb2_grpc, member_pb2, member_pb2_grpc
+from tools.bench.cluster import GROUP, TIMEOUT_S, three_nodes
+from tools.bench.systems.coord.heartbeats import OPTIONS
+
+SLOTS, MEMBERS = 10_000, 100
+LEASE_MS = 3000
+
+
+class Owner:
+    """A member on a connection of its own, that notes when it was told what it owns."""
+
+    def __init__(self, endpoint: str, name: str) -> None:
+        self._endpoint = endpoint
+        self._open = member_pb2.Open(group=GROUP, member=name, request_id=name)
+        self._opened = asyncio.Event()
+        self._session = b""
+        self._heartbeat_s = 1.0
+        self.name = name
+        self.owned: set[int] = set()
+        self.told_s = 0.0
+        """When it last heard of a slot that was new to it, since 1970."""
+
+    async def live(self) -> None:
+        async with grpc.aio.insecure_channel(self._endpoint, options=OPTIONS) as channel:
+            async for response in member_pb2_grpc.MemberServiceStub(channel).Session(self._say()):
+                if response.HasField("opened"):
+                    self._session = response.opened.session_id
+                    self._heartbeat_s = response.opened.heartbeat.ToMilliseconds() / 1000
+                    self._opened.set()
+                elif response.HasField("roles"):
+                    now_s = time.time()
+                    owned = {slot.slot for slot in response.roles.owned}
+                    if owned - self.owned:
+                        self.told_s = now_s
+                    self.owned = owned
+
+    async def _say(self) -> AsyncIterator[member_pb2.SessionRequest]:
+        yield member_pb2.SessionRequest(open=self._open)
+        await self._opened.wait()
+        sequence = 0
+        while True:
+            sequence += 1
+            beat = member_pb2.Beat(session_id=self._session, sequence=sequence)
+            yield member_pb2.SessionRequest(beats=member_pb2.Beats(beats=[beat]))
+            await asyncio.sleep(self._heartbeat_s)
+
+
+async def settled(owners: list[Owner], slots: int) -> None:
+    """Returns when every slot has an owner that knows of it."""
+    async with asyncio.timeout(TIMEOUT_S):
+        while sum(len(owner.owned) for owner in owners) != slots:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+
+async def measure(quick: bool) -> dict[str, float]:
+    worst_ms, entries = 0.0, 0
+    async with three_nodes(LEASE_MS) as cluster:
+        owners = [
+            Owner(cluster.endpoints[number % 3], f"member-{number}") for number in range(MEMBERS)
+        ]
+        lives = {owner.name: asyncio.create_task(owner.live()) for owner in owners}
+        async with grpc.aio.insecure_channel(cluster.endpoints[0]) as channel:
+            admin = admin_pb2_grpc.AdminServiceStub(channel)
+            await settled(owners, 1)
+            async with asyncio.timeout(TIMEOUT_S):
+                while True:
+                    group = (await admin.GetGroup(admin_pb2.GetGroupRequest(name=GROUP))).group
+                    if sum(member.state == "live" for member in group.members) == MEMBERS:
+                        break
+                    await asyncio.sleep(0.1)
+            # All at once: then nothing has to be moved from those who came first.
+            group.spec.slots = SLOTS
+            await admin.UpdateGroup(
+                admin_pb2.UpdateGroupRequest(
+                    name=GROUP, spec=group.spec, generation=group.generation
+                )
+            )
+            await settled(owners, SLOTS)
+            for _ in range(2 if quick else 10):
+                dead = owners.pop()
+                lives.pop(dead.name).cancel()
+                await settled(owners, SLOTS)
+                history = await admin.ListTransitions(
+                    admin_pb2.ListTransitionsRequest(group=GROUP, limit=20)
+                )
+                lost = [
+                    one
+                    for one in history.transitions
+                    if any(move.old_owner == dead.name for move in one.moves)
+                ]
+                entries = max(entries, len(lost))
+                told_s = max(owner.told_s for owner in owners)
+                worst_ms = max(worst_ms, told_s * 1000 - lost[0].at.ToMilliseconds())
+        for task in lives.values():
+            task.cancel()
+        await asyncio.gather(*lives.values(), return_exceptions=True)
+    return {
+        "slots": SLOTS,
+        "members": MEMBERS,
+        "entries": entries,
+        "told_worst_ms": round(worst_ms, 1),
+    }

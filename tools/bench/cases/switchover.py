@@ -1,0 +1,28 @@
+"""A planned hand-over: from the old primary's demote callback to the new one's promote callback."""
+
+from statistics import median
+
+import grpc.aio
+
+from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from tools.bench.cluster import GROUP, troupe
+
+
+async def measure(quick: bool) -> dict[str, float]:
+    gaps_ms = []
+    async with troupe() as company:
+        for _ in range(10 if quick else 50):
+            old = await company.complete()
+            async with grpc.aio.insecure_channel(company.cluster.endpoints[0]) as channel:
+                await admin_pb2_grpc.AdminServiceStub(channel).Switchover(
+                    admin_pb2.SwitchoverRequest(group=GROUP, reason="measured"), timeout=30
+                )
+            _, promoted = await company.primary(after_ns=old.changes[-1].at_ns)
+            demoted = old.changes[-1]
+            assert demoted.event == "demoted"
+            gaps_ms.append((promoted.at_ns - demoted.at_ns) / 1e6)
+    return {
+        "n": len(gaps_ms),
+        "median_gap_ms": round(median(gaps_ms), 1),
+        "worst_gap_ms": round(max(gaps_ms), 1),
+    }

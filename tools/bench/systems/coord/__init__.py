@@ -1,0 +1,1 @@
+"""Members and load generators for coord. Each module runs as a child process."""

@@ -1,0 +1,44 @@
+"""Small changes of one group of coord, and watchers of it."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import grpc.aio
+
+from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, discovery_pb2_grpc
+from tools.bench.cluster import GROUP
+from tools.bench.generators.writes import loaded
+
+
+class Groups:
+    def __init__(self, channels: list[grpc.aio.Channel]) -> None:
+        self._admin = admin_pb2_grpc.AdminServiceStub(channels[0])
+        self._nodes = [discovery_pb2_grpc.DiscoveryServiceStub(channel) for channel in channels]
+        self._watchers = 0
+
+    async def write(self) -> None:
+        await self._admin.Pause(admin_pb2.PauseRequest(group=GROUP))
+
+    async def watch(self) -> AsyncIterator[None]:
+        self._watchers += 1
+        node = self._nodes[self._watchers % len(self._nodes)]
+        async for _ in node.Watch(discovery_pb2.WatchRequest(group=GROUP)):
+            yield
+
+
+@asynccontextmanager
+async def groups() -> AsyncIterator[Groups]:
+    channels = [
+        grpc.aio.insecure_channel(address) for address in os.environ["COORD_ENDPOINTS"].split(",")
+    ]
+    try:
+        yield Groups(channels)
+    finally:
+        for channel in channels:
+            await channel.close()
+
+
+if __name__ == "__main__":
+    asyncio.run(loaded(groups))

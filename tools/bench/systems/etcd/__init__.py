@@ -1,0 +1,1 @@
+"""etcd: its cluster, an election candidate and load generators."""

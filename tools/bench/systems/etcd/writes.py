@@ -1,0 +1,49 @@
+"""Small changes of one key of etcd, and watchers of it."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import grpc.aio
+from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
+
+from tools.bench.generators.writes import loaded
+
+KEY = b"load"
+
+
+class Keys:
+    def __init__(self, channels: list[grpc.aio.Channel]) -> None:
+        self._keys = rpc_pb2_grpc.KVStub(channels[0])
+        self._watches = [rpc_pb2_grpc.WatchStub(channel) for channel in channels]
+        self._watchers = 0
+
+    async def write(self) -> None:
+        await self._keys.Put(rpc_pb2.PutRequest(key=KEY, value=bytes(50)))
+
+    async def watch(self) -> AsyncIterator[None]:
+        async def ask() -> AsyncIterator[object]:
+            created = rpc_pb2.WatchCreateRequest(key=KEY)
+            yield rpc_pb2.WatchRequest(create_request=created)
+            await asyncio.Event().wait()
+
+        self._watchers += 1
+        async for _ in self._watches[self._watchers % len(self._watches)].Watch(ask()):
+            yield
+
+
+@asynccontextmanager
+async def keys() -> AsyncIterator[Keys]:
+    channels = [
+        grpc.aio.insecure_channel(address) for address in os.environ["COORD_ENDPOINTS"].split(",")
+    ]
+    try:
+        yield Keys(channels)
+    finally:
+        for channel in channels:
+            await channel.close()
+
+
+if __name__ == "__main__":
+    asyncio.run(loaded(keys))

@@ -1,0 +1,1 @@
+"""Patroni on etcd, for the `postgres` benchmark."""

@@ -1,0 +1,172 @@
+"""Patroni with etcd: what coord's PostgreSQL members are measured against.
+
+The same servers on the same machine, three of each. Its lease is the shortest that it takes without
+changing how often it looks (ttl 20 s; loop_wait 10 s is its default, and ttl must not be below
+loop_wait + 2 * retry_timeout).
+"""
+
+import asyncio
+import json
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Self
+
+import psycopg
+
+from coord.daemon.local import LOOPBACK, spawn
+from coord.errors import Unavailable
+from tools.bench.programs import ROOT
+from tools.bench.systems import base
+from tools.bench.systems.etcd.cluster import Etcd
+
+ITS_OWN = ROOT / ".venv/peers/patroni"
+MEMBERS = ("db-1", "db-2", "db-3")
+PASSWORD = "only-for-this-measurement"
+SETTINGS = {"ttl": 20, "loop_wait": 10, "retry_timeout": 5}
+TIMEOUT_S = 180.0
+
+
+def install() -> None:
+    """Patroni, from PyPI, into an environment of its own; etcd from the system's packages."""
+    if not (ITS_OWN / "bin/patroni").exists():
+        # Run by root, Patroni has to be another user, who may not be allowed to use root's Python.
+        python = "/usr/bin/python3" if os.geteuid() == 0 else sys.executable
+        subprocess.run((python, "-m", "venv", "--without-pip", ITS_OWN), check=True)
+        pip = (sys.executable, "-m", "pip", "--quiet", "--python", ITS_OWN / "bin/python")
+        wanted = ("install", "patroni[etcd3,psycopg3]")
+        subprocess.run((*pip, *wanted), check=True, stdout=sys.stderr)
+    base.install([Etcd])
+
+
+class PatroniGroup:
+    """Three Patronis with their servers, over three etcds. Entering waits until all stream."""
+
+    def __init__(self, programs: Path) -> None:
+        self._programs = programs
+        self.folder = Path(tempfile.mkdtemp(prefix="coord-patroni-"))
+        self.folder.chmod(0o755)
+        self.cluster = Etcd(self.folder / "etcd", Etcd.usual)
+        numbers = iter(self.cluster.spare_ports)
+        self.ports = {name: next(numbers) for name in MEMBERS}
+        self._rest = {name: next(numbers) for name in MEMBERS}
+        self.processes: dict[str, asyncio.subprocess.Process] = {}
+
+    async def __aenter__(self) -> Self:
+        try:
+            await self.cluster.__aenter__()
+            for name in MEMBERS:
+                await self.start(name)
+            await self.wait_until_healthy()
+        except BaseException:
+            await self._close()
+            raise
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await self._close()
+
+    async def start(self, name: str) -> None:
+        home = self.folder / name
+        home.mkdir(exist_ok=True)
+        owner = pwd.getpwnam("postgres") if os.geteuid() == 0 else None
+        if owner:
+            os.chown(home, owner.pw_uid, owner.pw_gid)
+        config = home / "patroni.json"
+        config.write_text(json.dumps(self._config(name, home)))
+        account = ("--reuid", "postgres", "--regid", "postgres", "--init-groups")
+        drop = (shutil.which("setpriv") or "", *account, "--pdeathsig", "clear", "--")
+        self.processes[name] = await spawn(
+            *(drop if owner else ()),
+            *(str(ITS_OWN / "bin/patroni"), str(config)),
+            log=self.folder / f"{name}.log",
+        )
+
+    def _config(self, name: str, home: Path) -> dict[str, Any]:
+        place = f"{LOOPBACK}:{self.ports[name]}"
+        rest = f"{LOOPBACK}:{self._rest[name]}"
+        account = {"username": "coord", "password": PASSWORD}
+        access = "all 127.0.0.1/32 scram-sha-256"
+        return {
+            "scope": "orders",
+            "name": name,
+            "restapi": {"listen": rest, "connect_address": rest},
+            "etcd3": {"hosts": self.cluster.endpoints},
+            "bootstrap": {
+                "dcs": {**SETTINGS, "postgresql": {"use_pg_rewind": True, "use_slots": True}},
+                "initdb": [{"encoding": "UTF8"}, "data-checksums"],
+            },
+            "postgresql": {
+                "listen": place,
+                "connect_address": place,
+                "data_dir": str(home / "data"),
+                "pgpass": str(home / "pgpass"),
+                "bin_dir": str(self._programs),
+                "authentication": {"superuser": account, "replication": account},
+                "pg_hba": [f"host all {access}", f"host replication {access}"],
+                "parameters": {"shared_buffers": "16MB", "unix_socket_directories": ""},
+            },
+        }
+
+    def dsn(self, *names: str) -> str:
+        names = names or MEMBERS
+        hosts, ports = (LOOPBACK for _ in names), (str(self.ports[name]) for name in names)
+        alone = "" if len(names) == 1 else " target_session_attrs=read-write"
+        return (
+            f"host={','.join(hosts)} port={','.join(ports)} user=coord password={PASSWORD} "
+            f"dbname=postgres connect_timeout=2{alone}"
+        )
+
+    async def wait_until_healthy(self) -> str:
+        """The primary, once two standbys stream from it."""
+        async with asyncio.timeout(TIMEOUT_S):
+            while True:
+                for name in MEMBERS:
+                    if self.processes[name].returncode:
+                        told = (self.folder / f"{name}.log").read_text()[-500:]
+                        raise Unavailable(f"Patroni ended by itself: {told}")
+                    with suppress(psycopg.Error):
+                        async with await psycopg.AsyncConnection.connect(self.dsn(name)) as server:
+                            cursor = await server.execute(
+                                "SELECT count(*) FROM pg_stat_replication "
+                                "WHERE state = 'streaming' AND application_name LIKE 'db-%'"
+                            )
+                            if await cursor.fetchone() == (2,):
+                                return name
+                await asyncio.sleep(0.2)
+
+    def server_pid(self, name: str) -> int:
+        return int((self.folder / name / "data/postmaster.pid").read_text().split()[0])
+
+    async def kill_server(self, name: str) -> None:
+        os.kill(self.server_pid(name), signal.SIGKILL)
+
+    async def kill_host(self, name: str) -> None:
+        """SIGKILL for Patroni and its server in one stroke."""
+        self.processes[name].kill()
+        os.kill(self.server_pid(name), signal.SIGKILL)
+
+    async def restart_host(self, name: str) -> None:
+        await self.processes[name].wait()
+        await self.start(name)
+
+    async def _close(self) -> None:
+        for process in self.processes.values():
+            if process.returncode is None:
+                process.terminate()
+        for process in self.processes.values():
+            await process.wait()
+        await self.cluster.close()
+        shutil.rmtree(self.folder, ignore_errors=True)

@@ -1,0 +1,1 @@
+"""Redis Sentinel: its cluster and a monitored Redis server."""

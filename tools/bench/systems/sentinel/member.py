@@ -1,0 +1,61 @@
+"""One Redis server that Sentinel watches over, and somebody who looks at its role all the time.
+
+python member_sentinel.py GROUP member-NUMBER LEASE_MS PORT SERVER FOLDER
+"""
+
+import ctypes
+import os
+import signal
+import subprocess
+import time
+
+import redis
+
+from tools.bench.generators.members import arguments, tell
+
+HOST = "127.0.0.1"
+POLL_S = 0.005
+PR_SET_PDEATHSIG = 1
+
+
+def primary(group: str) -> int:
+    """Its port, as a sentinel names it."""
+    for address in os.environ["COORD_ENDPOINTS"].split(","):
+        host, port = address.split(":")
+        try:
+            found = redis.Redis(host, int(port)).execute_command(  # type: ignore[no-untyped-call]
+                "SENTINEL", "GET-MASTER-ADDR-BY-NAME", group
+            )
+            return int(found[1])
+        except redis.RedisError:
+            continue
+    raise SystemExit("no sentinel answers")
+
+
+def main() -> None:
+    own = arguments()
+    port, program, folder = int(own.others[0]), *own.others[1:]
+    leader = primary(own.group)
+    subprocess.Popen(
+        [
+            *(program, "--bind", HOST, "--port", str(port), "--dir", folder),
+            *("--save", "", "--repl-diskless-sync-delay", "0"),
+            *(("--replicaof", HOST, str(leader)) if leader != port else ()),
+        ],
+        stdout=subprocess.DEVNULL,
+        preexec_fn=lambda: ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL),
+    )
+    server, before = redis.Redis(HOST, port), b""
+    while True:
+        try:
+            role, *rest = server.execute_command("ROLE")  # type: ignore[no-untyped-call]
+        except redis.RedisError:
+            role, rest = before, []
+        if role != before and (role == b"master" or rest[2:3] == [b"connected"]):
+            tell("joined" if role == b"slave" else "promoted")
+            before = role
+        time.sleep(POLL_S)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""ZooKeeper: its cluster, an election candidate and load generators."""

@@ -1,0 +1,57 @@
+"""All faults by name, and the selection of those that a run injects."""
+
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+
+from tools.chaos.agent_faults import NEED_CGROUPS, NEED_DISKS, OF_AGENTS
+from tools.chaos.faults import OF_CLOCKS, OF_DISKS, OF_MEMBERS, OF_NODES, Fault, title
+
+TARGETS = {
+    "nodes": {title(fault): fault for fault in OF_NODES},
+    "members": {title(fault): fault for fault in OF_MEMBERS},
+    "agents": OF_AGENTS,
+}
+REQUIREMENTS = {
+    "disks": {*map(title, OF_DISKS), *NEED_DISKS},
+    "clocks": set(map(title, OF_CLOCKS)),
+    "process limits": set(NEED_CGROUPS),
+    "agents": set(OF_AGENTS),
+}
+"""The faults that are impossible without each optional part of the testbed."""
+
+
+def select(
+    only: Sequence[str], skip: Sequence[str], missing: Sequence[str] = ()
+) -> dict[str, dict[str, Fault]]:
+    """Faults by target and name. A pattern is a target, or a name with optional wildcards.
+
+    Raises ValueError if a pattern matches nothing or no fault remains."""
+    wanted = _matching(only or ["*"]) - _matching(skip)
+    impossible = {name for part in missing for name in REQUIREMENTS[part]}
+    selected = {
+        target: {
+            name: fault
+            for name, fault in faults.items()
+            if (target, name) in wanted and name not in impossible
+        }
+        for target, faults in TARGETS.items()
+    }
+    if not any(selected.values()):
+        without = f" in a run without {' and '.join(missing)}" if missing else ""
+        raise ValueError(f"no fault is left to inject{without}; change --only or --skip")
+    return selected
+
+
+def _matching(patterns: Sequence[str]) -> set[tuple[str, str]]:
+    found: set[tuple[str, str]] = set()
+    for pattern in patterns:
+        matches = {
+            (target, name)
+            for target, faults in TARGETS.items()
+            for name in faults
+            if pattern == target or fnmatchcase(name, pattern)
+        }
+        if not matches:
+            raise ValueError(f'no fault matches "{pattern}"; --list shows the names')
+        found |= matches
+    return found

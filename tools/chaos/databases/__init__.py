@@ -1,0 +1,1 @@
+"""Fault injection for database groups: scripts/postgres-campaign and database-campaign."""

@@ -1,0 +1,230 @@
+"""Crashes the hosts of a three-member database group while clients write to every server.
+
+The group runs with synchronous = "strict". After each round, all three servers must have every
+acknowledged commit, and at no time may two servers be writable. The seed fixes the events and
+the boot orders, but not the timing. PG_BIN and MYSQL_BIN select the server binaries.
+
+Exit status: 0 passed; 1 failed; 2 wrong usage; 3 a database is not installed.
+"""
+
+import argparse
+import json
+import random
+import shutil
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from functools import partial
+from itertools import count, permutations
+
+from coord.agent.drivers import continuity
+from tools.harness.databases import DATABASES, SQL_ERRORS, Cluster, Host, bin_dir, wait_for
+
+EVENTS = ("primary", "standby", "outage", "failover-outage")
+
+
+@dataclass
+class Result:
+    database: str
+    seed: int
+    rounds: list[dict[str, object]] = field(default_factory=list)
+    acknowledged: int = 0
+    lost: int = 0
+    two_writable: int = 0
+    error: str = ""
+    logs: str = ""
+
+    @property
+    def passed(self) -> bool:
+        return bool(self.acknowledged) and not (self.lost or self.two_writable or self.error)
+
+
+def both_writable(first: Callable[[], bool], second: Callable[[], bool]) -> bool:
+    """The first is asked again, so that a failover between two answers does not count."""
+    return first() and second() and first()
+
+
+class Clients:
+    """One writer for each server, and a thread that looks for two writable servers."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.acknowledged: list[int] = []
+        self.two_writable = 0
+        self._cluster = cluster
+        self._numbers = count(1)
+        self._stopped = threading.Event()
+        jobs: list[Callable[[], None]] = [self._watch]
+        jobs += [partial(self._write, host) for host in cluster.hosts]
+        self._threads = [threading.Thread(target=job, daemon=True) for job in jobs]
+
+    def start(self, primary: Host) -> None:
+        # Not the superuser, whom MariaDB's read_only does not stop.
+        if self._cluster.database != "postgres":
+            primary.sql(
+                f"CREATE USER app@'127.0.0.1' IDENTIFIED BY '{self._cluster.password}'",
+                "GRANT INSERT ON shop.t TO app@'127.0.0.1'",
+            )
+        for thread in self._threads:
+            thread.start()
+
+    def stop(self) -> None:
+        self._stopped.set()
+
+    def wait_for_commits(self) -> None:
+        wanted = len(self.acknowledged) + 10
+        wait_for(lambda: len(self.acknowledged) >= wanted, "commits are acknowledged")
+        assert all(thread.is_alive() for thread in self._threads), "a client thread has failed"
+
+    def missing(self, host: Host, among: int) -> set[int]:
+        """Which of the first acknowledged commits the server lacks."""
+        return set(self.acknowledged[:among]) - {n for (n,) in host.sql("SELECT n FROM shop.t")}
+
+    def _write(self, host: Host) -> None:
+        user = "coord" if self._cluster.database == "postgres" else "app"
+        while not self._stopped.wait(0.3):
+            with suppress(*SQL_ERRORS), host.connect(user=user) as link, link.cursor() as cursor:
+                while not self._stopped.wait(0.005):
+                    number = next(self._numbers)
+                    cursor.execute(f"INSERT INTO shop.t VALUES ({number})")
+                    self.acknowledged.append(number)
+
+    def _watch(self) -> None:
+        while not self._stopped.wait(0.2):
+            for one, other in permutations(filter(Host.writable, self._cluster.hosts), 2):
+                self.two_writable += both_writable(one.writable, other.writable)
+
+
+def reboot(host: Host) -> None:
+    """Start a crashed host without the evidence that a real reboot invalidates."""
+    continuity.clear(host.data)
+    host.start()
+
+
+def inject(
+    cluster: Cluster, clients: Clients, event: str, rng: random.Random, lease: int
+) -> list[Host]:
+    """Crash hosts and boot them again. Return the boot order."""
+    primary = cluster.primary()
+    standbys = [host for host in cluster.hosts if host is not primary]
+    down = [rng.choice(standbys) if event == "standby" else primary]
+    if event != "outage":
+        cluster.crash(*down)
+        clients.wait_for_commits()
+    if event.endswith("outage"):
+        cluster.crash()
+        down = rng.sample([primary, *standbys], 3)
+        if rng.random() < 0.5:
+            cluster.stop_coordinator()
+            cluster.start_coordinator()
+        time.sleep(rng.choice((0, lease)))
+    for host in down:
+        reboot(host)
+        if host is not down[-1]:
+            # Sometimes long enough to be promoted without the hosts that are still down.
+            time.sleep(rng.choice((0, 1, lease + 2)))
+    return down
+
+
+def verify(cluster: Cluster, clients: Clients, result: Result) -> None:
+    clients.wait_for_commits()
+    among = len(clients.acknowledged)
+    (lost,) = wait_for(lambda: [clients.missing(cluster.primary(), among)], "the primary answers")
+    result.lost = len(lost)
+    assert not lost, f"acknowledged commits are lost: {sorted(lost)[:10]}"
+
+    def complete() -> bool:
+        standbys = [host for host in cluster.hosts if not host.writable()]
+        serving = all(host.replicating() and host.probe("standby") == 200 for host in standbys)
+        return (
+            len(standbys) == 2 and serving and not any(clients.missing(h, among) for h in standbys)
+        )
+
+    wait_for(complete, "both standbys replicate and have every commit", timeout=150)
+    primary = cluster.primary()
+    for host in cluster.hosts:
+        if host is not primary:
+            cluster.wait_for_standby(host, primary)
+    assert not clients.two_writable, "two servers were writable"
+
+
+def schedule(events: Sequence[str], rng: random.Random) -> Iterator[str]:
+    while True:
+        yield from rng.sample(events, len(events))
+
+
+def run(
+    database: str, rounds: int, seed: int, events: Sequence[str] = EVENTS, lease: int = 4
+) -> Result:
+    result, rng = Result(database, seed), random.Random(seed)
+    with Cluster(database, synchronous="strict", lease=f"{lease}s", max_failovers=0) as cluster:
+        clients = Clients(cluster)
+        try:
+            cluster.bootstrap(*cluster.hosts)
+            clients.start(cluster.primary())
+            clients.wait_for_commits()
+            for number, event in zip(range(1, rounds + 1), schedule(events, rng), strict=False):
+                print(
+                    f"{database} {number}/{rounds} {event}: ", end="", file=sys.stderr, flush=True
+                )
+                began = time.monotonic()
+                order = [host.name for host in inject(cluster, clients, event, rng, lease)]
+                verify(cluster, clients, result)
+                seconds = round(time.monotonic() - began, 1)
+                result.rounds.append({"event": event, "boot_order": order, "seconds": seconds})
+                print(f"booted {', '.join(order)}; {seconds} s", file=sys.stderr)
+        except (AssertionError, *SQL_ERRORS) as error:
+            result.error = str(error) or repr(error)
+            print(f"{result.error}\n{cluster.coordctl('status').stdout}", file=sys.stderr)
+        finally:
+            clients.stop()
+        result.acknowledged, result.two_writable = len(clients.acknowledged), clients.two_writable
+        if not result.passed:
+            result.logs = tempfile.mkdtemp(prefix=f"coord-campaign-{database}-")
+            for log in cluster.dir.glob("*.log"):
+                shutil.copy(log, result.logs)
+    return result
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="scripts/database-campaign",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("databases", nargs="*", help=f"default: {' '.join(DATABASES)}")
+    parser.add_argument("--rounds", type=int, default=8, help="for each database (default: 8)")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6))
+    parser.add_argument("--events", nargs="+", choices=EVENTS, default=EVENTS)
+    parser.add_argument("--lease", type=int, default=4, help="in seconds (default: 4)")
+    parser.add_argument("--json", action="store_true", help="print the results as JSON")
+    options = parser.parse_args()
+    if options.rounds < 1 or options.lease < 1:
+        parser.error("--rounds and --lease must be at least 1")
+    databases = options.databases or DATABASES
+    for database in databases:
+        if database not in DATABASES:
+            parser.error(f"unknown database '{database}': choose from {', '.join(DATABASES)}")
+        if bin_dir(database) is None:
+            parser.exit(3, f"{database} is not installed: see scripts/setup\n")
+    print(f"--seed {options.seed}", file=sys.stderr)
+    results = [
+        run(one, options.rounds, options.seed, options.events, options.lease) for one in databases
+    ]
+    if options.json:
+        print(json.dumps([{**asdict(one), "passed": one.passed} for one in results], indent=2))
+    else:
+        for one in results:
+            print(
+                f"{one.database}: {len(one.rounds)} rounds, {one.acknowledged} commits, {one.lost} "
+                f"lost, two writable servers seen {one.two_writable} times: "
+                + ("passed" if one.passed else f"FAILED, logs in {one.logs}")
+            )
+    return 0 if all(one.passed for one in results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,44 @@
+"""HAProxy in front of the three, with the configuration that is shipped in deploy/haproxy."""
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from coord.daemon.local import LOOPBACK, spawn
+from tools.harness.postgres import MEMBERS, PASSWORD, PostgresGroup
+
+SHIPPED = Path(__file__).parents[2] / "deploy/haproxy/haproxy.cfg"
+HAPROXY = "/usr/sbin/haproxy"
+
+
+def configuration(group: PostgresGroup) -> str:
+    """The shipped one, with this machine's addresses in place of the sample's."""
+    orders, standbys, asking = group.cluster.spare_ports[len(MEMBERS) :][:3]
+    text = SHIPPED.read_text()
+    text = text.replace("*:5000", f"{LOOPBACK}:{orders}").replace(
+        "*:5001", f"{LOOPBACK}:{standbys}"
+    )
+    text = text.replace("port 7200", f"port {asking}").replace(":7200", f":{asking}")
+    for name, port in group.ports.items():
+        text = re.sub(rf"server {name} \S+", f"server {name} {LOOPBACK}:{port}", text)
+    for node in group.cluster.nodes.values():
+        text = re.sub(rf"server {node.name} \S+", f"server {node.name} {node.http}", text)
+    return text
+
+
+@asynccontextmanager
+async def haproxy(group: PostgresGroup) -> AsyncIterator[str]:
+    """Where customers connect, for libpq."""
+    config = group.folder / "haproxy.cfg"
+    config.write_text(configuration(group))
+    process = await spawn(HAPROXY, "-db", "-f", str(config), log=group.folder / "haproxy.log")
+    try:
+        yield (
+            f"host={LOOPBACK} port={group.free_port} user=coord password={PASSWORD} dbname=postgres "
+            f"connect_timeout=2"
+        )
+    finally:
+        process.terminate()
+        await asyncio.wait_for(process.wait(), 10)

@@ -1,0 +1,170 @@
+"""Three MariaDB or MySQL servers with their agents on this machine, and a customer who pays all the
+time.
+
+As `group.py` in examples/postgres, from which it has everything that is not these servers' own.
+"""
+
+import asyncio
+import os
+import shutil
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pymysql
+
+from coord.daemon.local import LOOPBACK
+from tools.harness.postgres import PASSWORD, PostgresGroup, until
+
+AGENT = """
+[member]
+group = "{group}"
+id = "{name}"
+address = "{address}"
+
+[mariadb]
+data = "data"
+password_file = "password"
+first_sql = "first.sql"
+listen = "127.0.0.1"
+synchronous = "{synchronous}"
+options = ["innodb-buffer-pool-size=16M", "innodb-log-file-size=8M", "performance-schema=OFF"]
+
+[agent]
+state = "state"
+"""
+FIRST_SQL = """CREATE DATABASE shop;
+CREATE TABLE shop.payments (id BIGINT PRIMARY KEY);
+"""
+MYSQL = str(Path(sys.prefix) / "mysql/bin")
+"""Where scripts/setup puts MySQL, if the system has none of its own."""
+NO_MYSQL = "there is no MySQL here: see install_mysql in scripts/setup"
+PAUSE_S = 0.01
+
+
+def find_mysql_bin_dir() -> str:
+    """The folder with MySQL's programs; empty: there is none. (MariaDB's have the same names.)"""
+    for found in (f"{MYSQL}/mysqld", shutil.which("mysqld") or ""):
+        server = Path(found).resolve()
+        # Servers run as another user, who must get there.
+        way = (server, *server.parents)
+        if (
+            server.name == "mysqld"
+            and server.exists()
+            and all(os.stat(one).st_mode & 1 for one in way)
+        ):
+            return str(Path(found).parent)
+    return ""
+
+
+class MariaDbGroup(PostgresGroup):
+    agent = AGENT
+    first_sql = FIRST_SQL
+    clients = "Rpl_semi_sync_master_clients"
+
+    def open(self, name: str) -> pymysql.Connection:
+        return pymysql.connect(
+            host=LOOPBACK,
+            port=self.ports[name],
+            user="coord",
+            password=PASSWORD,
+            autocommit=True,
+            connect_timeout=2,
+            read_timeout=5,
+            ssl_disabled=True,
+        )
+
+    def query(self, name: str, query: str) -> list[tuple[object, ...]]:
+        """Raises pymysql.Error."""
+        with self.open(name) as connection, connection.cursor() as cursor:
+            cursor.execute(query)
+            return list(cursor.fetchall())
+
+    def follows(self, name: str) -> bool:
+        """Whether the server replicates."""
+        return self.query(name, "SHOW STATUS LIKE 'Slave_running'") == [("Slave_running", "ON")]
+
+    async def wait_until_healthy(self) -> str:
+        """Waits until both standbys have what the primary has. Returns the primary."""
+
+        async def look() -> str:
+            primary = await self.primary()
+            with suppress(pymysql.Error):
+                follow = [
+                    await asyncio.to_thread(self.follows, name)
+                    for name in self.members
+                    if name != primary
+                ]
+                clients = f"SHOW STATUS LIKE '{self.clients}'"
+                waiting = (await asyncio.to_thread(self.query, primary, clients))[0][1]
+                if all(follow) and waiting in (str(len(self.members) - 1), "0"):
+                    return str(primary)
+            return ""
+
+        return await until(look)
+
+    def server_pid(self, name: str) -> int:
+        return int((self.folder / name / "data/server.pid").read_text())
+
+
+class MysqlGroup(MariaDbGroup):
+    """The same with MySQL."""
+
+    agent = AGENT.replace("[mariadb]", f'[mysql]\nprograms = "{find_mysql_bin_dir()}"').replace(
+        "innodb-log-file-size=8M", "innodb-redo-log-capacity=16M"
+    )
+    clients = "Rpl_semi_sync_source_clients"
+
+    def follows(self, name: str) -> bool:
+        # Whether it receives, and whether it applies.
+        return [row[10:12] for row in self.query(name, "SHOW REPLICA STATUS")] == [("Yes", "Yes")]
+
+
+class MysqlPaymentClient:
+    """Pays at whichever server takes it."""
+
+    def __init__(self, group: MariaDbGroup) -> None:
+        self.acknowledged: set[int] = set()
+        self._group = group
+        self._over = False
+        self._paying = asyncio.create_task(self._run())
+
+    async def wait_for_payment(self) -> None:
+        """Returns when something more was paid."""
+        before = len(self.acknowledged)
+
+        async def look() -> bool:
+            return len(self.acknowledged) > before
+
+        await until(look)
+
+    async def lost(self) -> set[int]:
+        """Ends, and tells which acknowledged payments the primary does not know."""
+        self._over = True
+        await self._paying
+        primary = await self._group.primary()
+        known = await asyncio.to_thread(self._group.query, primary, "SELECT id FROM shop.payments")
+        return self.acknowledged - {int(str(row[0])) for row in known}
+
+    async def _run(self) -> None:
+        try:
+            await asyncio.to_thread(self._pay)
+        finally:
+            self._over = True  # Cancelling the task does not stop the thread.
+
+    def _pay(self) -> None:
+        number = 0
+        while not self._over:
+            for name in self._group.members:
+                with suppress(pymysql.Error, OSError), self._group.open(name) as connection:
+                    while not self._over:
+                        number += 1
+                        with connection.cursor() as cursor:
+                            cursor.execute("SELECT @@read_only")
+                            if cursor.fetchone() != (0,):  # Superusers could write all the same.
+                                break
+                            cursor.execute(f"INSERT INTO shop.payments VALUES ({number})")
+                        self.acknowledged.add(number)
+                        time.sleep(PAUSE_S)
+            time.sleep(PAUSE_S)
