@@ -37,10 +37,10 @@ if TYPE_CHECKING:
     from coord.client.aio import Member as Member
     from coord.client.channel import Tls as Tls
     from coord.client.records import Change as Change
+    from coord.client.records import Grant as Grant
     from coord.client.records import MemberStatus as MemberStatus
     from coord.client.records import Primary as Primary
-    from coord.client.records import Tenure as Tenure
-    from coord.client.shared_connection import Company as Company
+    from coord.client.shared_connection import SharedConnection as SharedConnection
     from coord.core.keys import slot_for as slot_for
     from coord.core.replication import Replication as Replication
     from coord.core.replication import ReplicationState as ReplicationState
@@ -49,14 +49,14 @@ if TYPE_CHECKING:
 _HOMES = {
     "Change": "coord.client.records",
     "Client": "coord.client.aio",
-    "Company": "coord.client.shared_connection",
+    "SharedConnection": "coord.client.shared_connection",
     "Member": "coord.client.aio",
     "MemberStatus": "coord.client.records",
     "Primary": "coord.client.records",
     "Replication": "coord.core.replication",
     "ReplicationState": "coord.core.replication",
     "SyncMode": "coord.core.replication",
-    "Tenure": "coord.client.records",
+    "Grant": "coord.client.records",
     "Tls": "coord.client.channel",
     "slot_for": "coord.core.keys",
 }

@@ -31,9 +31,9 @@ from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, Supervis
 from coord.client import aio, drill, records
 from coord.client.callbacks import Callback
 from coord.client.channel import ENDPOINTS_VARIABLE
-from coord.client.handoff import Inheritance, LastingKeeper
-from coord.client.session import LeaseKeeper
-from coord.client.shared_connection import Company
+from coord.client.handoff import HandoffTracker, SessionHandoff
+from coord.client.session import LeaseTracker
+from coord.client.shared_connection import SharedConnection
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
@@ -66,7 +66,7 @@ class ManagedMember:
         processes: GuardianClient,
         held: Handoff | None,
         *,
-        company: Company,
+        company: SharedConnection,
         clock: Clock,
     ) -> None:
         """`held`: what the last agent has left. `company`: the agent's connection."""
@@ -77,7 +77,7 @@ class ManagedMember:
         self._company = company
         self._clock = clock
         self._supervisor = Supervisor(rules_of(settings, role))
-        self._session: Inheritance | None = None
+        self._session: SessionHandoff | None = None
         self._bequest = held.state if held else None
         self._held = held
         state = held.state.get("replication") if held else None
@@ -184,8 +184,10 @@ class ManagedMember:
 
     async def _work(self, stop: asyncio.Event) -> None:
         try:
-            self._member.follow(self._news)
-            self._member.drill_with(partial(strike, self._settings, self._processes, self._member))
+            self._member.set_update_callback(self._news)
+            self._member.set_drill_handler(
+                partial(strike, self._settings, self._processes, self._member)
+            )
             held = self._held
             if held is not None and held.main is not None:
                 log.info("going on with the program of the last agent")
@@ -252,9 +254,9 @@ class ManagedMember:
         return False
 
     def _new_member(self, held: Handoff | None) -> aio.Member:
-        session = Inheritance.of(held.state["session"]) if held else None
+        session = SessionHandoff.from_json(held.state["session"]) if held else None
         until_ms = held.until_ms if held else 0
-        keeper = LastingKeeper(self._leave, session, until_ms)
+        keeper = HandoffTracker(self._leave, session, until_ms)
         if self._database is not None:
             self._database.keeper = keeper
         return member_of(self._settings, self._company, keeper, self._promoted, self._demoted)
@@ -307,7 +309,7 @@ class ManagedMember:
         self._supervisor.resume(now, handoff, left_ms=held.until_ms - now, lease_ms=lease_ms)
         self._program, self._accepted = held.main, handoff.working
 
-    def _leave(self, session: Inheritance | None) -> None:
+    def _leave(self, session: SessionHandoff | None) -> None:
         self._session = session
         self._bequeath()
 
@@ -315,7 +317,7 @@ class ManagedMember:
         """Leaves with the guardian what another agent needs to go on from here."""
         handoff, bequest = self._supervisor.handoff(), None
         if self._session is not None and handoff is not None:
-            session, program = self._session.told(), handoff.told()
+            session, program = self._session.to_json(), handoff.told()
             bequest = {"agent": os.getpid(), "session": session, "program": program}
             if replication := self._replication():
                 bequest["replication"] = int(replication.state)
@@ -575,7 +577,7 @@ def strike(
         (settings.state / SESSION).unlink(missing_ok=True)
     elif kind == "freeze" and settings.shared:
         log.warning("drill %s: %s is cut off for %d ms", drill_id, settings.name, duration_ms)
-        member.cut_off(duration_ms)
+        member.simulate_partition(duration_ms)
         return
     processes.set_handoff(None)  # It shall be what it is called: nobody goes on from here.
     drill.perform(kind, duration_ms, drill_id)
@@ -583,8 +585,8 @@ def strike(
 
 def member_of(
     settings: MemberConfig,
-    company: Company,
-    keeper: LeaseKeeper,
+    company: SharedConnection,
+    keeper: LeaseTracker,
     on_promote: Callback,
     on_demote: Callback,
 ) -> aio.Member:
@@ -604,5 +606,5 @@ def member_of(
         witness=str(settings.socket),
         state_file=settings.state / SESSION,
         open_timeout_ms=JOIN_MS,
-        keeper=keeper,
+        tracker=keeper,
     )

@@ -25,7 +25,7 @@ from coord.agent.witness.exit_report import build_exit_report
 from coord.agent.witness.monitor import Witness
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
-from coord.client.shared_connection import Company
+from coord.client.shared_connection import SharedConnection
 from coord.errors import ConfigError, CoordError
 from coord.logqueue import stderr
 from coord.system import SystemClock, SystemRandomSource, process_start_time
@@ -61,7 +61,7 @@ class AgentRuntime:
         self._parent = parent
         self._witness = witness
         self._clock = SystemClock()
-        self._company = Company(
+        self._company = SharedConnection(
             endpoints=plan.endpoints, tls=plan.tls, token=plan.token or None, clock=self._clock
         )
         self._agents: dict[str, ManagedMember] = {}

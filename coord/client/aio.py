@@ -11,12 +11,12 @@ from coord.api.v1 import member_pb2
 from coord.client.callbacks import Callback
 from coord.client.channel import Tls, endpoints_or_default
 from coord.client.discovery import Client
-from coord.client.driver import Driver
-from coord.client.records import HEALTH, Primary, Tenure
-from coord.client.registration import Joining
-from coord.client.session import UNCONFIRMED_MAX, LeaseKeeper
-from coord.client.stream import Nodes
-from coord.client.witness import VARIABLE, entrust, register
+from coord.client.driver import SessionDriver
+from coord.client.records import HEALTH, Grant, Primary
+from coord.client.registration import Registration
+from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
+from coord.client.stream import ChannelPool
+from coord.client.witness import VARIABLE, register, register_child
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
 from coord.ports import Clock, RandomSource
@@ -41,7 +41,7 @@ class Member:
     Sessions lost later are replaced without a word. Leaving stops the work and says goodbye, so
     that a standby need not wait for the lease to end.
 
-    Callbacks get a `Tenure`, and may be functions or coroutine functions. Functions run in the
+    Callbacks get a `Grant`, and may be functions or coroutine functions. Functions run in the
     event loop and must not block.
     `on_promote`: work may begin. If it raises, the member steps down.
     `on_demote`: authority is gone, stop the work. The slot moves on when this returns (or raises),
@@ -74,7 +74,7 @@ class Member:
         token: str | None = None,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
-        keeper: LeaseKeeper | None = None,
+        tracker: LeaseTracker | None = None,
     ) -> None:
         """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated).
 
@@ -82,7 +82,7 @@ class Member:
         live elsewhere until the old lease has run out. `drillable`: an operator's drill may really
         kill or freeze this process. `witness`: the socket of the coord-agent on this host, by
         default the environment variable COORD_WITNESS; with it a killed process is replaced at once
-        instead of when its lease ends (see `entrust`). `keeper`: for a process that goes on with
+        instead of when its lease ends (see `register_child`). `tracker`: for a process that goes on with
         another's session (see `inheritance.py`).
         """
         self.group = group
@@ -97,11 +97,11 @@ class Member:
         self._rng = rng or SystemRandomSource()
         self._witness = witness or os.environ.get(VARIABLE, "")
         self._report = member_pb2.Beat(health=HEALTH["healthy"])
-        self._keeper = keeper
-        self._driver: Driver | None = None
-        self.nodes = self._alone
-        """How it gets its connections; see `Company`."""
-        self._wish = member_pb2.Open(
+        self._tracker = tracker
+        self._driver: SessionDriver | None = None
+        self.pool_factory = self._alone
+        """How it gets its connections; see `SharedConnection`."""
+        self._open_request = member_pb2.Open(
             group=group,
             member=member,
             incarnation=f"{socket.gethostname()} pid {os.getpid()}",
@@ -116,8 +116,8 @@ class Member:
             drillable=drillable,
         )
 
-    def _alone(self) -> Nodes:
-        return Nodes(
+    def _alone(self) -> ChannelPool:
+        return ChannelPool(
             self._endpoints,
             tls=self._tls,
             token=self._token,
@@ -148,17 +148,17 @@ class Member:
         """The whole lease of the present session."""
         return 0 if self._driver is None else self._driver.claim.lease_ms
 
-    def follow(self, call: Callable[[], object]) -> None:
+    def set_update_callback(self, call: Callable[[], object]) -> None:
         """Has `call` run after all that the coordinator says: the lease may have got longer, or
         another member primary."""
         self._running().on_news = call
 
-    def drill_with(self, perform: Callable[[str, int, str], object]) -> None:
+    def set_drill_handler(self, perform: Callable[[str, int, str], object]) -> None:
         """Has `perform` (kind, ms, the drill's id) do what a drill asks for, in place of doing it
         to this process."""
         self._running().perform_drill = perform
 
-    def cut_off(self, for_ms: int) -> None:
+    def simulate_partition(self, for_ms: int) -> None:
         """For drills: neither says nor hears anything for so long, as if its network were cut."""
         self._running().cut_off(for_ms)
 
@@ -167,11 +167,11 @@ class Member:
         than 16 slots are not told it."""
         return None if self._driver is None else self._driver.owners.get(slot)
 
-    async def until_primary(self, slot: int = 0) -> Tenure:
+    async def until_primary(self, slot: int = 0) -> Grant:
         """Returns as soon as the slot is owned. Does not wait for `on_promote` to end."""
         driver = self._running()
         await driver.until(lambda: driver.claim.term(slot) is not None)
-        return Tenure(self.group, slot, driver.claim.term(slot) or 0)
+        return Grant(self.group, slot, driver.claim.term(slot) or 0)
 
     async def step_down(self, slot: int = 0) -> None:
         """Gives a slot up in favour of another fit member. Returns when the work has stopped and
@@ -202,37 +202,37 @@ class Member:
         if self._driver is not None:
             self._driver.report = self._report
             if before != (self._report.health, self._report.replication.state):
-                self.hurry()
+                self.send_heartbeat()
 
-    def hurry(self) -> None:
+    def send_heartbeat(self) -> None:
         """Sends a heartbeat now, and the next ones in the usual distance from it."""
         if self._driver is not None:
             self._driver.hurry()
 
-    async def entrust(self, pid: int) -> None:
+    async def register_child(self, pid: int) -> None:
         """To be awaited BEFORE a child process works under this member's terms, so that its witness
         does not call the member dead while the child lives.
 
         Raises CoordError if the witness did not take note: then the child must not work. Without a
         witness there is nothing to note.
         """
-        if self._wish.witness:
-            await entrust(self._witness, self._wish.witness, pid)
+        if self._open_request.witness:
+            await register_child(self._witness, self._open_request.witness, pid)
 
     async def __aenter__(self) -> Self:
         if self._witness:
-            self._wish.witness = await register(self._witness, self.group, self.member)
+            self._open_request.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
-        self._joining = Joining(self._wish, self._rng, self._state_file)
+        self._joining = Registration(self._open_request, self._rng, self._state_file)
         await self._joining.load()
-        self._driver = Driver(
-            self._wish,
+        self._driver = SessionDriver(
+            self._open_request,
             self._joining,
-            self.nodes(),
+            self.pool_factory(),
             on_promote=on_promote,
             on_demote=on_demote,
             on_at_risk=on_at_risk,
-            keeper=self._keeper or LeaseKeeper(UNCONFIRMED_MAX),
+            tracker=self._tracker or LeaseTracker(UNCONFIRMED_MAX),
         )
         self._driver.report = self._report
         try:
@@ -256,7 +256,7 @@ class Member:
         finally:
             await driver.close()
 
-    def _running(self) -> Driver:
+    def _running(self) -> SessionDriver:
         if self._driver is None:
             raise Unavailable("the member has not joined yet: use it inside `async with`")
         return self._driver

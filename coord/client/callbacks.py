@@ -5,12 +5,12 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
-from coord.client.records import Tenure
+from coord.client.records import Grant
 from coord.logqueue import sdk_logger
 
 log = sdk_logger(__name__)
 
-Callback: TypeAlias = Callable[[Tenure], Awaitable[object] | object]
+Callback: TypeAlias = Callable[[Grant], Awaitable[object] | object]
 
 
 class Callbacks:
@@ -22,8 +22,8 @@ class Callbacks:
         on_demote: Callback | None,
         on_at_risk: Callback | None,
         *,
-        failed: Callable[[Tenure], None],
-        stopped: Callable[[Tenure], None],
+        failed: Callable[[Grant], None],
+        stopped: Callable[[Grant], None],
     ) -> None:
         """`failed`: on_promote raised. `stopped`: on_demote has ended, one way or the other."""
         self._on_promote = on_promote
@@ -35,18 +35,18 @@ class Callbacks:
         """Slots whose promotion was told, with what is still running of it."""
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def promote(self, tenure: Tenure) -> None:
+    def promote(self, tenure: Grant) -> None:
         self._begun[tenure.slot] = None
         running = self._call("on_promote", self._on_promote, tenure, self._failed)
         if running is not None:
             self._begun[tenure.slot] = self._keep(running)
 
-    def at_risk(self, tenure: Tenure) -> None:
+    def at_risk(self, tenure: Grant) -> None:
         running = self._call("on_at_risk", self._on_at_risk, tenure, _ignored)
         if running is not None:
             self._keep(running)
 
-    def demote(self, tenure: Tenure) -> None:
+    def demote(self, tenure: Grant) -> None:
         """Cuts on_promote short if it still runs. Not called for a promotion that was never
         told."""
         if tenure.slot not in self._begun:
@@ -66,7 +66,7 @@ class Callbacks:
         for task in self._tasks:
             task.cancel()
 
-    async def _demote_after(self, promoting: asyncio.Task[None], tenure: Tenure) -> None:
+    async def _demote_after(self, promoting: asyncio.Task[None], tenure: Grant) -> None:
         # As a task of its own this runs later than on_promote's first step: what was begun is
         # ended, and nothing is ended that was not begun.
         promoting.cancel()
@@ -74,7 +74,7 @@ class Callbacks:
         running = self._call("on_demote", self._on_demote, tenure, _ignored)
         await self._then_stopped(running, tenure)
 
-    async def _then_stopped(self, running: Awaitable[None] | None, tenure: Tenure) -> None:
+    async def _then_stopped(self, running: Awaitable[None] | None, tenure: Grant) -> None:
         if running is not None:
             await running
         self._stopped(tenure)
@@ -83,8 +83,8 @@ class Callbacks:
         self,
         name: str,
         callback: Callback | None,
-        tenure: Tenure,
-        failed: Callable[[Tenure], None],
+        tenure: Grant,
+        failed: Callable[[Grant], None],
     ) -> Awaitable[None] | None:
         """Runs it; returns what is left to wait for."""
         if callback is None:
@@ -101,8 +101,8 @@ class Callbacks:
         self,
         name: str,
         running: Awaitable[object],
-        tenure: Tenure,
-        failed: Callable[[Tenure], None],
+        tenure: Grant,
+        failed: Callable[[Grant], None],
     ) -> None:
         try:
             await running
@@ -118,5 +118,5 @@ class Callbacks:
         return task
 
 
-def _ignored(tenure: Tenure) -> None:
+def _ignored(tenure: Grant) -> None:
     pass

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
 from coord.client.channel import OPTIONS, Tls, endpoints_or_default, error_of
 from coord.client.records import Change, MemberStatus, Primary, change_of, member_status, primary_of
-from coord.client.stream import Nodes
+from coord.client.stream import ChannelPool
 from coord.errors import CoordError, TooMuch, Unavailable
 from coord.ports import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
@@ -49,7 +49,7 @@ class Client:
         """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated)."""
         self._timeout_ms = timeout_ms
         self._clock = clock or SystemClock()
-        self._nodes = Nodes(
+        self._nodes = ChannelPool(
             endpoints_or_default(endpoints),
             tls=tls,
             token=token,

@@ -14,9 +14,16 @@ from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import member_pb2
 from coord.client import drill
-from coord.client.actions import (
+from coord.client.callbacks import Callback, Callbacks
+from coord.client.claim import Claim
+from coord.client.handoff import HandoffTracker
+from coord.client.records import Grant, Primary, primary_of
+from coord.client.registration import Registration
+from coord.client.session import (
+    STOP_TIMEOUT_MS,
     Action,
     Demote,
+    LeaseTracker,
     Promote,
     Remark,
     Reopen,
@@ -25,13 +32,7 @@ from coord.client.actions import (
     SendReleased,
     WarnAtRisk,
 )
-from coord.client.callbacks import Callback, Callbacks
-from coord.client.claim import Claim
-from coord.client.handoff import LastingKeeper
-from coord.client.records import Primary, Tenure, primary_of
-from coord.client.registration import Joining
-from coord.client.session import STOP_TIMEOUT_MS, LeaseKeeper
-from coord.client.stream import Nodes, Streams
+from coord.client.stream import ChannelPool, Streams
 from coord.errors import (
     BY_REASON,
     CoordError,
@@ -44,12 +45,12 @@ from coord.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 
-OPEN_PATIENCE_MS = 2_000
+OPEN_TIMEOUT_MS = 2_000
 """A node that opens no session within this time (an election or two) is left for another."""
 PATIENCE_DOUBLES = 4
 """So often at most, to half a minute: nodes that are slow because hundreds join at once would never
 answer anybody if all came anew every two seconds."""
-RESUME_PATIENCE_MS = 15_000
+RESUME_TIMEOUT_MS = 15_000
 """The same while the member's last session may still have to end: a node waits 10 s itself."""
 REOPEN_MS = 1_000
 """Between tries to open a session that the state refuses, for example while another process has
@@ -60,27 +61,27 @@ SLOTS_PER_GATHER_MS = 200
 """An owner of many slots waits longer: the node answers each message with all that it owns."""
 RELEASED_MAX = 1_000
 """Slots in one such message: about 20 KB, where nodes read up to 256 KiB."""
-GOODBYE_MS = 1_000
+CLOSE_TIMEOUT_MS = 1_000
 """How long to wait for a goodbye to be heard. Unheard, the slots move when the lease ends."""
 
 
-class Driver:
+class SessionDriver:
     def __init__(
         self,
         wish: member_pb2.Open,
-        joining: Joining,
-        nodes: Nodes,
+        joining: Registration,
+        nodes: ChannelPool,
         *,
         on_promote: Callback | None,
         on_demote: Callback | None,
         on_at_risk: Callback | None,
-        keeper: LeaseKeeper | None = None,
+        tracker: LeaseTracker | None = None,
     ) -> None:
-        self._wish = wish
+        self._open_request = wish
         self._joining = joining
         self._nodes = nodes
-        self._keeper = keeper or LeaseKeeper()
-        self.claim = Claim(self._keeper, nodes.clock)
+        self._tracker = tracker or LeaseTracker()
+        self.claim = Claim(self._tracker, nodes.clock)
         self._callbacks = Callbacks(
             on_promote, on_demote, on_at_risk, failed=self._failed, stopped=self._stopped
         )
@@ -113,20 +114,20 @@ class Driver:
 
     async def open(self, timeout_ms: int) -> None:
         """Returns with a session. Raises Rejected as the state says; Unavailable."""
-        if isinstance(self._keeper, LastingKeeper):
-            self._do(self._keeper.inherit(self._now()))
-        if self._keeper.session is None:
+        if isinstance(self._tracker, HandoffTracker):
+            self._do(self._tracker.inherit(self._now()))
+        if self._tracker.session is None:
             self._ask()
         else:
             self._first = False
         self._streams.connect()
         opened = await self.until(
-            lambda: self._keeper.session is not None or self._refusal is not None, timeout_ms
+            lambda: self._tracker.session is not None or self._refusal is not None, timeout_ms
         )
         if self._refusal is not None:
             raise self._refusal
         if not opened:
-            wish, tried = self._wish, ", ".join(self._nodes.endpoints)
+            wish, tried = self._open_request, ", ".join(self._nodes.endpoints)
             raise Unavailable(
                 f"no node confirmed a session for member '{wish.member}' of group '{wish.group}' "
                 f"within {timeout_ms} ms (tried {tried}; last: {self._trouble}); are more than "
@@ -135,15 +136,15 @@ class Driver:
 
     async def leave(self) -> None:
         """Stops the work, says goodbye, and waits briefly for it to be heard."""
-        self._do(self._keeper.leave(self._now()))
+        self._do(self._tracker.leave(self._now()))
         # Heartbeats go on while the work is being stopped.
-        if not await self.until(lambda: not self._keeper.stopping, STOP_TIMEOUT_MS):
+        if not await self.until(lambda: not self._tracker.stopping, STOP_TIMEOUT_MS):
             log.error("work did not stop in time; its slots move when the lease ends")
             return
-        heard = await self.until(lambda: self._goodbye is None, GOODBYE_MS // 2)
+        heard = await self.until(lambda: self._goodbye is None, CLOSE_TIMEOUT_MS // 2)
         if not heard:
             self._streams.hop()
-            heard = await self.until(lambda: self._goodbye is None, GOODBYE_MS // 2)
+            heard = await self.until(lambda: self._goodbye is None, CLOSE_TIMEOUT_MS // 2)
         if heard:
             self._joining.left()
 
@@ -156,14 +157,14 @@ class Driver:
         await self._nodes.close()
 
     async def step_down(self, slot: int) -> None:
-        self._do(self._keeper.step_down(self._now(), slot))
-        await self.until(lambda: slot not in self._keeper.stopping)
+        self._do(self._tracker.step_down(self._now(), slot))
+        await self.until(lambda: slot not in self._tracker.stopping)
 
     def cut_off(self, for_ms: int) -> None:
         self._streams.cut_off(for_ms)
 
     def hurry(self) -> None:
-        self._do(self._keeper.hurry(self._now()))
+        self._do(self._tracker.hurry(self._now()))
 
     async def until(self, reached: Callable[[], bool], timeout_ms: int | None = None) -> bool:
         """Waits for a state; False if it did not come in time."""
@@ -185,11 +186,11 @@ class Driver:
         self._acting = True
         try:
             while self._actions:
-                self._carry_out(self._actions.popleft())
+                self._execute(self._actions.popleft())
         finally:
             self._acting = False
         if self._released and self._telling is None:
-            gather_ms = max(GATHER_MS, len(self._keeper.authority.terms) // SLOTS_PER_GATHER_MS)
+            gather_ms = max(GATHER_MS, len(self._tracker.authority.terms) // SLOTS_PER_GATHER_MS)
             wait_s = max(0, self._told_at + gather_ms - self._now()) / 1000
             self._telling = asyncio.get_running_loop().call_later(wait_s, self._tell_released)
         self._set_alarm()
@@ -198,7 +199,7 @@ class Driver:
             # Queued behind the first step of callbacks that are coroutines.
             asyncio.get_running_loop().call_soon(log.log, level, message, *args)
 
-    def _carry_out(self, action: Action) -> None:
+    def _execute(self, action: Action) -> None:
         match action:
             case SendBeat():
                 self._send_beat(action)
@@ -206,18 +207,22 @@ class Driver:
                 # The process may have stood still since this was decided.
                 if self.claim.term(slot) == term:
                     self._log(logging.INFO, "promoted: %s", self._place(slot, term))
-                    self._callbacks.promote(self._tenure(slot, term))
+                    self._callbacks.promote(self._grant(slot, term))
                     self._tell_waiters()
             case Demote(slot, term, why):
                 self._log(logging.INFO, "demoted: %s: %s", self._place(slot, term), why)
-                self._callbacks.demote(self._tenure(slot, term, why))
+                self._callbacks.demote(self._grant(slot, term, why))
             case WarnAtRisk(left_ms):
                 why = f"no heartbeat was acknowledged lately; the lease ends in {left_ms} ms"
                 self._log(
-                    logging.WARNING, "at risk: %s/%s: %s", self._wish.group, self._wish.member, why
+                    logging.WARNING,
+                    "at risk: %s/%s: %s",
+                    self._open_request.group,
+                    self._open_request.member,
+                    why,
                 )
                 for slot, term in self.claim.terms().items():
-                    self._callbacks.at_risk(self._tenure(slot, term, why))
+                    self._callbacks.at_risk(self._grant(slot, term, why))
             case SendReleased():
                 self._released.append(action)
             case SendClose():
@@ -228,13 +233,19 @@ class Driver:
                 self._log(
                     logging.INFO,
                     "joining again: %s/%s: %s",
-                    self._wish.group,
-                    self._wish.member,
+                    self._open_request.group,
+                    self._open_request.member,
                     why,
                 )
                 self._ask()
             case Remark(text):
-                self._log(logging.WARNING, "%s/%s: %s", self._wish.group, self._wish.member, text)
+                self._log(
+                    logging.WARNING,
+                    "%s/%s: %s",
+                    self._open_request.group,
+                    self._open_request.member,
+                    text,
+                )
             case _:
                 assert_never(action)
 
@@ -275,22 +286,22 @@ class Driver:
         if self._wake is not None:
             self._wake.cancel()
             self._wake = None
-        at = self._keeper.wake_at()
+        at = self._tracker.wake_at()
         if at is not None:
             wait_s = max(0, at - self._now()) / 1000
             self._wake = asyncio.get_running_loop().call_later(wait_s, self._tick)
 
     def _tick(self) -> None:
-        self._do(self._keeper.tick(self._now()))
+        self._do(self._tracker.tick(self._now()))
 
-    def _stopped(self, tenure: Tenure) -> None:
-        self._do(self._keeper.stopped(self._now(), tenure.slot, tenure.term))
+    def _stopped(self, tenure: Grant) -> None:
+        self._do(self._tracker.stopped(self._now(), tenure.slot, tenure.term))
         self._tell_waiters()
 
-    def _failed(self, tenure: Tenure) -> None:
+    def _failed(self, tenure: Grant) -> None:
         """Somebody else may be able to work as primary."""
         if self.claim.term(tenure.slot) == tenure.term:
-            self._do(self._keeper.step_down(self._now(), tenure.slot))
+            self._do(self._tracker.step_down(self._now(), tenure.slot))
 
     # What the coordinator says.
 
@@ -299,15 +310,15 @@ class Driver:
         self.on_news()
 
     def _heed(self, response: member_pb2.SessionResponse) -> None:
-        now, keeper = self._now(), self._keeper
+        now, tracker = self._now(), self._tracker
         match response.WhichOneof("kind"):
             case "acks":
                 for ack in response.acks.acks:
-                    self._do(keeper.acked(now, ack.session_id, ack.sequence))
+                    self._do(tracker.acked(now, ack.session_id, ack.sequence))
             case "roles":
                 told = response.roles
                 owned = {given.slot: given.term for given in told.owned}
-                self._do(keeper.roles(now, told.session_id, told.index, owned))
+                self._do(tracker.roles(now, told.session_id, told.index, owned))
                 owners = (primary_of(slot) for slot in told.slots)
                 self.owners = {owner.slot: owner for owner in owners if owner}
             case "release_requested":
@@ -315,7 +326,7 @@ class Driver:
                 slot, term = asked.slot_term.slot, asked.slot_term.term
                 timeout_ms = _ms(asked.timeout)
                 self._do(
-                    keeper.release_requested(
+                    tracker.release_requested(
                         now, asked.session_id, slot, term, timeout_ms, asked.reason
                     )
                 )
@@ -327,18 +338,18 @@ class Driver:
                 ended = response.closed
                 if self._goodbye is not None and ended.session_id == self._goodbye.session:
                     self._goodbye = None
-                self._do(keeper.closed(now, ended.session_id, ended.cause, ended.reason))
+                self._do(tracker.closed(now, ended.session_id, ended.cause, ended.reason))
                 self._tell_waiters()
             case "drill_requested":
                 asked_for = response.drill_requested
-                if self._wish.drillable and asked_for.session_id == keeper.session:
+                if self._open_request.drillable and asked_for.session_id == tracker.session:
                     self.perform_drill(asked_for.kind, _ms(asked_for.duration), asked_for.drill_id)
 
     def _opened(self, opened: member_pb2.Opened) -> None:
         self._joining.opened(opened.resume_token)
         self._first, self._hops = False, 0
         self._do(
-            self._keeper.opened(
+            self._tracker.opened(
                 self._now(),
                 opened.session_id,
                 lease_ms=_ms(opened.lease),
@@ -377,9 +388,9 @@ class Driver:
 
     def _wish_again(self) -> None:
         self._streams.send(self._joining.message())
-        timeout_ms = OPEN_PATIENCE_MS << min(self._hops, PATIENCE_DOUBLES)
+        timeout_ms = OPEN_TIMEOUT_MS << min(self._hops, PATIENCE_DOUBLES)
         if self._joining.resuming:
-            timeout_ms = max(timeout_ms, RESUME_PATIENCE_MS)
+            timeout_ms = max(timeout_ms, RESUME_TIMEOUT_MS)
         self._arm_patience(timeout_ms, self._lose_patience)
 
     def _lose_patience(self) -> None:
@@ -398,8 +409,8 @@ class Driver:
             self._wish_again()
         if self._goodbye is not None:
             self._say_goodbye(self._goodbye)
-        if self._keeper.session is not None:
-            self._do(self._keeper.stream_lost(self._now()))
+        if self._tracker.session is not None:
+            self._do(self._tracker.stream_lost(self._now()))
 
     # Small things.
 
@@ -410,11 +421,11 @@ class Driver:
         self._news.set()
         self._news = asyncio.Event()
 
-    def _tenure(self, slot: int, term: int, why: str = "") -> Tenure:
-        return Tenure(self._wish.group, slot, term, why)
+    def _grant(self, slot: int, term: int, why: str = "") -> Grant:
+        return Grant(self._open_request.group, slot, term, why)
 
     def _place(self, slot: int, term: int) -> str:
-        return f"{self._wish.group}/{self._wish.member} slot {slot} term {term}"
+        return f"{self._open_request.group}/{self._open_request.member} slot {slot} term {term}"
 
 
 def _ms(duration: Duration) -> int:

@@ -17,7 +17,7 @@ BACKOFF_MS = (100, 300, 500)
 a lease may be running out; jittered, so that a thousand members do not come back in one instant."""
 LEAVING_MS = 3_000
 """How long a node that said it is leaving is the last choice: about a restart."""
-HOME_MS = 30_000
+PREFERRED_RETRY_MS = 30_000
 """A client that had to leave its first node tries it again after so long; up to twice as long, by
 chance, since thousands may have left it together."""
 ENDPOINTS_MAX = 32
@@ -60,7 +60,7 @@ class Endpoints:
         if name == self._home or self._home not in self._nodes:
             self._home_ms = None
         elif self._home_ms is None:
-            self._home_ms = now + int(HOME_MS * (1 + self._rng.fraction()))
+            self._home_ms = now + int(PREFERRED_RETRY_MS * (1 + self._rng.fraction()))
         elif now >= self._home_ms:
             self._home_ms = None
             return None if self._wait(self._home, now) else self._home

@@ -14,8 +14,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from typing import Any, Self, TypeAlias
 
-from coord.client.actions import Action, Promote
-from coord.client.session import Authority, LeaseKeeper
+from coord.client.session import Action, Authority, LeaseTracker, Promote
 
 Pairs: TypeAlias = tuple[tuple[int, int], ...]
 ERA = 1 << 32
@@ -23,7 +22,7 @@ ERA = 1 << 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Inheritance:
+class SessionHandoff:
     """What one process must know to go on with another's session. Pairs are (slot, term)."""
 
     session: str
@@ -38,12 +37,12 @@ class Inheritance:
     highest: Pairs
     given_up: Pairs
 
-    def told(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """For JSON."""
         return asdict(self)
 
     @classmethod
-    def of(cls, told: dict[str, Any]) -> Self:
+    def from_json(cls, told: dict[str, Any]) -> Self:
         """From what `told` gave."""
         pairs = {
             name: tuple((int(slot), int(term)) for slot, term in value)
@@ -53,13 +52,13 @@ class Inheritance:
         return cls(**(told | pairs))
 
 
-class LastingKeeper(LeaseKeeper):
+class HandoffTracker(LeaseTracker):
     """A lease keeper that leaves its session to another process, and may have got it from one."""
 
     def __init__(
         self,
-        leave: Callable[[Inheritance | None], object],
-        inherited: Inheritance | None = None,
+        leave: Callable[[SessionHandoff | None], object],
+        inherited: SessionHandoff | None = None,
         until_ms: int = 0,
     ) -> None:
         """`leave` is called with each new state BEFORE anything is done or said because of it; None
@@ -67,7 +66,7 @@ class LastingKeeper(LeaseKeeper):
         member's clock."""
         super().__init__()
         self._leave = leave
-        self._left: Inheritance | None = None
+        self._left: SessionHandoff | None = None
         self._inherited = inherited
         self._until_ms = until_ms
         self._era = 0
@@ -105,11 +104,11 @@ class LastingKeeper(LeaseKeeper):
             self._leave(left)
         return actions
 
-    def _legacy(self) -> Inheritance | None:
+    def _legacy(self) -> SessionHandoff | None:
         parting = self.stopping or self._releases or self._leaving or self._closing
         if self.session is None or parting:
             return None
-        return Inheritance(
+        return SessionHandoff(
             session=self.session.hex(),
             lease_ms=self.lease_ms,
             heartbeat_ms=self.heartbeat_ms,

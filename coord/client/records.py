@@ -9,7 +9,7 @@ from coord.wire.replication import decode_replication
 
 
 @dataclass(frozen=True, slots=True)
-class Tenure:
+class Grant:
     """One member's time as primary of one slot. `term` is its fencing token: pass it on with every
     write (see `coord.fencing`)."""
 

@@ -15,7 +15,7 @@ SAVE_S = 0.5
 """How long joining and leaving wait for the state file."""
 
 
-class Joining:
+class Registration:
     """The wish for a session: repeated under one request id until it is answered."""
 
     def __init__(
@@ -23,7 +23,7 @@ class Joining:
     ) -> None:
         """`state_file` keeps the resume token over restarts. Whoever reads it can speak for the
         member, so it is readable by its owner only."""
-        self._wish = wish
+        self._open_request = wish
         self._rng = rng
         self._file = None if state_file is None else Path(state_file)
         self._saving: asyncio.Task[None] | None = None
@@ -35,34 +35,34 @@ class Joining:
         """Reads the state file in a thread: other members may share this event loop."""
         if self._file is not None:
             try:
-                self._wish.resume_token = await asyncio.to_thread(self._remembered)
+                self._open_request.resume_token = await asyncio.to_thread(self._read_token)
             except RuntimeError as error:  # No thread could be started.
                 log.warning("the member's state file is ignored: %s: %s", self._file, error)
 
     def begin(self) -> None:
         """A new wish: a new request id."""
-        self._wish.request_id = self._rng.token(16).hex()
+        self._open_request.request_id = self._rng.token(16).hex()
         self.wanted = True
 
     def message(self) -> member_pb2.SessionRequest:
-        return member_pb2.SessionRequest(open=self._wish)
+        return member_pb2.SessionRequest(open=self._open_request)
 
     def is_mine(self, request_id: str) -> bool:
-        return self.wanted and request_id == self._wish.request_id
+        return self.wanted and request_id == self._open_request.request_id
 
     @property
     def resuming(self) -> bool:
         """The answer may take as long as what is left of the last session's lease."""
-        return bool(self._wish.resume_token)
+        return bool(self._open_request.resume_token)
 
     def opened(self, resume_token: bytes) -> None:
         self.wanted = False
-        self._wish.resume_token = resume_token
+        self._open_request.resume_token = resume_token
         self._save()
 
     def left(self) -> None:
         """The session was ended in peace: nothing is left to resume."""
-        self._wish.resume_token = b""
+        self._open_request.resume_token = b""
         self._save()
 
     async def saved(self) -> None:
@@ -77,20 +77,20 @@ class Joining:
 
     async def _store_latest(self) -> None:
         stored = None
-        while stored != self._wish.resume_token:
-            stored = self._wish.resume_token
+        while stored != self._open_request.resume_token:
+            stored = self._open_request.resume_token
             try:
-                await asyncio.to_thread(self._store, stored)
+                await asyncio.to_thread(self._write_token, stored)
             except RuntimeError as error:  # No thread could be started.
                 log.warning("the member's state file cannot be written: %s", error)
 
-    def _store(self, resume_token: bytes) -> None:
+    def _write_token(self, resume_token: bytes) -> None:
         """Writes the state file, or removes it if there is no token."""
         if self._file is None:
             return
         place = {
-            "group": self._wish.group,
-            "member": self._wish.member,
+            "group": self._open_request.group,
+            "member": self._open_request.member,
             "resume_token": resume_token.hex(),
         }
         try:
@@ -107,12 +107,15 @@ class Joining:
             # Costs only time: after a crash the member waits for its old lease to end.
             log.warning("the member's state file cannot be written: %s", error)
 
-    def _remembered(self) -> bytes:
+    def _read_token(self) -> bytes:
         if self._file is None or not self._file.exists():
             return b""
         try:
             place = json.loads(self._file.read_text())
-            if (place["group"], place["member"]) == (self._wish.group, self._wish.member):
+            if (place["group"], place["member"]) == (
+                self._open_request.group,
+                self._open_request.member,
+            ):
                 return bytes.fromhex(place["resume_token"])
         except (OSError, ValueError, KeyError, TypeError) as error:
             log.warning("the member's state file is ignored: %s: %s", self._file, error)

@@ -24,21 +24,11 @@ A slot's way:  told --lease runs--> held --lost, asked for--> stopping --stopped
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from heapq import heappop, heappush
 from itertools import islice
 from math import inf
+from typing import TypeAlias
 
-from coord.client.actions import (
-    Action,
-    Demote,
-    Promote,
-    Remark,
-    Reopen,
-    SendBeat,
-    SendClose,
-    SendReleased,
-    WarnAtRisk,
-)
-from coord.client.stopping import Stopping, StoppingWork
 from coord.core.leases import holder_deadline_ms
 
 REMEMBERED_BEATS = 64
@@ -62,6 +52,74 @@ FROZEN_MS = 500
 
 
 @dataclass(frozen=True, slots=True)
+class SendBeat:
+    """Send a heartbeat, now. Its time has been noted: being sent late only shortens the lease."""
+
+    session: bytes
+    sequence: int
+    taken: tuple[tuple[int, int], ...]
+    """(slot, term) taken up since the last acknowledged heartbeat."""
+    hedge: bool
+    """To another node than the last one: that one has not answered in time."""
+
+
+@dataclass(frozen=True, slots=True)
+class Promote:
+    """Start to work under this term."""
+
+    slot: int
+    term: int
+
+
+@dataclass(frozen=True, slots=True)
+class Demote:
+    """Stop all work under this term, then call `stopped`. It has no authority any more."""
+
+    slot: int
+    term: int
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class WarnAtRisk:
+    """The lease will run out if no heartbeat is acknowledged soon. Said once for each such time."""
+
+    left_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class SendReleased:
+    session: bytes
+    slot: int
+    term: int
+    stepping_down: bool
+
+
+@dataclass(frozen=True, slots=True)
+class SendClose:
+    session: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Reopen:
+    """Ask for a new session."""
+
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class Remark:
+    """Something that people should read in the log."""
+
+    text: str
+
+
+Action: TypeAlias = (
+    SendBeat | Promote | Demote | WarnAtRisk | SendReleased | SendClose | Reopen | Remark
+)
+
+
+@dataclass(frozen=True, slots=True)
 class Authority:
     """What the member may claim; any thread may read it without a lock. Each change makes a new
     one, but `terms` is one dictionary for a session's life (there may be thousands). Terms leave it
@@ -82,7 +140,49 @@ class _Sent:
     taken: tuple[tuple[int, int], ...]
 
 
-class LeaseKeeper:
+@dataclass(frozen=True, slots=True)
+class Stopping:
+    term: int
+    released: bool
+    """Tell the coordinator afterwards (it does not know yet)."""
+    stepping_down: bool
+
+
+class StoppingWork:
+    """By slot. Nothing here looks at all slots: a member may have to stop thousands at once."""
+
+    def __init__(self) -> None:
+        self._by_slot: dict[int, Stopping] = {}
+        self._limits: list[tuple[int, int, int]] = []
+        """A heap of (when it must have stopped, slot, term), also of work that has."""
+
+    @property
+    def slots(self) -> Collection[int]:
+        return self._by_slot.keys()
+
+    def begin(self, slot: int, stopping: Stopping, *, by_ms: int) -> None:
+        self._by_slot[slot] = stopping
+        heappush(self._limits, (by_ms, slot, stopping.term))
+
+    def is_under_way(self, slot: int, term: int) -> bool:
+        stopping = self._by_slot.get(slot)
+        return stopping is not None and stopping.term == term
+
+    def end(self, slot: int, term: int) -> Stopping | None:
+        """None: no such work was stopping."""
+        return self._by_slot.pop(slot) if self.is_under_way(slot, term) else None
+
+    def is_late(self, now: int) -> bool:
+        """Should any of it have stopped by now?"""
+        while self._limits:
+            by_ms, slot, term = self._limits[0]
+            if self.is_under_way(slot, term):
+                return now >= by_ms
+            heappop(self._limits)
+        return False
+
+
+class LeaseTracker:
     """Rules 1-6 for one member. Every method returns the actions to carry out now."""
 
     def __init__(self, unconfirmed_max: float = inf) -> None:
@@ -144,13 +244,13 @@ class LeaseKeeper:
 
     def tick(self, now: int) -> list[Action]:
         """Time passed. May be called at any time, and must be at `wake_at`."""
-        return self._settle(now) + self._due(now)
+        return self._expire(now) + self._due(now)
 
     def opened(
         self, now: int, session: bytes, *, lease_ms: int, heartbeat_ms: int, drift_ppm: int
     ) -> list[Action]:
         """A session began. Its lease does not run before the first acknowledged heartbeat."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         if session == self.session or session in self._ended:
             return actions + self._due(now)
         if self.session is not None:
@@ -165,7 +265,7 @@ class LeaseKeeper:
 
     def acked(self, now: int, session: bytes, sequence: int) -> list[Action]:
         """A majority has the heartbeat. Rule 3 comes first: what ran out stays lost."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         sent = self._sent.get(sequence) if session == self.session else None
         if sent is not None:
             until = holder_deadline_ms(sent.at_ms, self.lease_ms, self._drift_ppm)
@@ -182,7 +282,7 @@ class LeaseKeeper:
 
     def roles(self, now: int, session: bytes, index: int, owned: Mapping[int, int]) -> list[Action]:
         """All that the session owns (slot -> term) in the coordinator's state at `index`."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         if session != self.session or index < self._index:
             return actions + self._due(now)
         self._index = index
@@ -217,7 +317,7 @@ class LeaseKeeper:
         self, now: int, session: bytes, slot: int, term: int, timeout_ms: int, reason: str
     ) -> list[Action]:
         """The coordinator wants a slot back. The lease keeps running while the work is stopped."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         # A node that has just restarted may repeat requests of long ago.
         is_news = term >= self._highest.get(slot, 0)
         if session == self.session and not self._closing and is_news:
@@ -230,7 +330,7 @@ class LeaseKeeper:
 
     def step_down(self, now: int, slot: int) -> list[Action]:
         """The member itself wants to be rid of a slot."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         if slot in self.authority.terms:
             actions += self._give_up(now, [slot], "this member stepped down", stepping_down=True)
         elif slot in self._told:
@@ -239,7 +339,7 @@ class LeaseKeeper:
 
     def stopped(self, now: int, slot: int, term: int) -> list[Action]:
         """The work that a Demote ended has come to its end."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         stopping = self._stopping.end(slot, term)
         if stopping is not None:
             self._fresh[slot] = None
@@ -251,7 +351,7 @@ class LeaseKeeper:
 
     def closed(self, now: int, session: bytes, cause: str, reason: str) -> list[Action]:
         """The session is over, or its renewals are refused from now on."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         if session == self.session:
             why = f"the session ended: {reason or cause}"
             if cause == "refused" and not self._closing:
@@ -264,7 +364,7 @@ class LeaseKeeper:
 
     def stream_lost(self, now: int) -> list[Action]:
         """Takes nothing away. A heartbeat leaves at once, to attach the session elsewhere."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         self._beat_at = self._repeat_at = now
         return actions + self._due(now)
 
@@ -276,14 +376,14 @@ class LeaseKeeper:
 
     def leave(self, now: int) -> list[Action]:
         """Gives everything up, then says goodbye. Final."""
-        actions = self._settle(now)
+        actions = self._expire(now)
         self._leaving = True
         actions += self._give_up(now, list(self.authority.terms), "this member is leaving")
         return actions + self._idle() + self._due(now)
 
     # What follows from it.
 
-    def _settle(self, now: int) -> list[Action]:
+    def _expire(self, now: int) -> list[Action]:
         """Before anything else is believed: what has the clock taken away meanwhile?"""
         actions: list[Action] = []
         if self._expected_at is not None and now - self._expected_at > FROZEN_MS:
@@ -303,9 +403,9 @@ class LeaseKeeper:
         self._beating = self.session is not None and not self._closing and not stuck
         if self._beating:
             if now >= self._beat_at:
-                actions += self._beat(now)
+                actions += self._send_heartbeat(now)
             if self._hedge_at is not None and now >= self._hedge_at:
-                actions += self._beat(now, hedge=True)
+                actions += self._send_heartbeat(now, hedge=True)
         left = self.authority.until_ms - now
         if self.authority.terms and not self._warned and left <= self.lease_ms // 3:
             self._warned = True
@@ -329,7 +429,7 @@ class LeaseKeeper:
             self._beat_at = min(self._beat_at, max(now, self._confirmed_at + URGENT_MS))
         return [Promote(slot, term) for slot, term in taken.items()]
 
-    def _beat(self, now: int, *, hedge: bool = False) -> list[Action]:
+    def _send_heartbeat(self, now: int, *, hedge: bool = False) -> list[Action]:
         assert self.session is not None
         self._sequence += 1
         taken = tuple(self._unconfirmed.items())

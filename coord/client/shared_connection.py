@@ -13,7 +13,7 @@ from typing import Any, Final
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.channel import Tls, endpoints_or_default
-from coord.client.stream import Nodes, OnEnd, OnMessage, SessionStream
+from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.errors import CoordError, Rejected, TooMuch
 from coord.ports import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
@@ -35,10 +35,10 @@ SCATTERED: Final = 3
 """So many messages for one heartbeat of all who share a connection are too many."""
 
 
-class Company:
+class SharedConnection:
     """Makes members that share a connection. They must live in one event loop.
 
-    company = coord.Company(endpoints=["10.0.0.1:7101", "10.0.0.2:7101"])
+    company = coord.SharedConnection(endpoints=["10.0.0.1:7101", "10.0.0.2:7101"])
     async with company.member("payments", "gateway-1"), company.member("orders", "worker-1"):
         ...
     """
@@ -67,18 +67,18 @@ class Company:
         """Messages with heartbeats, since it was looked last."""
         self._look: asyncio.TimerHandle | None = None
         self._together = True
-        self._nodes: Nodes | None = None
+        self._nodes: ChannelPool | None = None
         self._members: dict[Member, None] = {}
 
     def member(self, group: str, member: str, **options: Any) -> Member:
         """A `Member` with the company's connections. `options` are all of a Member's others."""
         made = Member(group, member, endpoints=self._endpoints, **self._said, **options)
-        made.nodes = lambda: self._join(made)
+        made.pool_factory = lambda: self._join(made)
         return made
 
-    def _join(self, member: Member) -> Nodes:
+    def _join(self, member: Member) -> ChannelPool:
         if self._nodes is None:
-            self._nodes = Nodes(self._endpoints, **self._said)
+            self._nodes = ChannelPool(self._endpoints, **self._said)
         self._members[member] = None
         return _Shared(self, member, self._endpoints, **self._said)
 
@@ -106,7 +106,7 @@ class Company:
         said, self.said = self.said, 0
         if said > SCATTERED * len(self._lines) * STEP_EVERY // GATHER_SHARE:
             for member in self._members:
-                member.hurry()
+                member.send_heartbeat()
         self._look_later()
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
@@ -127,11 +127,11 @@ class Company:
             self._together = False
 
 
-class _Shared(Nodes):
+class _Shared(ChannelPool):
     """The nodes as one member sees them: which are well is its own opinion."""
 
     def __init__(
-        self, company: Company, member: Member, endpoints: Sequence[str], **said: Any
+        self, company: SharedConnection, member: Member, endpoints: Sequence[str], **said: Any
     ) -> None:
         super().__init__(endpoints, **said)
         self._company, self._member = company, member
@@ -146,7 +146,7 @@ class _Shared(Nodes):
 class _Line:
     """One stream to one node, and who sits at it."""
 
-    def __init__(self, company: Company, nodes: Nodes, endpoint: str) -> None:
+    def __init__(self, company: SharedConnection, nodes: ChannelPool, endpoint: str) -> None:
         self.endpoint = endpoint
         self.seats: dict[_Seat, None] = {}
         self._company = company
@@ -192,7 +192,7 @@ class _Line:
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._flush_if_read)
 
     def _flush_if_read(self) -> None:
-        if self.stream.behind:
+        if self.stream.backlogged:
             self._flush_in(max(self._company.gather_s, BEHIND_S))
         else:
             self._flush()
@@ -206,7 +206,7 @@ class _Line:
             beats, self._beats = member_pb2.Beats(beats=self._beats.values()), {}
             self.stream.put(member_pb2.SessionRequest(beats=beats))
 
-    def answering_s(self) -> float:
+    def responsive_s(self) -> float:
         supposed_s = self.answered_s + ANSWERING * self._company.gather_s
         return max(0.0, supposed_s - asyncio.get_running_loop().time())
 
@@ -280,12 +280,12 @@ class _Seat(SessionStream):
     def put(self, request: member_pb2.SessionRequest) -> None:
         self._line.put(self, request)
 
-    def answering_s(self) -> float:
-        return self._line.answering_s()
+    def responsive_s(self) -> float:
+        return self._line.responsive_s()
 
     def close(self) -> None:
         self._line.leave(self)
 
-    async def ended(self) -> None:
+    async def wait_closed(self) -> None:
         if not self._line.seats:
-            await self._line.stream.ended()
+            await self._line.stream.wait_closed()

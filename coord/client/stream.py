@@ -26,7 +26,7 @@ TLS_RELOAD_S = 10.0
 UNSENT_MAX = 256
 """Messages that wait for a node to read them. A member sends a few a second: with so many waiting
 the node is as good as gone, and another one is better."""
-SPARE_KEPT_MS = 10_000
+SPARE_IDLE_MS = 10_000
 """An unused second stream is closed after this time."""
 READ_S = 0.01
 """What has arrived is read within this time, unless this process is busy."""
@@ -36,7 +36,7 @@ OnMessage: TypeAlias = "Callable[[SessionStream, member_pb2.SessionResponse], No
 OnEnd: TypeAlias = "Callable[[SessionStream, CoordError | None], None]"
 
 
-class Nodes:
+class ChannelPool:
     """Connections to the cluster's nodes, made when first needed."""
 
     def __init__(
@@ -98,7 +98,7 @@ class SessionStream:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: ChannelPool,
         endpoint: str,
         on_message: OnMessage,
         on_end: OnEnd,
@@ -120,11 +120,11 @@ class SessionStream:
             self._call.cancel()
 
     @property
-    def behind(self) -> bool:
+    def backlogged(self) -> bool:
         """What was said before has not left yet."""
         return not self._unsent.empty()
 
-    def answering_s(self) -> float:
+    def responsive_s(self) -> float:
         """For how long yet it may be supposed that the node lives, because it has just answered
         others on this connection."""
         return 0.0
@@ -135,7 +135,7 @@ class SessionStream:
         self._call.cancel()
         self._writing.cancel()
 
-    async def ended(self) -> None:
+    async def wait_closed(self) -> None:
         await asyncio.wait({self._reading, self._writing})
 
     async def _write(self) -> None:
@@ -177,7 +177,7 @@ class Streams:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: ChannelPool,
         *,
         on_message: Callable[[member_pb2.SessionResponse], None],
         on_fresh: Callable[[], None],
@@ -241,7 +241,7 @@ class Streams:
 
     def _hedge_due(self, due_s: float, request: member_pb2.SessionRequest) -> None:
         late_s = asyncio.get_running_loop().time() - due_s
-        wait_s = max(self._main.answering_s() if self._main else 0.0, late_s)
+        wait_s = max(self._main.responsive_s() if self._main else 0.0, late_s)
         if wait_s > READ_S:
             self._hedge_in(wait_s, request)
         else:
@@ -294,7 +294,7 @@ class Streams:
         for stream in streams:
             stream.close()
         for stream in streams:
-            await stream.ended()
+            await stream.wait_closed()
 
     def _now(self) -> int:
         return self._nodes.clock.member_ms()
@@ -327,7 +327,7 @@ class Streams:
                 # The second node was quicker, or is the right one: it is the first from now on.
                 self._main, self._spare = self._spare, self._main
                 self._homing = False
-            elif self._spare and self._now() - self._spare_used_ms > SPARE_KEPT_MS:
+            elif self._spare and self._now() - self._spare_used_ms > SPARE_IDLE_MS:
                 self._spare.close()
                 self._spare = None
             self._settle_hedge()

@@ -15,8 +15,8 @@ from typing import Any, Self, TypedDict, TypeVar, Unpack
 
 from coord.client import aio
 from coord.client.channel import Tls
-from coord.client.records import Change, MemberStatus, Primary, Tenure
-from coord.client.session import LeaseKeeper
+from coord.client.records import Change, Grant, MemberStatus, Primary
+from coord.client.session import LeaseTracker
 from coord.core.replication import Replication
 from coord.errors import Unavailable
 from coord.ports import Clock, RandomSource
@@ -47,7 +47,7 @@ class MemberOptions(TypedDict, total=False):
     token: str | None
     clock: Clock | None
     rng: RandomSource | None
-    keeper: LeaseKeeper | None
+    tracker: LeaseTracker | None
 
 
 class ClientOptions(TypedDict, total=False):
@@ -78,9 +78,9 @@ class Member:
         group: str,
         member: str,
         *,
-        on_promote: Callable[[Tenure], object] | None = None,
-        on_demote: Callable[[Tenure], object] | None = None,
-        on_at_risk: Callable[[Tenure], object] | None = None,
+        on_promote: Callable[[Grant], object] | None = None,
+        on_demote: Callable[[Grant], object] | None = None,
+        on_at_risk: Callable[[Grant], object] | None = None,
         **options: Unpack[MemberOptions],
     ) -> None:
         self._member = aio.Member(
@@ -111,7 +111,7 @@ class Member:
         """Who owns the slot, as this member was last told: a hint, possibly old."""
         return self._member.primary(slot)
 
-    def until_primary(self, slot: int = 0, timeout_ms: int | None = None) -> Tenure:
+    def until_primary(self, slot: int = 0, timeout_ms: int | None = None) -> Grant:
         """Returns as soon as the slot is owned. Raises TimeoutError."""
         timeout_s = None if timeout_ms is None else timeout_ms / 1000
         return self._running().run(asyncio.wait_for(self._member.until_primary(slot), timeout_s))
@@ -120,9 +120,9 @@ class Member:
         """Gives a slot up in favour of another fit member. Not to be called from a callback."""
         self._running().run(self._member.step_down(slot))
 
-    def entrust(self, pid: int) -> None:
-        """See `coord.Member.entrust`."""
-        self._running().run(self._member.entrust(pid))
+    def register_child(self, pid: int) -> None:
+        """See `coord.Member.register_child`."""
+        self._running().run(self._member.register_child(pid))
 
     def report(
         self,
@@ -176,12 +176,12 @@ class Member:
         return self._thread
 
     def _aside(
-        self, callback: Callable[[Tenure], object] | None
-    ) -> Callable[[Tenure], object] | None:
+        self, callback: Callable[[Grant], object] | None
+    ) -> Callable[[Grant], object] | None:
         if callback is None:
             return None
 
-        async def run(tenure: Tenure) -> None:
+        async def run(tenure: Grant) -> None:
             work = asyncio.get_running_loop().run_in_executor(self._callbacks, callback, tenure)
             try:
                 await asyncio.shield(work)

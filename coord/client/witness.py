@@ -58,6 +58,6 @@ async def register(socket: str, group: str, member: str) -> str:
         return ""
 
 
-async def entrust(socket: str, witness: str, pid: int) -> None:
+async def register_child(socket: str, witness: str, pid: int) -> None:
     """From now on the witness waits for this process's end, too. Raises CoordError."""
     await ask(socket, "entrust", witness=witness, pid=pid, birth=process_start_time(pid))

@@ -11,7 +11,7 @@ mistake at once, with its line and what to write instead, and no value is ever a
 Read next: `cluster.toml` in the project's top folder, the sample that explains every key.
 """
 
-from coord.config.load import load, parse, sentence
+from coord.config.load import format_finding, load, parse
 from coord.config.schema import (
     Cluster,
     Config,
@@ -21,20 +21,20 @@ from coord.config.schema import (
     Timing,
     config_digest,
 )
-from coord.config.timing import Certificate, certify, check
+from coord.config.timing import TimingReport, analyze_timing, check
 
 __all__ = [
-    "Certificate",
+    "TimingReport",
     "Cluster",
     "Config",
     "NodeConfig",
     "Security",
     "Storage",
     "Timing",
-    "certify",
+    "analyze_timing",
     "check",
     "config_digest",
     "load",
     "parse",
-    "sentence",
+    "format_finding",
 ]

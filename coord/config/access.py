@@ -9,7 +9,7 @@ from enum import IntEnum
 from hashlib import sha256
 from typing import Final
 
-ANYBODY: Final = "*"
+WILDCARD: Final = "*"
 """An entry of this name is for whoever has no entry of their own, known or not."""
 CLIENT_URI: Final = "coord:client:"
 """What stands before a client's name in its certificate: it can never be taken for a node's."""

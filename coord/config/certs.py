@@ -109,7 +109,7 @@ def _issued(
     return certificate, key
 
 
-def faults(
+def find_problems(
     ca: bytes, cert: bytes, key: bytes, *, names: Sequence[str], now: datetime | None = None
 ) -> list[str]:
     """Why a node that must be known by `names` cannot use these files (their contents, PEM), in

@@ -12,15 +12,15 @@ from coord.config.locations import locate
 from coord.config.schema import (
     Cluster,
     Config,
-    Machines,
+    Latencies,
     NodeConfig,
-    Pages,
     Security,
     Storage,
     Timing,
+    WebAuth,
 )
-from coord.config.tables import Notes, Table, shown_ms
-from coord.config.timing import certify, told
+from coord.config.tables import Notes, Table, format_duration
+from coord.config.timing import analyze_timing, describe_violation
 from coord.core.fsm.admin import LEASE_MIN_MS, validate_spec
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import GroupSpec
@@ -59,25 +59,27 @@ def read_text(path: Path) -> str:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
-        raise refused(path, [Finding(line, "", "is not UTF-8 text", "save it as UTF-8")]) from None
+        raise config_error(
+            path, [Finding(line, "", "is not UTF-8 text", "save it as UTF-8")]
+        ) from None
 
 
-def tables_of(text: str, path: Path) -> tuple[Table, Notes]:
+def parse_tables(text: str, path: Path) -> tuple[Table, Notes]:
     """The file's top, to be read key by key. Raises ConfigError if it is not TOML."""
     try:
         values = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
-        raise refused(path, [_syntax(error)]) from None
+        raise config_error(path, [_syntax(error)]) from None
     notes = Notes(locate(text.replace("\r\n", "\n")))
     return Table(values, (), "", notes), notes
 
 
 def parse(text: str, path: Path) -> Config:
     """As `load`, for text that was read already. Relative paths in it start at `path`'s folder."""
-    top, notes = tables_of(text, path)
+    top, notes = parse_tables(text, path)
     config = _config(top, path.absolute().parent, notes)
     if config is None or notes.errors:
-        raise refused(path, notes.errors)
+        raise config_error(path, notes.errors)
     return config
 
 
@@ -90,15 +92,15 @@ def _syntax(error: Exception) -> Finding:
     return Finding(line, "", f"is not TOML: {message}")
 
 
-def refused(path: Path, findings: Iterable[Finding]) -> ConfigError:
+def config_error(path: Path, findings: Iterable[Finding]) -> ConfigError:
     """What a file with these findings is refused with: all of them, by line."""
     found = sorted(findings, key=lambda finding: finding.line)
     count = "1 error" if len(found) == 1 else f"{len(found)} errors"
-    lines = "".join(f"\n  {sentence(finding)}" for finding in found)
+    lines = "".join(f"\n  {format_finding(finding)}" for finding in found)
     return ConfigError(f"{path} has {count}:{lines}", findings=found, file=path)
 
 
-def sentence(finding: Finding) -> str:
+def format_finding(finding: Finding) -> str:
     """A finding on one line, as people are shown it."""
     where = f"line {finding.line}: " if finding.line else ""
     path = f"{finding.path}: " if finding.path else ""
@@ -136,28 +138,28 @@ def _config(top: Table, folder: Path, notes: Notes) -> Config | None:
     for table, (_, spec) in groups:
         for problem in validate_spec(spec, config.settings):
             words = re.findall(r"\w+", problem)
-            table.wrong(next((word for word in words if word in table), "name"), problem)
+            table.error(next((word for word in words if word in table), "name"), problem)
     if not notes.errors:
         sections = {table.name: table for table, _ in groups} | {"timing": timing_table}
-        for line in certify(config, config.groups).broken:
+        for line in analyze_timing(config, config.groups).violations:
             section, _, key = line.path.rpartition(".")
-            sections[section].wrong(key, told(line))
+            sections[section].error(key, describe_violation(line))
     return config
 
 
 def _cluster(table: Table) -> Cluster:
-    name = table.name_of("name")
-    found = Cluster(name=name, id=table.name_of("id", name))
+    name = table.identifier("name")
+    found = Cluster(name=name, id=table.identifier("id", name))
     table.finish()
     return found
 
 
 def _node(table: Table) -> NodeConfig:
-    name = table.name_of("name")
+    name = table.identifier("name")
     try:
         name.encode("idna")
     except UnicodeError:
-        table.wrong("name", "cannot stand in a certificate", "at most 63 letters between two dots")
+        table.error("name", "cannot stand in a certificate", "at most 63 letters between two dots")
     found = NodeConfig(
         name=NodeName(name),
         peer=table.address("peer"),
@@ -172,7 +174,7 @@ def _node(table: Table) -> NodeConfig:
 
 
 def _timing(table: Table) -> Timing:
-    default, usual = Timing(), Machines()
+    default, usual = Timing(), Latencies()
     lease_max_ms = table.duration("lease_max", default.lease_max_ms, least_ms=LEASE_MIN_MS)
     found = Timing(
         heartbeat_ms=table.duration("heartbeat", default.heartbeat_ms, least_ms=10),
@@ -182,17 +184,17 @@ def _timing(table: Table) -> Timing:
             "lease_default", default.lease_default_ms, least_ms=LEASE_DEFAULT_MIN_MS
         ),
         lease_max_ms=lease_max_ms,
-        max_clock_drift_ppm=table.share_ppm("max_clock_drift", default.max_clock_drift_ppm),
-        assumed=Machines(
+        max_clock_drift_ppm=table.ratio_ppm("max_clock_drift", default.max_clock_drift_ppm),
+        assumed=Latencies(
             round_trip_ms=table.duration("assume_round_trip", usual.round_trip_ms, least_ms=1),
             fsync_ms=table.duration("assume_fsync", usual.fsync_ms, least_ms=1),
             busy_ms=table.duration("assume_busy", usual.busy_ms, least_ms=1),
         ),
     )
     if found.lease_default_ms > lease_max_ms:
-        table.wrong("lease_default", f"is above lease_max, {shown_ms(lease_max_ms)}")
+        table.error("lease_default", f"is above lease_max, {format_duration(lease_max_ms)}")
     if found.max_clock_drift_ppm > DRIFT_MAX_PPM:
-        table.wrong("max_clock_drift", "is above 10%: such a clock is broken, mend it")
+        table.error("max_clock_drift", "is above 10%: such a clock is broken, mend it")
     table.finish()
     return found
 
@@ -201,11 +203,11 @@ def _storage(table: Table, folder: Path) -> Storage:
     default = Storage(dir=folder / "data")
     found = Storage(
         dir=folder / table.text("dir", "data"),
-        snapshot_every=table.whole("snapshot_every", default.snapshot_every, least=100),
+        snapshot_every=table.integer("snapshot_every", default.snapshot_every, least=100),
         fsync=table.flag("fsync", default.fsync),
     )
     if not found.fsync:
-        table.doubtful("fsync", "is off: a power loss may bring a second primary")
+        table.warn("fsync", "is off: a power loss may bring a second primary")
     table.finish()
     return found
 
@@ -215,9 +217,9 @@ def _security(table: Table, folder: Path, nodes: list[NodeConfig]) -> Security:
     files = {key: table.text(key) for key in ("ca", "cert", "key")}
     missing = [key for key, file in files.items() if not file]
     if insecure and len(missing) < len(files):
-        table.wrong("insecure", "and certificates exclude each other", "take one of them out")
+        table.error("insecure", "and certificates exclude each other", "take one of them out")
     elif not insecure and missing:
-        table.wrong(
+        table.error(
             missing[0],
             "is missing: nodes must be able to prove who they are",
             "make certificates with `coordctl certs init`; if all nodes are on this machine, "
@@ -225,13 +227,13 @@ def _security(table: Table, folder: Path, nodes: list[NodeConfig]) -> Security:
         )
     far = [address for node in nodes for address in _addresses(node) if not _loopback(address)]
     if insecure is True and far:
-        table.wrong(
+        table.error(
             "insecure",
             f"is for loopback only, and {far[0]} is not: whoever reaches it can move every primary",
             f'use certificates; or, if the network is yours alone, write insecure = "{REALLY}"',
         )
     elif insecure and far:
-        table.doubtful("insecure", "whoever reaches a node can read all, and move every primary")
+        table.warn("insecure", "whoever reaches a node can read all, and move every primary")
     paths = {key: folder / file if file else None for key, file in files.items()}
     found = Security(
         insecure=bool(insecure),
@@ -239,7 +241,7 @@ def _security(table: Table, folder: Path, nodes: list[NodeConfig]) -> Security:
         cert=paths["cert"],
         key=paths["key"],
         require_client_cert=table.flag("require_client_cert", True),
-        pages=Pages(table.one_of("pages", "open", ("open", "token", "certificate"))),
+        pages=WebAuth(table.one_of("pages", "open", ("open", "token", "certificate"))),
     )
     table.finish()
     return found
@@ -247,22 +249,22 @@ def _security(table: Table, folder: Path, nodes: list[NodeConfig]) -> Security:
 
 def _group(table: Table) -> tuple[GroupName, GroupSpec]:
     default = GroupSpec()
-    name = GroupName(table.name_of("name"))
+    name = GroupName(table.identifier("name"))
     spec = GroupSpec(
-        slots=table.whole("slots", default.slots),
+        slots=table.integer("slots", default.slots),
         lease_ms=table.duration("lease", default.lease_ms),
         failover=table.choice("failover", default.failover),
         failback=table.choice("failback", default.failback),
         failback_hold_ms=table.duration("failback_hold", default.failback_hold_ms),
         by_progress=table.flag("by_progress", default.by_progress),
-        max_lag=table.whole("max_lag", default.max_lag),
+        max_lag=table.integer("max_lag", default.max_lag),
         zone_preference=table.choice("zone_preference", default.zone_preference),
-        max_failovers=table.whole("max_failovers", default.max_failovers),
+        max_failovers=table.integer("max_failovers", default.max_failovers),
         flap_window_ms=table.duration("flap_window", default.flap_window_ms),
         start_grace_ms=table.duration("start_grace", default.start_grace_ms),
         hold_ms=table.duration("hold", default.hold_ms),
         release_timeout_ms=table.duration("release_timeout", default.release_timeout_ms),
-        max_moves=table.whole("max_moves", default.max_moves),
+        max_moves=table.integer("max_moves", default.max_moves),
         objective_ms=table.duration("objective", default.objective_ms),
         drill_every_ms=table.duration("drill_every", default.drill_every_ms),
         resume=table.flag("resume", default.resume),
@@ -281,16 +283,16 @@ def _check_nodes(top: Table, nodes: list[tuple[Table, NodeConfig]]) -> None:
         for key, address in zip(("peer", "api", "http", "dns"), addresses, strict=True):
             place = address.replace("localhost:", "127.0.0.1:")
             if address and place in taken:
-                table.wrong(key, f"{address} is taken by {taken[place]}")
+                table.error(key, f"{address} is taken by {taken[place]}")
             taken.setdefault(place, f"{table.name}.{key}")
     if not nodes:
-        top.wrong("node", "is missing: write a [[node]] section for each node, best three")
+        top.error("node", "is missing: write a [[node]] section for each node, best three")
     elif count > NODES_MAX:
-        top.wrong("node", f"at most {NODES_MAX} nodes, not {count}: more are slower, not safer")
+        top.error("node", f"at most {NODES_MAX} nodes, not {count}: more are slower, not safer")
     elif count == 1:
-        top.doubtful("node", "only one: if it fails, nobody fails over", "add two more")
+        top.warn("node", "only one: if it fails, nobody fails over", "add two more")
     elif count % 2 == 0:
-        top.doubtful(
+        top.warn(
             "node",
             f"{count} nodes survive no more failures than {count - 1} do",
             f"{count + 1} would survive one more",
@@ -301,7 +303,7 @@ def _check_names(named: list[tuple[Table, str]]) -> None:
     seen: set[str] = set()
     for table, name in named:
         if name and name in seen:
-            table.wrong("name", f"there are two named '{name}'")
+            table.error("name", f"there are two named '{name}'")
         seen.add(name)
 
 

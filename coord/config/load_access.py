@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from coord.config.access import ANYBODY, Access, Role
+from coord.config.access import WILDCARD, Access, Role
 from coord.config.schema import Client, Security
 from coord.config.tables import Table
 from coord.core.ids import NAME, NAME_RULE
@@ -18,10 +18,10 @@ def accesses(tables: list[Table], security: Security) -> tuple[Access, ...]:
     for table in tables:
         access = _access(table)
         if access.name in found:
-            table.wrong("name", f"there are two named '{access.name}'")
+            table.error("name", f"there are two named '{access.name}'")
         known_by_certificate = security.insecure or security.require_client_cert
-        if not (known_by_certificate or access.token_sha256 or access.name == ANYBODY):
-            table.doubtful(
+        if not (known_by_certificate or access.token_sha256 or access.name == WILDCARD):
+            table.warn(
                 "name",
                 f"nobody can be '{access.name}': it has no token, and no certificate is looked at",
                 "make one with `coordctl token`, or take require_client_cert = false out",
@@ -33,7 +33,7 @@ def accesses(tables: list[Table], security: Security) -> tuple[Access, ...]:
 def client_of(table: Table, folder: Path) -> Client:
     cert, key, token = (table.text(name) for name in ("cert", "key", "token_file"))
     if bool(cert) != bool(key):
-        table.wrong("cert" if cert else "key", "is of no use alone: name both `cert` and `key`")
+        table.error("cert" if cert else "key", "is of no use alone: name both `cert` and `key`")
     table.finish()
     return Client(
         cert=folder / cert if cert else None,
@@ -49,15 +49,15 @@ def _access(table: Table) -> Access:
     token = table.text("token")
     digest = DIGEST.fullmatch(token)
     if "name" not in table:
-        table.wrong("name", "is missing", f'"{ANYBODY}" stands for everybody else')
-    elif name != ANYBODY and not NAME.fullmatch(name):
-        table.wrong("name", f"is no name: {NAME_RULE}")
-    if name == ANYBODY and (role is not Role.VIEWER or token):
-        table.wrong("role", "strangers can only be viewers, without a token")
+        table.error("name", "is missing", f'"{WILDCARD}" stands for everybody else')
+    elif name != WILDCARD and not NAME.fullmatch(name):
+        table.error("name", f"is no name: {NAME_RULE}")
+    if name == WILDCARD and (role is not Role.VIEWER or token):
+        table.error("role", "strangers can only be viewers, without a token")
     if groups and role is not Role.MEMBER:
-        table.wrong("groups", "are for members only; a viewer or operator is one for all groups")
+        table.error("groups", "are for members only; a viewer or operator is one for all groups")
     if token and digest is None:
-        table.wrong(
+        table.error(
             "token",
             'must be "sha256:" and 64 digits: the token itself must not stand in this file',
             "`coordctl token` makes both",

@@ -43,7 +43,7 @@ class NodeConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Machines:
+class Latencies:
     """What is taken for granted of the machines. In ms."""
 
     round_trip_ms: int = 5
@@ -70,7 +70,7 @@ class Timing:
     max_clock_drift_ppm: int = 10_000
     """How far the RATES of two machines' clocks may differ, in parts per million (10_000 = 1 %).
     Never how far their times differ: that does not matter."""
-    assumed: Machines = Machines()
+    assumed: Latencies = Latencies()
     """What the other times are checked against. Wrong ones may cost roles, never safety."""
 
 
@@ -84,7 +84,7 @@ class Storage:
     """False: a power loss may cost what was promised. For tests and throw-away clusters."""
 
 
-class Pages(StrEnum):
+class WebAuth(StrEnum):
     OPEN = "open"
     TOKEN = "token"
     """Whoever has a token."""
@@ -106,7 +106,7 @@ class Security:
     require_client_cert: bool = True
     """gRPC clients must show a certificate of the same authority. False: only their tokens count,
     and certificates are not even looked at. Nodes always must."""
-    pages: Pages = Pages.OPEN
+    pages: WebAuth = WebAuth.OPEN
     """Who may look at dashboard, metrics and /v1; probes for load balancers are for all."""
     access: tuple[Access, ...] = ()
     """Who may do what over gRPC. Not heeded where `insecure`: there everybody may do everything."""

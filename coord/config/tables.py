@@ -56,10 +56,10 @@ class Table:
     def __contains__(self, key: str) -> bool:
         return key in self._values
 
-    def wrong(self, key: str, message: str, suggestion: str = "") -> None:
+    def error(self, key: str, message: str, suggestion: str = "") -> None:
         self._notes.errors.append(self._finding(key, message, suggestion))
 
-    def doubtful(self, key: str, message: str, suggestion: str = "") -> None:
+    def warn(self, key: str, message: str, suggestion: str = "") -> None:
         """Allowed, and probably not meant."""
         self._notes.warnings.append(self._finding(key, message, suggestion))
 
@@ -71,7 +71,7 @@ class Table:
         """Notes every key that nobody asked for."""
         for key in self._values:
             if key not in self._asked:
-                self.wrong(key, "unknown key", _nearest(key, self._asked))
+                self.error(key, "unknown key", _nearest(key, self._asked))
 
     # ---- readers ----
 
@@ -109,7 +109,7 @@ class Table:
 
         return self._read(key, (), str, 'a command in quotes, such as "/usr/bin/true"', check)
 
-    def name_of(self, key: str, default: str | None = None) -> str:
+    def identifier(self, key: str, default: str | None = None) -> str:
         """A name by the rule of all names. Without a default it must be there."""
 
         def check(text: str) -> str:
@@ -118,13 +118,13 @@ class Table:
             return text
 
         if default is None and key not in self._values:
-            self.wrong(key, "is missing")
+            self.error(key, "is missing")
         return self._read(key, default or "", str, "a name in quotes", check)
 
     def flag(self, key: str, default: bool) -> bool:
         return self._read(key, default, bool, "true or false", lambda flag: flag)
 
-    def whole(self, key: str, default: int, *, least: int = 0, most: int = WHOLE_MAX) -> int:
+    def integer(self, key: str, default: int, *, least: int = 0, most: int = WHOLE_MAX) -> int:
         def check(number: int) -> int:
             if not least <= number <= most:
                 bounds = f"at least {least}" if most == WHOLE_MAX else f"{least} to {most}"
@@ -143,12 +143,14 @@ class Table:
                     f"{_shown(text)} is no duration", 'write for example "1500ms", "3s" or "1m30s"'
                 )
             if not least_ms <= ms <= LONGEST_MS:
-                raise _Wrong(f"must be between {shown_ms(least_ms)} and ten years, not {text}")
+                raise _Wrong(
+                    f"must be between {format_duration(least_ms)} and ten years, not {text}"
+                )
             return ms
 
         return self._read(key, default, str, 'a duration in quotes, such as "3s"', check)
 
-    def share_ppm(self, key: str, default: int) -> int:
+    def ratio_ppm(self, key: str, default: int) -> int:
         """A small part of the whole, in parts per million."""
 
         def check(text: str) -> int:
@@ -179,7 +181,7 @@ class Table:
             if type(value) is type(known) and value == known:
                 return known
         told = ", ".join(_shown(known) for known in allowed)
-        self.wrong(key, f"{_shown(value)} is none of: {told}")
+        self.error(key, f"{_shown(value)} is none of: {told}")
         return default
 
     def address(self, key: str) -> str:
@@ -199,7 +201,7 @@ class Table:
             return text
 
         if key not in self._values:
-            self.wrong(key, "is missing", 'such as "10.0.0.1:7001"')
+            self.error(key, "is missing", 'such as "10.0.0.1:7001"')
         return self._read(key, "", str, 'an address in quotes, such as "10.0.0.1:7001"', check)
 
     # ---- parts of the file (read at its top only) ----
@@ -237,12 +239,12 @@ class Table:
         value = self._values[key]
         # To Python true is a number, too.
         if not isinstance(value, kind) or (kind is int and isinstance(value, bool)):
-            self.wrong(key, f"must be {wanted}, not {_shown(value)}")
+            self.error(key, f"must be {wanted}, not {_shown(value)}")
             return default
         try:
             return check(value)
         except _Wrong as wrong:
-            self.wrong(key, *wrong.args)
+            self.error(key, *wrong.args)
             return default
 
 
@@ -262,7 +264,7 @@ def duration_ms(text: str) -> int | None:
     )
 
 
-def shown_ms(ms: int) -> str:
+def format_duration(ms: int) -> str:
     """As `duration_ms` reads it: 1500 -> "1.5s"."""
     return f"{ms / 1000:g}s" if ms >= 1000 else f"{ms}ms"
 

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from coord.config.schema import Config, Machines
+from coord.config.schema import Config, Latencies
 from coord.core.ids import GroupName
 from coord.core.leases import (
     PPM,
@@ -66,7 +66,7 @@ class Delay:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Certificate:
+class TimingReport:
     lines: tuple[Line, ...]
     delays: tuple[Delay, ...]
     overlap_ms: int
@@ -77,30 +77,30 @@ class Certificate:
     """The same if his machine or network goes without a word, so that he must be missed first."""
 
     @property
-    def broken(self) -> tuple[Line, ...]:
+    def violations(self) -> tuple[Line, ...]:
         return tuple(line for line in self.lines if not line.ok)
 
 
-def check(config: Config, groups: Sequence[tuple[GroupName, GroupSpec]]) -> Certificate:
+def check(config: Config, groups: Sequence[tuple[GroupName, GroupSpec]]) -> TimingReport:
     """The certificate, if all of it holds; else ConfigError with every line that does not."""
-    found = certify(config, groups)
-    if found.broken:
-        findings = [Finding(0, line.path, told(line)) for line in found.broken]
+    found = analyze_timing(config, groups)
+    if found.violations:
+        findings = [Finding(0, line.path, describe_violation(line)) for line in found.violations]
         sentences = "\n".join(f"  {finding.path}: {finding.message}" for finding in findings)
         raise ConfigError(f"times that do not fit together:\n{sentences}", findings=findings)
     return found
 
 
-def told(line: Line) -> str:
+def describe_violation(line: Line) -> str:
     """What is wrong where a line does not hold."""
     return f"{line.left} must be {line.relation} {line.right}, so that {line.sentence}"
 
 
-def certify(
+def analyze_timing(
     config: Config,
     groups: Sequence[tuple[GroupName, GroupSpec]],
-    machines: Machines | None = None,
-) -> Certificate:
+    machines: Latencies | None = None,
+) -> TimingReport:
     """Every line, whether it holds or not. `machines`: instead of the assumed ones."""
     machines = machines or config.timing.assumed
     default = _Lease(config, machines, "timing.lease_default", config.timing.lease_default_ms)
@@ -120,7 +120,7 @@ def certify(
             delays.append(delay)
         if spec.objective_ms:
             lines.append(_objective(path, spec, delay))
-    return Certificate(
+    return TimingReport(
         lines=tuple(lines),
         delays=tuple(delays),
         overlap_ms=overlap_ms,
@@ -129,7 +129,7 @@ def certify(
     )
 
 
-def _nodes(config: Config, machines: Machines) -> list[Line]:
+def _nodes(config: Config, machines: Latencies) -> list[Line]:
     """What the coordinators ask of themselves, whatever the leases."""
     timing = config.timing
     shortest, longest = timing.election_min_ms, timing.election_max_ms
@@ -180,7 +180,7 @@ def _nodes(config: Config, machines: Machines) -> list[Line]:
 class _Lease:
     """One length of lease, and what must fit into it."""
 
-    def __init__(self, config: Config, machines: Machines, path: str, lease_ms: int) -> None:
+    def __init__(self, config: Config, machines: Latencies, path: str, lease_ms: int) -> None:
         self.lease_ms = lease_ms
         self._path = path
         self._drift_ppm = drift = config.timing.max_clock_drift_ppm

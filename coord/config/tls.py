@@ -19,7 +19,7 @@ class Identity:
     cert: bytes
     key: bytes
 
-    def links(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    def peer_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         """For being called by other nodes, and for calling them. Both sides show certificates; the
         caller's context checks the name that it expects (`server_hostname`), the called one must
         look at the caller's itself."""
@@ -31,10 +31,10 @@ class Identity:
             context.verify_mode = ssl.CERT_REQUIRED
         return called, calling
 
-    def pages(self, *, asking: bool = False) -> ssl.SSLContext:
+    def http_context(self, *, request_cert: bool = False) -> ssl.SSLContext:
         """For HTTP: load balancers show no certificate, and browsers only where they are asked."""
         context = self._context(ssl.PROTOCOL_TLS_SERVER)
-        if asking:
+        if request_cert:
             context.load_verify_locations(self.ca_file)
             context.verify_mode = ssl.CERT_OPTIONAL
         return context
@@ -45,7 +45,7 @@ class Identity:
         return context
 
 
-def identity(config: Config, name: str) -> Identity | None:
+def load_identity(config: Config, name: str) -> Identity | None:
     """The node's identity; None if the configuration is `insecure`.
 
     Raises ConfigError if files are missing or unreadable, expired, made for another node, or do not
@@ -55,7 +55,7 @@ def identity(config: Config, name: str) -> Identity | None:
     if security.insecure or not (security.ca and security.cert and security.key):
         return None
     # Only here: it takes 15 MB of memory, which nodes without certificates need not pay.
-    from coord.config.certs import faults
+    from coord.config.certs import find_problems
 
     node = config.node(name)
     ca_file, cert_file, key_file = (
@@ -65,7 +65,7 @@ def identity(config: Config, name: str) -> Identity | None:
     ca, cert, key = _read(ca_file), _read(cert_file), _read(key_file)
     addresses = (node.api, node.http)
     hosts = dict.fromkeys(address.rpartition(":")[0].strip("[]") for address in addresses)
-    found = faults(ca, cert, key, names=[name, *hosts])
+    found = find_problems(ca, cert, key, names=[name, *hosts])
     if found:
         asked = " ".join(f"--host {host}" for host in hosts)
         raise ConfigError(

@@ -14,8 +14,8 @@ from typing import Final
 
 import grpc
 
-from coord.config.schema import Config, Pages
-from coord.config.tls import Identity, identity
+from coord.config.schema import Config, WebAuth
+from coord.config.tls import Identity, load_identity
 from coord.errors import CoordError
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.transport import server_credentials
@@ -39,14 +39,14 @@ class Papers:
         self._name = name
         self._authorizer = authorizer
         self._read = read
-        self._own = identity(config, name)
-        asking = config.security.pages is Pages.CERTIFICATE
-        self.pages = self._own.pages(asking=asking) if self._own else None
+        self._own = load_identity(config, name)
+        asking = config.security.pages is WebAuth.CERTIFICATE
+        self.pages = self._own.http_context(request_cert=asking) if self._own else None
         """For the HTTP port: the same object, whatever is in it."""
         self.on_links: Callable[[Links], None] = lambda links: None
 
     def links(self) -> Links | None:
-        return self._own.links() if self._own else None
+        return self._own.peer_contexts() if self._own else None
 
     def api_credentials(self) -> grpc.ServerCredentials | None:
         """For the gRPC port. New connections use the certificate and CA that were loaded last."""
@@ -73,7 +73,7 @@ class Papers:
     def look(self) -> None:
         """Takes up certificates that were exchanged, if they are right."""
         try:
-            found = identity(self._config, self._name)
+            found = load_identity(self._config, self._name)
         except CoordError as error:
             log.error("the certificates cannot be used", extra={"why": error.message})
             return
@@ -81,7 +81,7 @@ class Papers:
             return
         self._own = found
         self.pages.load_cert_chain(found.cert_file, found.key_file)
-        self.on_links(found.links())
+        self.on_links(found.peer_contexts())
         log.info("new certificates count from now on", extra={"file": found.cert_file})
 
     async def watch(self) -> None:

@@ -9,7 +9,7 @@ from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from typing import Self
 
-from coord.config.schema import Config, Pages
+from coord.config.schema import Config, WebAuth
 from coord.config.timing import append_period_ms
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL
@@ -167,7 +167,7 @@ async def _open_ports(
         address=own.http,
         call=server.calls.ask,
         tls=papers.pages,
-        knows=authorizer.look if config.security.pages is not Pages.OPEN else None,
+        knows=authorizer.look if config.security.pages is not WebAuth.OPEN else None,
         admit=authorizer.admit,
         connections_max=limits.http,
         signing=Signing(authorizer, server.calls.ask, clock, rng, host=own.http.rpartition(":")[0]),

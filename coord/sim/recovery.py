@@ -1,7 +1,7 @@
 """After the faults: everything is mended, and then everything has to come to order by itself."""
 
 from coord.agent.supervisor import RESTART_DELAY_MAX_MS
-from coord.client.driver import RESUME_PATIENCE_MS
+from coord.client.driver import RESUME_TIMEOUT_MS
 from coord.core.planning.ranking import Report
 from coord.core.state import FailoverMode
 from coord.sim.cluster.identity import SPARE
@@ -25,7 +25,7 @@ def quiet_ms(sim: Trouble) -> float:
     allowed_ms += max(plan.spec.hold_ms for plan in sim.options.groups)
     if any(node.settings.epoch for node in sim.nodes):
         allowed_ms += 1.5 * sim.options.settings.lease_max_ms  # See `State.quiet_ms`.
-    allowed_ms += RESUME_PATIENCE_MS * sim.options.pace
+    allowed_ms += RESUME_TIMEOUT_MS * sim.options.pace
     if sim.options.agents:
         allowed_ms += RESTART_DELAY_MAX_MS  # Before a program that crashed often is started again.
     return allowed_ms * (1.5 if sim.options.wild_clocks else 1)

@@ -90,7 +90,7 @@ class Counter(BaseHTTPRequestHandler):
         """Quiet: a line for each payment helps nobody."""
 
 
-def tell(event: str, tenure: coord.Tenure) -> None:
+def tell(event: str, tenure: coord.Grant) -> None:
     """One line for each change of role. The time is this machine's steady clock."""
     print(
         json.dumps({"event": event, "term": tenure.term, "at_ns": time.monotonic_ns()}), flush=True
@@ -128,7 +128,7 @@ def main() -> None:
     ledger = Ledger(chosen.ledger)
     Counter.name, Counter.ledger = chosen.name, ledger
 
-    def promoted(tenure: coord.Tenure) -> None:
+    def promoted(tenure: coord.Grant) -> None:
         ledger.take_over(tenure.term)
         tell("promoted", tenure)
 

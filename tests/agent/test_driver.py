@@ -10,7 +10,7 @@ from coord.agent.drivers.base import DatabaseDriver, RetryLater
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member import ManagedMember
 from coord.agent.process.guardian_client import GuardianClient
-from coord.client.shared_connection import Company
+from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 
 
@@ -61,7 +61,7 @@ async def running(cluster, folder, driver, clock):
     processes = Mock(
         GuardianClient, run=start_process, stop=lambda one: one.ended.set_result("stopped")
     )
-    company, stop = Company(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
+    company, stop = SharedConnection(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
     agent = ManagedMember(settings, driver, processes, None, company=company, clock=clock)
     task = asyncio.create_task(agent.run(stop))
     try:

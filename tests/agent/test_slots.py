@@ -5,7 +5,7 @@ import asyncio
 from coord.agent.config.load import load
 from coord.agent.drivers.registry import create_driver
 from coord.agent.member import ManagedMember
-from coord.client.shared_connection import Company
+from coord.client.shared_connection import SharedConnection
 from coord.system import SystemClock
 from tests.agent.test_processes import guarded
 
@@ -18,7 +18,7 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
     )
     (settings,) = load(config, ("sleep", "1000")).members
     clock, stop = SystemClock(), asyncio.Event()
-    company = Company(endpoints=cluster.endpoints, clock=clock)
+    company = SharedConnection(endpoints=cluster.endpoints, clock=clock)
     async with guarded(tmp_path) as (processes, _):
         role = create_driver(settings, processes)
         agent = ManagedMember(settings, role, processes, None, company=company, clock=clock)
@@ -27,7 +27,7 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
             await until(lambda: agent.status()["role"] == "primary")
             before, driver = agent.status(), agent._member._driver
             # As a node of the previous release does in a switchover.
-            keeper, owned = driver._keeper, {0: before["term"], 1: 99}
+            keeper, owned = driver._tracker, {0: before["term"], 1: 99}
             driver._do(keeper.roles(clock.member_ms(), keeper.session, 1 << 40, owned))
             assert agent.status()["role"] == "primary"
             await until(lambda: 1 in keeper._releases)

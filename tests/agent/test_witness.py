@@ -20,7 +20,7 @@ from coord.agent.process import procfs
 from coord.agent.witness import registry as wards
 from coord.agent.witness.monitor import Witness
 from coord.agent.witness.registry import MonitoredMember
-from coord.client.witness import entrust, register
+from coord.client.witness import register, register_child
 from coord.daemon.local import spawn
 from coord.errors import Conflict, NotFound, Unavailable
 from coord.system import SystemRandomSource, process_start_time
@@ -31,7 +31,7 @@ import asyncio, os, sys, coord
 async def main(group, name):
     async with coord.Member(group, name) as member:
         child = await asyncio.create_subprocess_exec("sleep", "1000")
-        await member.entrust(child.pid)
+        await member.register_child(child.pid)
         print(os.getpid(), child.pid, flush=True)
         await asyncio.Event().wait()
 
@@ -200,7 +200,7 @@ async def test_a_child_that_cannot_be_recorded_is_refused(tmp_path, sleepers):
     await witness.saved()
     (tmp_path / f"{wards.FILE}.new").mkdir()
     with pytest.raises(Unavailable, match="cannot write"):
-        await entrust(str(socket), named, *sleepers.start())
+        await register_child(str(socket), named, *sleepers.start())
     await server.close()
     witness.close()
 

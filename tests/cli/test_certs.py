@@ -5,7 +5,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from coord.config.certs import faults
+from coord.config.certs import find_problems
 
 CERTS = Path("certs")
 PROOF = "--ca certs/ca.crt --cert certs/anna.crt --key certs/anna.key"
@@ -88,7 +88,7 @@ def test_a_renewed_certificate_says_the_same(coordctl, secured_node) -> None:
     assert before[0] != (CERTS / "n1.crt").read_bytes()
     assert before[1] != (CERTS / "anna.key").read_bytes()
     keys = (CERTS / "n1.key").read_bytes()
-    found = faults(
+    found = find_problems(
         (CERTS / "ca.crt").read_bytes(),
         (CERTS / "n1.crt").read_bytes(),
         keys,

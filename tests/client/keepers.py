@@ -6,18 +6,18 @@ A lease of 3000 ms, 1 % drift: it runs 2970 ms from when an acknowledged heartbe
 from collections.abc import Sequence
 from typing import TypeVar
 
-from coord.client.actions import (
+from coord.client.session import (
     Action,
+    LeaseTracker,
     SendBeat,
 )
-from coord.client.session import LeaseKeeper
 
 S1, S2 = b"session-1", b"session-2"
 Kind = TypeVar("Kind", bound=Action)
 
 
-def open_session(keeper: LeaseKeeper, now: int, session: bytes = S1) -> list[Action]:
-    return keeper.opened(now, session, lease_ms=3000, heartbeat_ms=1000, drift_ppm=10_000)
+def open_session(tracker: LeaseTracker, now: int, session: bytes = S1) -> list[Action]:
+    return tracker.opened(now, session, lease_ms=3000, heartbeat_ms=1000, drift_ppm=10_000)
 
 
 def only(kind: type[Kind], actions: Sequence[Action]) -> list[Kind]:
@@ -29,16 +29,16 @@ def sequence(actions: Sequence[Action]) -> int:
     return only(SendBeat, actions)[0].sequence
 
 
-def standby(now: int = 0) -> LeaseKeeper:
+def standby(now: int = 0) -> LeaseTracker:
     """With a lease that runs from `now`."""
-    keeper = LeaseKeeper()
-    keeper.acked(now, S1, sequence(open_session(keeper, now)))
-    return keeper
+    tracker = LeaseTracker()
+    tracker.acked(now, S1, sequence(open_session(tracker, now)))
+    return tracker
 
 
-def primary(now: int = 0, term: int = 7) -> LeaseKeeper:
+def primary(now: int = 0, term: int = 7) -> LeaseTracker:
     """Owner of slot 0, with a lease that runs from `now`, and its taking over acknowledged."""
-    keeper = standby(now)
-    keeper.acked(now, S1, sequence(keeper.roles(now, S1, 10, {0: term})))
-    assert keeper.is_primary(0, now)
-    return keeper
+    tracker = standby(now)
+    tracker.acked(now, S1, sequence(tracker.roles(now, S1, 10, {0: term})))
+    assert tracker.is_primary(0, now)
+    return tracker

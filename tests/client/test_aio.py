@@ -18,10 +18,10 @@ class Diary:
         self.pages: list[tuple[str, int]] = []
         self.why = ""
 
-    def promoted(self, tenure: coord.Tenure) -> None:
+    def promoted(self, tenure: coord.Grant) -> None:
         self.pages.append(("promoted", tenure.term))
 
-    def demoted(self, tenure: coord.Tenure) -> None:
+    def demoted(self, tenure: coord.Grant) -> None:
         self.pages.append(("demoted", tenure.term))
         self.why = tenure.why
 
@@ -129,7 +129,7 @@ class Slow(Cluster):
 
 
 async def test_nodes_that_are_slow_to_answer_are_given_more_time_each_time(monkeypatch) -> None:
-    monkeypatch.setattr("coord.client.driver.OPEN_PATIENCE_MS", 100)
+    monkeypatch.setattr("coord.client.driver.OPEN_TIMEOUT_MS", 100)
     async with Slow() as cluster, Diary().member(cluster):
         assert 2 < cluster.count("open") < 6
 
@@ -212,7 +212,7 @@ async def test_a_slot_is_released_when_the_work_has_stopped_and_not_before() -> 
     may_stop = asyncio.Event()
     stopping = asyncio.Event()
 
-    async def stop_work(tenure: coord.Tenure) -> None:
+    async def stop_work(tenure: coord.Grant) -> None:
         stopping.set()
         await may_stop.wait()
 
@@ -232,7 +232,7 @@ async def test_a_slot_is_released_when_the_work_has_stopped_and_not_before() -> 
 
 
 async def test_a_member_that_cannot_start_its_work_steps_down() -> None:
-    async def fail(tenure: coord.Tenure) -> None:
+    async def fail(tenure: coord.Grant) -> None:
         raise RuntimeError("the disk is full")
 
     async with (
@@ -248,7 +248,7 @@ async def test_a_member_that_cannot_start_its_work_steps_down() -> None:
 async def test_a_promotion_under_way_is_cut_short() -> None:
     pages = []
 
-    async def start(tenure: coord.Tenure) -> None:
+    async def start(tenure: coord.Grant) -> None:
         pages.append("starting")
         try:
             await asyncio.Event().wait()
@@ -295,7 +295,7 @@ async def test_standing_still_between_decision_and_callback_is_noticed() -> None
     """Two slots are granted at once; in the first one's callback the process freezes."""
     clock, told = JumpingClock(), []
 
-    def freeze(tenure: coord.Tenure) -> None:
+    def freeze(tenure: coord.Grant) -> None:
         told.append(tenure.term)
         if len(told) == 1:
             clock.ahead_ms = 3_600_000

@@ -24,7 +24,7 @@ def run(scene) -> None:
     asyncio.run(scene())
 
 
-async def joined(company: coord.Company, stack: AsyncExitStack) -> dict[str, coord.Member]:
+async def joined(company: coord.SharedConnection, stack: AsyncExitStack) -> dict[str, coord.Member]:
     members = {name: company.member("payments", name) for name in NAMES}
     await asyncio.gather(*(stack.enter_async_context(one) for one in members.values()))
     return members
@@ -33,7 +33,7 @@ async def joined(company: coord.Company, stack: AsyncExitStack) -> dict[str, coo
 def test_twenty_members_heartbeat_in_few_messages() -> None:
     async def scene() -> None:
         async with Cluster(nodes=1) as cluster, AsyncExitStack() as stack:
-            members = await joined(coord.Company(endpoints=cluster.endpoints), stack)
+            members = await joined(coord.SharedConnection(endpoints=cluster.endpoints), stack)
             await cluster.until(lambda: all(one.lease_left_ms() for one in members.values()))
             assert sum(one.is_primary() for one in members.values()) == 1
             cluster.heard.clear()
@@ -48,7 +48,7 @@ def test_twenty_members_heartbeat_in_few_messages() -> None:
 def test_members_that_joined_one_by_one_get_into_step() -> None:
     async def scene() -> None:
         async with Cluster(nodes=1) as cluster, AsyncExitStack() as stack:
-            company = coord.Company(endpoints=cluster.endpoints)
+            company = coord.SharedConnection(endpoints=cluster.endpoints)
             for name in NAMES:
                 await stack.enter_async_context(company.member("payments", name))
                 await asyncio.sleep(0.007)
@@ -65,7 +65,7 @@ def test_members_that_joined_one_by_one_get_into_step() -> None:
 def test_when_their_node_stops_all_go_on_with_another() -> None:
     async def scene() -> None:
         async with Cluster(nodes=2) as cluster, AsyncExitStack() as stack:
-            company = coord.Company(endpoints=cluster.endpoints, rng=InOrder())
+            company = coord.SharedConnection(endpoints=cluster.endpoints, rng=InOrder())
             members = await joined(company, stack)
             sessions = set(cluster.sessions)
             await cluster.nodes[0].stop()
@@ -98,7 +98,7 @@ def test_when_their_node_stops_all_go_on_with_another() -> None:
 def test_only_what_a_node_refuses_parts_members_from_each_other() -> None:
     async def scene() -> None:
         async with Cluster(nodes=1) as cluster, AsyncExitStack() as stack:
-            company = coord.Company(endpoints=cluster.endpoints)
+            company = coord.SharedConnection(endpoints=cluster.endpoints)
             await joined(company, stack)
 
             async def part(error: CoordError, lines: int) -> None:
@@ -125,7 +125,7 @@ def test_only_what_a_node_refuses_parts_members_from_each_other() -> None:
 def test_one_that_leaves_or_is_refused_disturbs_nobody() -> None:
     async def scene() -> None:
         async with Cluster(nodes=1) as cluster, AsyncExitStack() as stack:
-            company = coord.Company(endpoints=cluster.endpoints)
+            company = coord.SharedConnection(endpoints=cluster.endpoints)
             stays = await stack.enter_async_context(company.member("payments", "stays"))
             async with company.member("payments", "goes"):
                 pass
@@ -140,7 +140,7 @@ def test_one_that_leaves_or_is_refused_disturbs_nobody() -> None:
 def test_where_a_connection_is_slow_only_the_newest_heartbeats_wait() -> None:
     async def scene() -> None:
         async with Cluster(nodes=1) as cluster, AsyncExitStack() as stack:
-            company = coord.Company(endpoints=cluster.endpoints)
+            company = coord.SharedConnection(endpoints=cluster.endpoints)
             await joined(company, stack)
             (line,) = company._lines.values()
             write, gate = line.stream._call.write, asyncio.Event()

@@ -2,7 +2,13 @@
 
 import pytest
 
-from coord.client.endpoints import BACKOFF_MS, ENDPOINTS_MAX, HOME_MS, LEAVING_MS, Endpoints
+from coord.client.endpoints import (
+    BACKOFF_MS,
+    ENDPOINTS_MAX,
+    LEAVING_MS,
+    PREFERRED_RETRY_MS,
+    Endpoints,
+)
 from coord.system import SystemRandomSource
 
 
@@ -44,11 +50,13 @@ def test_whoever_had_to_leave_its_first_node_tries_it_again_later() -> None:
     nodes = Endpoints(["a", "b"], Dice())
     nodes.failed("a", 0)
     assert nodes.home_from("b", 0) is None
-    assert nodes.home_from("b", HOME_MS - 1) is None
-    assert nodes.home_from("b", HOME_MS) == "a"
-    assert nodes.home_from("b", HOME_MS + 1) is None  # Once, and then after another while.
-    assert nodes.home_from("b", 2 * HOME_MS + 1) == "a"
-    assert nodes.home_from("a", 9 * HOME_MS) is None
+    assert nodes.home_from("b", PREFERRED_RETRY_MS - 1) is None
+    assert nodes.home_from("b", PREFERRED_RETRY_MS) == "a"
+    assert (
+        nodes.home_from("b", PREFERRED_RETRY_MS + 1) is None
+    )  # Once, and then after another while.
+    assert nodes.home_from("b", 2 * PREFERRED_RETRY_MS + 1) == "a"
+    assert nodes.home_from("a", 9 * PREFERRED_RETRY_MS) is None
 
 
 def test_after_a_failure_the_next_one_is_tried_at_once() -> None:

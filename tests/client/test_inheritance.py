@@ -2,28 +2,27 @@
 
 import json
 
-from coord.client.actions import Demote, Promote, SendBeat, SendReleased
-from coord.client.handoff import Inheritance, LastingKeeper
-from coord.client.session import LeaseKeeper
+from coord.client.handoff import HandoffTracker, SessionHandoff
+from coord.client.session import Demote, LeaseTracker, Promote, SendBeat, SendReleased
 from tests.client.keepers import S1, only, open_session, sequence
 
 
-def primary(left: list[Inheritance | None], term: int = 7) -> LastingKeeper:
+def primary(left: list[SessionHandoff | None], term: int = 7) -> HandoffTracker:
     """Owner of slot 0 from 0 on, its lease until 2970."""
-    keeper = LastingKeeper(left.append)
-    keeper.acked(0, S1, sequence(open_session(keeper, 0)))
-    keeper.acked(0, S1, sequence(keeper.roles(0, S1, 10, {0: term})))
-    return keeper
+    tracker = HandoffTracker(left.append)
+    tracker.acked(0, S1, sequence(open_session(tracker, 0)))
+    tracker.acked(0, S1, sequence(tracker.roles(0, S1, 10, {0: term})))
+    return tracker
 
 
-def heir(left: list[Inheritance | None], until_ms: int = 2970) -> LastingKeeper:
+def heir(left: list[SessionHandoff | None], until_ms: int = 2970) -> HandoffTracker:
     assert left[-1] is not None
-    legacy = Inheritance.of(json.loads(json.dumps(left[-1].told())))
-    return LastingKeeper(left.append, legacy, until_ms)
+    legacy = SessionHandoff.from_json(json.loads(json.dumps(left[-1].told())))
+    return HandoffTracker(left.append, legacy, until_ms)
 
 
 def test_the_next_process_goes_on_under_the_same_term_until_the_same_end() -> None:
-    left: list[Inheritance | None] = []
+    left: list[SessionHandoff | None] = []
     first = primary(left)
     second = heir(left)
     actions = second.inherit(1000)
@@ -37,7 +36,7 @@ def test_the_next_process_goes_on_under_the_same_term_until_the_same_end() -> No
 
 
 def test_an_acknowledgement_of_the_first_process_s_heartbeat_prolongs_nothing() -> None:
-    left: list[Inheritance | None] = []
+    left: list[SessionHandoff | None] = []
     first = primary(left)
     late = sequence(first.tick(1000))
     second = heir(left)
@@ -48,7 +47,7 @@ def test_an_acknowledgement_of_the_first_process_s_heartbeat_prolongs_nothing() 
 
 def test_a_session_whose_lease_ended_in_between_is_left_to_run_out() -> None:
     """Renewed, it would keep a slot that nobody serves."""
-    left: list[Inheritance | None] = []
+    left: list[SessionHandoff | None] = []
     primary(left)
     second = heir(left)
     assert second.inherit(2970) == []
@@ -57,7 +56,7 @@ def test_a_session_whose_lease_ended_in_between_is_left_to_run_out() -> None:
 
 
 def test_nobody_goes_on_with_what_is_being_given_up() -> None:
-    left: list[Inheritance | None] = []
+    left: list[SessionHandoff | None] = []
     first = primary(left)
     actions = first.release_requested(10, S1, 0, 7, 5000, "")
     assert only(Demote, actions)
@@ -71,8 +70,8 @@ def test_nobody_goes_on_with_what_is_being_given_up() -> None:
 
 
 def test_without_an_inheritance_it_is_a_lease_keeper_like_any_other() -> None:
-    left: list[Inheritance | None] = []
-    keeper: LeaseKeeper = LastingKeeper(left.append)
-    assert isinstance(keeper, LastingKeeper)
-    assert keeper.inherit(0) == []
-    assert only(SendBeat, open_session(keeper, 0))
+    left: list[SessionHandoff | None] = []
+    tracker: LeaseTracker = HandoffTracker(left.append)
+    assert isinstance(tracker, HandoffTracker)
+    assert tracker.inherit(0) == []
+    assert only(SendBeat, open_session(tracker, 0))

@@ -4,8 +4,7 @@ import pytest
 
 import coord
 from coord.api.v1 import member_pb2
-from coord.client.actions import Promote, SendBeat, SendReleased
-from coord.client.session import UNCONFIRMED_MAX, LeaseKeeper
+from coord.client.session import UNCONFIRMED_MAX, LeaseTracker, Promote, SendBeat, SendReleased
 from coord.core.fsm.admin import SLOTS_MAX
 from tests.client.cluster import Cluster
 
@@ -13,43 +12,43 @@ MESSAGE_MAX = 256 << 10
 OWNED = {slot: (1 << 60) + slot for slot in range(SLOTS_MAX)}  # Terms after a restore.
 
 
-def grant_all(keeper, promote_ms):
+def grant_all(tracker, promote_ms):
     """Acknowledges every heartbeat until all slots are confirmed. Returns the time by then."""
     now, confirmed = 0, {}
-    actions = keeper.opened(now, b"s", lease_ms=3000, heartbeat_ms=1000, drift_ppm=0)
-    actions += keeper.roles(now, b"s", 1, OWNED)
+    actions = tracker.opened(now, b"s", lease_ms=3000, heartbeat_ms=1000, drift_ppm=0)
+    actions += tracker.roles(now, b"s", 1, OWNED)
     while confirmed != OWNED:
         assert now < 60_000
         now += 10 + promote_ms * sum(isinstance(one, Promote) for one in actions)
-        beats, actions = [one for one in actions if isinstance(one, SendBeat)], keeper.tick(now)
+        beats, actions = [one for one in actions if isinstance(one, SendBeat)], tracker.tick(now)
         for beat in beats:
             taken = [{"slot": slot, "term": term} for slot, term in beat.taken]
             assert member_pb2.Beat(taken=taken).ByteSize() < MESSAGE_MAX
             confirmed.update(beat.taken)
-            actions += keeper.acked(now, b"s", beat.sequence)
+            actions += tracker.acked(now, b"s", beat.sequence)
     return now
 
 
 @pytest.mark.parametrize("promote_ms", [0, 1])
 def test_the_lease_is_renewed_while_the_slots_are_promoted(promote_ms):
-    keeper = LeaseKeeper(UNCONFIRMED_MAX)
-    now = grant_all(keeper, promote_ms)
-    assert all(keeper.is_primary(slot, now) for slot in OWNED)
+    tracker = LeaseTracker(UNCONFIRMED_MAX)
+    now = grant_all(tracker, promote_ms)
+    assert all(tracker.is_primary(slot, now) for slot in OWNED)
 
 
 def test_most_releases_are_repeated_only_once_a_node_answers():
     def releases(actions):
         return sum(isinstance(one, SendReleased) for one in actions)
 
-    keeper = LeaseKeeper(UNCONFIRMED_MAX)
-    now = grant_all(keeper, 0) + 3000
+    tracker = LeaseTracker(UNCONFIRMED_MAX)
+    now = grant_all(tracker, 0) + 3000
     for slot, term in OWNED.items():
-        keeper.stopped(now, slot, term)
-    actions = keeper.tick(now + 1000)
+        tracker.stopped(now, slot, term)
+    actions = tracker.tick(now + 1000)
     assert 0 < releases(actions) <= SLOTS_MAX // 10
     beat = next(one for one in actions if isinstance(one, SendBeat))
-    keeper.acked(now + 1000, b"s", beat.sequence)
-    assert releases(keeper.tick(now + 2000)) == SLOTS_MAX
+    tracker.acked(now + 1000, b"s", beat.sequence)
+    assert releases(tracker.tick(now + 2000)) == SLOTS_MAX
 
 
 async def test_a_member_confirms_its_slots_in_batches():

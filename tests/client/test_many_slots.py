@@ -3,8 +3,8 @@
 import time
 
 import coord
-from coord.client.actions import Action, Promote, SendBeat, SendReleased
 from coord.client.driver import GATHER_MS, RELEASED_MAX
+from coord.client.session import Action, Promote, SendBeat, SendReleased
 from tests.client.cluster import Cluster
 from tests.client.keepers import S1, only, standby
 
@@ -14,31 +14,31 @@ SLOTS = 5_000
 def test_slots_that_move_one_by_one_are_not_all_told_of_each_time() -> None:
     """Each is taken away and granted anew; the work under its last term stops one after the other,
     five in a millisecond."""
-    keeper = standby(0)
-    assert len(only(Promote, keeper.roles(1, S1, 10, dict.fromkeys(range(SLOTS), 1)))) == SLOTS
-    again = keeper.roles(2, S1, 11, dict.fromkeys(range(SLOTS), 2))
+    tracker = standby(0)
+    assert len(only(Promote, tracker.roles(1, S1, 10, dict.fromkeys(range(SLOTS), 1)))) == SLOTS
+    again = tracker.roles(2, S1, 11, dict.fromkeys(range(SLOTS), 2))
     assert not only(Promote, again)
     actions: list[Action] = []
     for slot in range(SLOTS):
-        actions += keeper.stopped(3 + slot // 5, slot, 1)
+        actions += tracker.stopped(3 + slot // 5, slot, 1)
     assert [taken.slot for taken in only(Promote, actions)] == list(range(SLOTS))
     beats = only(SendBeat, actions)
     assert len(beats) <= 2 * 1000 // 50
     # Until they are acknowledged, all are told of again, but only so often.
-    keeper.acked(1010, S1, beats[-1].sequence)
-    assert len(keeper.authority.terms) == SLOTS
+    tracker.acked(1010, S1, beats[-1].sequence)
+    assert len(tracker.authority.terms) == SLOTS
 
 
 def test_slots_that_are_asked_back_one_by_one_are_released_once_each() -> None:
-    keeper = standby(0)
-    keeper.roles(1, S1, 10, dict.fromkeys(range(SLOTS), 1))
+    tracker = standby(0)
+    tracker.roles(1, S1, 10, dict.fromkeys(range(SLOTS), 1))
     actions: list[Action] = []
     for slot in range(SLOTS):
         now = 2 + slot // 10
-        actions += keeper.release_requested(now, S1, slot, 1, 10_000, "")
-        actions += keeper.stopped(now, slot, 1)
+        actions += tracker.release_requested(now, S1, slot, 1, 10_000, "")
+        actions += tracker.stopped(now, slot, 1)
     assert [given.slot for given in only(SendReleased, actions)] == list(range(SLOTS))
-    assert not keeper.authority.terms
+    assert not tracker.authority.terms
 
 
 async def test_releases_travel_together_and_do_not_overrun_the_stream() -> None:

@@ -19,7 +19,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.client import session
-from coord.client.actions import (
+from coord.client.session import (
     Action,
     Demote,
     Promote,
@@ -73,7 +73,7 @@ class Coordinator:
         self.sessions[opened.id] = opened
         self.last_roles[opened.id] = []
         terms = {"lease_ms": LEASE_MS, "heartbeat_ms": LEASE_MS // 3, "drift_ppm": DRIFT_PPM}
-        member.hear(lambda now: member.keeper.opened(now, opened.id, **terms))
+        member.hear(lambda now: member.tracker.opened(now, opened.id, **terms))
         self.grant()
 
     def beat(self, session_id: bytes, sequence: int) -> None:
@@ -82,7 +82,7 @@ class Coordinator:
             self.index += 1
             known.renewed_ms = self.clock()
             member = known.member
-            member.hear(lambda now: member.keeper.acked(now, session_id, sequence))
+            member.hear(lambda now: member.tracker.acked(now, session_id, sequence))
             if self.world.rng.random() < 0.3:
                 self.tell_roles(known)
 
@@ -95,7 +95,7 @@ class Coordinator:
         ended = self.sessions.pop(session_id, None)
         if ended is not None:
             member = ended.member
-            member.hear(lambda now: member.keeper.closed(now, session_id, cause, ""))
+            member.hear(lambda now: member.tracker.closed(now, session_id, cause, ""))
             if self.owner is ended:
                 self.owner = None
                 self.grant(avoid=ended)
@@ -119,21 +119,21 @@ class Coordinator:
         told = self.last_roles[to.id]
         told.append((self.index, {0: self.term} if self.owner is to else {}))
         index, owned = self.world.rng.choice((*told[-4:], told[-1], told[-1]))
-        to.member.hear(lambda now: to.member.keeper.roles(now, to.id, index, owned))
+        to.member.hear(lambda now: to.member.tracker.roles(now, to.id, index, owned))
 
     def ask_release(self) -> None:
         if self.owner is not None:
             owner, term = self.owner, self.term
-            keeper = owner.member.keeper
+            tracker = owner.member.tracker
             owner.member.hear(
-                lambda now: keeper.release_requested(now, owner.id, 0, term, 10_000, "")
+                lambda now: tracker.release_requested(now, owner.id, 0, term, 10_000, "")
             )
 
 
 @dataclass(eq=False)
 class Member:
     world: "World"
-    keeper: Any
+    tracker: Any
     rate: float
     start_ms: int
     frozen_until: float = 0
@@ -152,14 +152,14 @@ class Member:
             return
         for action in call(self.clock()):
             self.carry_out(action)
-        wake = self.keeper.wake_at()
+        wake = self.tracker.wake_at()
         if wake is not None:
             self.world.later(max(0.5, (wake - self.clock()) / self.rate), self.tick)
 
     def tick(self) -> None:
-        wake = self.keeper.wake_at()
+        wake = self.tracker.wake_at()
         if wake is not None and self.clock() >= wake:
-            self.now(self.keeper.tick)
+            self.now(self.tracker.tick)
 
     def carry_out(self, action: Action) -> None:
         coordinator, send = self.world.coordinator, self.world.send
@@ -173,26 +173,26 @@ class Member:
             case Reopen():
                 send(lambda: coordinator.open(self))
             case Promote(slot, term):
-                if self.keeper.authority.term(slot, self.clock()) != term:
+                if self.tracker.authority.term(slot, self.clock()) != term:
                     raise Violation("a promotion without authority")
             case Demote(slot, term, why):
                 owner = coordinator.owner and coordinator.owner.member
                 if "took the slot away" in why and (owner, coordinator.term) == (self, term):
                     raise Violation("a primary robbed by old news")
-                self.world.send(lambda: self.now(lambda now: self.keeper.stopped(now, slot, term)))
+                self.world.send(lambda: self.now(lambda now: self.tracker.stopped(now, slot, term)))
 
 
 class World:
     """True time, in ms, and what happens when."""
 
-    def __init__(self, keeper: Callable[[], Any], seed: int) -> None:
+    def __init__(self, tracker: Callable[[], Any], seed: int) -> None:
         self.rng = random.Random(seed)
         self.numbers = count()
         self.time = 0.0
         self.events: list[tuple[float, int, Callable[[], None]]] = []
         self.coordinator = Coordinator(self)
         self.members = [
-            Member(self, keeper(), self.rng.choice(RATES), self.rng.randrange(10**6))
+            Member(self, tracker(), self.rng.choice(RATES), self.rng.randrange(10**6))
             for _ in range(3)
         ]
 
@@ -225,7 +225,7 @@ class World:
     def look(self) -> None:
         claims = 0
         for member in self.members:
-            term = member.keeper.authority.term(0, member.clock())
+            term = member.tracker.authority.term(0, member.clock())
             if term != member.claimed:
                 if member.claimed is not None:
                     member.lost.add(member.claimed)
@@ -240,7 +240,7 @@ class World:
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 2**64))
 def test_there_are_never_two_primaries(seed: int) -> None:
-    World(session.LeaseKeeper, seed).run()
+    World(session.LeaseTracker, seed).run()
 
 
 MUTANTS = {
@@ -282,14 +282,14 @@ def keepers_without(safeguard: str) -> Callable[[], Any]:
     assert source.count(code) == 1, f"this is not (once) in session.py: {code}"
     mutant = types.ModuleType("mutant")
     exec(compile(source.replace(code, rest), "mutant", "exec"), mutant.__dict__)
-    keeper: Callable[[], Any] = mutant.LeaseKeeper
-    return keeper
+    tracker: Callable[[], Any] = mutant.LeaseTracker
+    return tracker
 
 
-def violations(keeper: Callable[[], Any]) -> Iterator[str]:
+def violations(tracker: Callable[[], Any]) -> Iterator[str]:
     for seed in range(WORLDS_FOR_A_MUTANT):
         try:
-            World(keeper, seed).run()
+            World(tracker, seed).run()
         except Violation as violation:
             yield str(violation)
 

@@ -4,8 +4,8 @@ import asyncio
 from typing import Any
 
 from coord.api.v1 import member_pb2
-from coord.client.endpoints import HOME_MS, Endpoints
-from coord.client.stream import SPARE_KEPT_MS, Streams
+from coord.client.endpoints import PREFERRED_RETRY_MS, Endpoints
+from coord.client.stream import SPARE_IDLE_MS, Streams
 from tests.client.test_endpoints import Dice
 
 Response = member_pb2.SessionResponse
@@ -126,7 +126,7 @@ async def test_a_member_goes_back_to_its_first_node_when_that_works_again() -> N
     nodes.streams["a"].end()
     member.send(beat(1))
     assert [one.sequence for one in nodes.streams["b"].heard] == [1]
-    nodes.now += HOME_MS
+    nodes.now += PREFERRED_RETRY_MS
     member.send(beat(2))
     # Both hear it: the first node may still be unwell.
     assert [one.sequence for one in nodes.streams["b"].heard] == [1, 2]
@@ -134,7 +134,7 @@ async def test_a_member_goes_back_to_its_first_node_when_that_works_again() -> N
     nodes.streams["a"].answer()
     member.send(beat(3))
     assert [one.sequence for one in nodes.streams["a"].heard] == [2, 3]
-    nodes.now += SPARE_KEPT_MS + 1
+    nodes.now += SPARE_IDLE_MS + 1
     nodes.streams["a"].answer()
     assert nodes.streams["b"].closed
 

@@ -38,7 +38,7 @@ def test_callbacks_may_block(cluster_aside: Cluster) -> None:
     """Heartbeats go on meanwhile, in another thread."""
     sent = []
 
-    def slow(tenure: coord.Tenure) -> None:
+    def slow(tenure: coord.Grant) -> None:
         before, ends = cluster_aside.count("beats"), time.monotonic() + 60
         while cluster_aside.count("beats") < before + 3:
             assert time.monotonic() < ends

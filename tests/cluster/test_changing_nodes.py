@@ -82,7 +82,7 @@ async def test_a_cluster_changes_its_nodes_while_a_primary_goes_on(tmp_path: Pat
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(Growing(tmp_path))
         endpoints = [api for _, api, _ in cluster.places.values()]
-        demoted: list[coord.Tenure] = []
+        demoted: list[coord.Grant] = []
         member = await stack.enter_async_context(
             coord.Member("payments", "a", endpoints=endpoints, on_demote=demoted.append)
         )

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.config import Config, config_digest, load, parse, sentence
+from coord.config import Config, config_digest, format_finding, load, parse
 from coord.config.access import Role
 from coord.config.load import BYTES_MAX
 from coord.core.state import Failback, FailoverMode, GroupSpec, ZonePreference
@@ -25,7 +25,7 @@ def refused(loaded: Loader, *given: str) -> list[str]:
     """Line, key, message, suggestion of each finding, as people read them."""
     with pytest.raises(ConfigError) as raised:
         loaded(*given)
-    lines = [sentence(finding) for finding in raised.value.findings]
+    lines = [format_finding(finding) for finding in raised.value.findings]
     assert lines
     assert all(line in raised.value.message for line in lines)
     return lines
@@ -223,7 +223,7 @@ def test_no_node_at_all_is_an_error(tmp_path: Path) -> None:
 def test_an_even_number_of_nodes_is_allowed_and_doubted(loaded: Loader) -> None:
     fourth = '[[node]]\nname = "n4"\npeer = "[::1]:1"\napi = "[::1]:2"\nhttp = "[::1]:3"'
     (warning,) = loaded(fourth).warnings
-    assert sentence(warning) == (
+    assert format_finding(warning) == (
         "line 3: node: 4 nodes survive no more failures than 3 do; 5 would survive one more"
     )
 

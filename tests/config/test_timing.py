@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.config import Config, Timing, certify, check, load, timing
-from coord.config.schema import Machines
+from coord.config import Config, Timing, analyze_timing, check, load, timing
+from coord.config.schema import Latencies
 from coord.config.timing import Line
 from coord.core.ids import GroupName
 from coord.core.state import GroupSpec
@@ -67,14 +67,14 @@ def test_a_lease_of_one_second_rides_out_an_election() -> None:
 @given(st.integers(100, 10**7), st.integers(1000, 100_000))
 def test_two_members_never_both_believe(lease_ms: int, drift_ppm: int) -> None:
     config = replace(SAMPLE, timing=Timing(max_clock_drift_ppm=drift_ppm))
-    found = certify(config, lease(lease_ms))
+    found = analyze_timing(config, lease(lease_ms))
     assert found.overlap_ms == 0
     assert named("one primary", found.lines).ok
 
 
 def test_if_nodes_waited_too_short_nothing_would_start(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timing, "expiry_wait_ms", lambda ttl_ms, drift_ppm: ttl_ms)
-    assert certify(SAMPLE, ()).overlap_ms == 30
+    assert analyze_timing(SAMPLE, ()).overlap_ms == 30
     with pytest.raises(ConfigError, match="nobody is replaced while it may still believe"):
         check(SAMPLE, ())
 
@@ -92,7 +92,7 @@ def test_shorter_elections_allow_a_lease_of_300_ms() -> None:
     found = check(quick, lease(300))
     assert (found.process_died_ms, found.host_died_ms) == (50, 150)
     assert found.delays[1].crash_with_leader_ms == 350
-    assert named("coordinator stalls", certify(quick, lease(100)).lines).ok is False
+    assert named("coordinator stalls", analyze_timing(quick, lease(100)).lines).ok is False
 
 
 def test_an_objective_that_a_lease_cannot_keep_is_refused() -> None:
@@ -102,9 +102,9 @@ def test_an_objective_that_a_lease_cannot_keep_is_refused() -> None:
 
 
 def test_slower_machines_give_another_verdict() -> None:
-    assert not certify(SAMPLE, ()).broken
-    slow = certify(SAMPLE, (), Machines(fsync_ms=200, round_trip_ms=80))
-    assert {line.name for line in slow.broken} == {"leader heard"}
+    assert not analyze_timing(SAMPLE, ()).violations
+    slow = analyze_timing(SAMPLE, (), Latencies(fsync_ms=200, round_trip_ms=80))
+    assert {line.name for line in slow.violations} == {"leader heard"}
 
 
 @pytest.mark.parametrize(

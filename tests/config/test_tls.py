@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from coord.config import Config
-from coord.config.certs import create_authority, faults, issue
-from coord.config.tls import Identity, identity
+from coord.config.certs import create_authority, find_problems, issue
+from coord.config.tls import Identity, load_identity
 from coord.errors import ConfigError
 
 Loader = Callable[..., Config]
@@ -33,7 +33,7 @@ def config(loaded: Loader) -> Config:
 
 
 def proven(config: Config, name: str) -> Identity:
-    found = identity(config, name)
+    found = load_identity(config, name)
     assert found is not None
     return found
 
@@ -56,8 +56,8 @@ def shake(
 
 def test_two_nodes_know_each_other_by_name(config: Config, folder: Path) -> None:
     issue(folder, "n2", hosts=HOSTS)
-    called, _ = proven(config, "n1").links()
-    _, calling = proven(config, "n2").links()
+    called, _ = proven(config, "n1").peer_contexts()
+    _, calling = proven(config, "n2").peer_contexts()
     _, server = shake(calling, called, "n1")
     certificate = server.getpeercert()
     assert certificate
@@ -65,7 +65,7 @@ def test_two_nodes_know_each_other_by_name(config: Config, folder: Path) -> None
 
 
 def test_a_node_that_answers_under_another_name_is_refused(config: Config, folder: Path) -> None:
-    called, calling = proven(config, "n1").links()
+    called, calling = proven(config, "n1").peer_contexts()
     with pytest.raises(ssl.SSLCertVerificationError, match="n3"):
         shake(calling, called, "n3")
 
@@ -76,7 +76,7 @@ def test_a_stranger_s_certificate_is_refused(config: Config, folder: Path, tmp_p
     stranger = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     stranger.check_hostname = False
     stranger.verify_mode = ssl.CERT_NONE
-    called, _ = proven(config, "n1").links()
+    called, _ = proven(config, "n1").peer_contexts()
     with pytest.raises(ssl.SSLError):
         shake(stranger, called, "n1")
     stranger.load_cert_chain(cert, key)
@@ -89,7 +89,7 @@ def test_a_client_s_certificate_cannot_pass_for_a_node(config: Config, folder: P
     caller = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     caller.load_verify_locations(folder / "ca.crt")
     caller.load_cert_chain(cert, key)
-    called, _ = proven(config, "n1").links()
+    called, _ = proven(config, "n1").peer_contexts()
     _, server = shake(caller, called, "n1")
     certificate = server.getpeercert()
     assert certificate
@@ -102,19 +102,19 @@ def test_keys_are_for_their_owner_only(folder: Path) -> None:
 
 
 def test_an_insecure_node_needs_no_files(loaded: Loader) -> None:
-    assert identity(loaded(), "n1") is None
+    assert load_identity(loaded(), "n1") is None
 
 
 def test_a_missing_file_is_named(config: Config, folder: Path) -> None:
     with pytest.raises(ConfigError, match=r"cannot read .*certs/n2\.crt.*coordctl certs issue"):
-        identity(config, "n2")
+        load_identity(config, "n2")
 
 
 def test_every_fault_is_told_at_once(config: Config, folder: Path) -> None:
     (folder / "n2.crt").write_bytes((folder / "n1.crt").read_bytes())
     (folder / "n2.key").write_bytes((folder / "ca.key").read_bytes())
     with pytest.raises(ConfigError) as raised:
-        identity(config, "n2")
+        load_identity(config, "n2")
     assert "`key` does not belong to `cert`" in raised.value.message
     assert "`cert` names 127.0.0.1, n1, but not n2" in raised.value.message
     assert "coordctl certs issue n2 --host 127.0.0.1" in raised.value.message
@@ -123,21 +123,23 @@ def test_every_fault_is_told_at_once(config: Config, folder: Path) -> None:
 def test_files_that_are_something_else_are_told(folder: Path) -> None:
     ca, cert, key = ((folder / name).read_bytes() for name in ("ca.crt", "n1.crt", "n1.key"))
     names = ["n1", "127.0.0.1"]
-    assert faults(ca, cert, key, names=names) == []
-    assert faults(b"", cert, key, names=names) == ["`ca` holds no certificate in PEM format"]
-    assert faults(ca, key, key, names=names) == ["`cert` holds no certificate in PEM format"]
-    assert faults(ca, cert, cert, names=names) == ["`key` holds no private key in PEM format"]
-    assert faults(cert, cert, key, names=names) == ["`cert` was not issued by `ca`"]
+    assert find_problems(ca, cert, key, names=names) == []
+    assert find_problems(b"", cert, key, names=names) == ["`ca` holds no certificate in PEM format"]
+    assert find_problems(ca, key, key, names=names) == ["`cert` holds no certificate in PEM format"]
+    assert find_problems(ca, cert, cert, names=names) == [
+        "`key` holds no private key in PEM format"
+    ]
+    assert find_problems(cert, cert, key, names=names) == ["`cert` was not issued by `ca`"]
 
 
 def test_a_certificate_has_its_time(folder: Path) -> None:
     ca, cert, key = ((folder / name).read_bytes() for name in ("ca.crt", "n1.crt", "n1.key"))
     late = datetime.now(UTC) + timedelta(days=900)
-    assert [fault[:17] for fault in faults(ca, cert, key, names=["n1"], now=late)] == [
+    assert [fault[:17] for fault in find_problems(ca, cert, key, names=["n1"], now=late)] == [
         "`cert` expired on"
     ]
     early = datetime.now(UTC) - timedelta(days=1)
-    assert len(faults(ca, cert, key, names=["n1"], now=early)) == 2
+    assert len(find_problems(ca, cert, key, names=["n1"], now=early)) == 2
 
 
 def test_nothing_is_overwritten(folder: Path) -> None:

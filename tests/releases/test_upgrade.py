@@ -55,7 +55,7 @@ async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
     cluster = LocalCluster(tmp_path / "cluster")
     for node in cluster.nodes.values():
         node.place = running(former)
-    demoted: list[coord.Tenure] = []
+    demoted: list[coord.Grant] = []
     async with (
         cluster,
         coord.Member("payments", "a", endpoints=cluster.endpoints, on_demote=demoted.append) as a,

@@ -135,7 +135,7 @@ async def test_a_change_in_progress_is_unknown_when_the_node_stops():
 
 
 async def test_an_uncommitted_unary_open_is_unknown(monkeypatch):
-    monkeypatch.setattr("coord.server.member.service.OPEN_PATIENCE_MS", 300)
+    monkeypatch.setattr("coord.server.member.service.OPEN_TIMEOUT_MS", 300)
     async with running() as cluster:
         cluster.partition()
         request = member_pb2.HeartbeatRequest(open={"group": "g", "member": "a"})

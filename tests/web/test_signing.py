@@ -141,7 +141,7 @@ async def test_a_browser_that_shows_its_certificate_types_nothing(tmp_path: Path
         FakeNode(),
         address="127.0.0.1:0",
         call=FakeApi(),
-        tls=own.pages(asking=True),
+        tls=own.http_context(request_cert=True),
         knows=doors.look,
         signing=signing,
     )

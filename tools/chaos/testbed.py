@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Self
 
 import coord
-from coord.config import certify, load
+from coord.config import analyze_timing, load
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import CoordError
 from tools.chaos.agents import AGENTS, CLONE, GROUP_CONFIG, AgentHost, Programs
@@ -133,7 +133,7 @@ class Town(Stage):
     def bound_ms(self) -> int:
         """What `coordctl config check` promises for the worst case."""
         config = load(self.cluster.config)
-        delays = certify(config, config.groups).delays
+        delays = analyze_timing(config, config.groups).delays
         return next(delay.crash_with_leader_ms for delay in delays if delay.group == GROUP)
 
     def process(self, name: str) -> asyncio.subprocess.Process | None:

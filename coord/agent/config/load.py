@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from coord.agent.config.member import MemberConfig, read_connection, read_member
-from coord.config.load import read_text, refused, tables_of
+from coord.config.load import config_error, parse_tables, read_text
 from coord.config.tables import Table
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
     Raises ConfigError with every finding.
     """
     path = Path(path)
-    top, notes = tables_of(read_text(path), path)
+    top, notes = parse_tables(read_text(path), path)
     folder = path.absolute().parent
     several = top.has_tables("member")
     tables = top.tables("member") if several else [top.table("member")]
@@ -70,7 +70,7 @@ def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
         )
     if several:
         if command:
-            top.wrong("member", "each [[member]] has its own command: leave out the one after '--'")
+            top.error("member", "each [[member]] has its own command: leave out the one after '--'")
         _compare(tables, found)
     plan = AgentConfig(
         members=tuple(one for one in found if one.program.command),
@@ -84,13 +84,13 @@ def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
     for table in (*tables, agent, witness, watchdog, top):
         table.finish()
     if notes.errors:
-        raise refused(path, notes.errors)
+        raise config_error(path, notes.errors)
     return plan
 
 
 def socket_of(path: str | Path) -> Path:
     """Where the agent of this file listens. Raises ConfigError if the file cannot be read."""
-    top, _ = tables_of(read_text(Path(path)), Path(path))
+    top, _ = parse_tables(read_text(Path(path)), Path(path))
     name = "" if top.has_tables("member") else _name(top.table("member"))
     folder = Path(path).absolute().parent
     return _places(top.table("agent"), top.table("witness"), folder, name)[1]
@@ -107,7 +107,7 @@ def _places(agent: Table, witness: Table, folder: Path, name: str) -> tuple[Path
     state = folder / (agent.text("state") or default)
     socket = folder / (witness.text("socket") or state / "agent.sock")
     if len(os.fsencode(socket)) > SOCKET_PATH_MAX:
-        witness.wrong(
+        witness.error(
             "socket",
             f"{socket} has more than {SOCKET_PATH_MAX} bytes, the longest path of a socket",
             'name a shorter one, such as "/run/coord/agent.sock"',
@@ -125,22 +125,22 @@ def _compare(tables: Sequence[Table], found: Sequence[MemberConfig]) -> None:
     for table, one in zip(tables, found, strict=True):
         identity = one.member
         if not one.program.command:
-            table.wrong("process", "is missing: a member of several needs [member.process] command")
+            table.error("process", "is missing: a member of several needs [member.process] command")
         if one.name in names:
-            table.wrong("id", f"there are two members {one.name}; give each an id of its own")
+            table.error("id", f"there are two members {one.name}; give each an id of its own")
         elif identity.group in groups:
-            table.doubtful(
+            table.warn(
                 "group",
                 f"{groups[identity.group]} and {one.name} are on one host, and are lost with it",
             )
         if identity.address and identity.address in addresses:
             other = addresses[identity.address]
-            table.wrong("address", f"{identity.address} is the address of {other}, too")
+            table.error("address", f"{identity.address} is the address of {other}, too")
         if one.database is not None and one.database.data in data:
             other = data[one.database.data]
-            table.wrong("address", f"{one.database.data} is the data folder of {other}, too")
+            table.error("address", f"{one.database.data} is the data folder of {other}, too")
         if one.http and (other := ports.setdefault(one.http, one.name)) != one.name:
-            table.wrong("http", f"{other} listens there, too; give each member its own port")
+            table.error("http", f"{other} listens there, too; give each member its own port")
         names.add(one.name)
         groups.setdefault(identity.group, one.name)
         addresses.setdefault(identity.address, one.name)

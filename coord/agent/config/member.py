@@ -155,7 +155,7 @@ def read_member(
     if kind:
         section = sections.table(kind)
         if command:
-            section.wrong("data", "the server is the program: leave out the command after '--'")
+            section.error("data", "the server is the program: leave out the command after '--'")
         spec = DATABASES[kind]
         default = Program(
             stop_signal=spec.stop_signal,
@@ -171,7 +171,7 @@ def read_member(
         checks = (*checks, check)
     hooks = _hooks(sections.table("hooks"))
     if program.run == Run.PRIMARY and hooks.on_standby:
-        sections.table("hooks").doubtful("on_standby", "nothing runs on a standby: run = 'primary'")
+        sections.table("hooks").warn("on_standby", "nothing runs on a standby: run = 'primary'")
     state, socket = places
     return MemberConfig(
         member=_identity(table, address, connection, named=bool(program.command)),
@@ -193,10 +193,10 @@ def _http(sections: Table, *, has_program: bool) -> tuple[str, int] | None:
     host, _, port = table.text("listen").rpartition(":")
     table.finish()
     if not (host and "/" not in host and port.isdecimal() and 0 < int(port) < 65_536):
-        table.wrong("listen", "must be host:port", 'such as "10.0.0.1:8008" or "*:8008"')
+        table.error("listen", "must be host:port", 'such as "10.0.0.1:8008" or "*:8008"')
         return None
     if not has_program:
-        table.doubtful("listen", "is not used: the agent has no program")
+        table.warn("listen", "is not used: the agent has no program")
     return host.strip("[]"), int(port)
 
 
@@ -205,12 +205,12 @@ def _identity(
 ) -> Identity:
     """`named`: group and id must be there."""
     return Identity(
-        group=table.name_of("group", None if named else ""),
-        id=table.name_of("id", None if named else ""),
+        group=table.identifier("group", None if named else ""),
+        id=table.identifier("id", None if named else ""),
         address=address,
         zone=table.text("zone"),
         region=table.text("region"),
-        priority=table.whole("priority", 0, most=1_000_000),
+        priority=table.integer("priority", 0, most=1_000_000),
         nofailover=table.flag("nofailover", False),
         drillable=table.flag("drillable", False),
         **connection,
@@ -227,14 +227,14 @@ def read_connection(table: Table, folder: Path) -> dict[str, Any]:
         endpoints = tuple(endpoints_or_default(endpoints or None))
     except InvalidArgument:
         where = "endpoints" if endpoints else ENDPOINTS_VARIABLE
-        table.wrong(
+        table.error(
             "endpoints",
             f"{where} must name coord nodes",
             'such as endpoints = ["10.0.0.1:7101", "10.0.0.2:7101", "10.0.0.3:7101"]',
         )
     ca, cert, key = (table.text(name) for name in ("ca", "cert", "key"))
     if (cert or key) and not (ca and cert and key):
-        table.wrong("cert", "ca, cert and key go together")
+        table.error("cert", "ca, cert and key go together")
     tls = None
     if ca:
         tls = Tls(
@@ -248,14 +248,14 @@ def _program(table: Table, command: tuple[str, ...], default: Program, *, kept: 
     written = table.command("command")
     if written and command:
         other = "the server is the program" if kept else "there is one after '--', too"
-        table.wrong("command", f"{other}: leave one out")
+        table.error("command", f"{other}: leave one out")
     command = command or written
     if command and not kept and shutil.which(command[0]) is None:
-        table.wrong("command", f"'{command[0]}' is not there, or cannot be run")
+        table.error("command", f"'{command[0]}' is not there, or cannot be run")
     stop = table.text("stop_signal", default.stop_signal.name).upper().removeprefix("SIG")
     number = getattr(signal, f"SIG{stop}", None)
     if not isinstance(number, signal.Signals):
-        table.wrong("stop_signal", f"'{stop}' is no signal", 'such as "TERM", "INT" or "QUIT"')
+        table.error("stop_signal", f"'{stop}' is no signal", 'such as "TERM", "INT" or "QUIT"')
         number = signal.SIGTERM
     program = Program(
         command=command,
@@ -263,7 +263,7 @@ def _program(table: Table, command: tuple[str, ...], default: Program, *, kept: 
         stop_signal=number,
         stop_timeout_ms=table.duration("stop_timeout", default.stop_timeout_ms),
         start_timeout_ms=table.duration("start_timeout", default.start_timeout_ms, least_ms=100),
-        restarts=table.whole("restarts", 3, most=1000),
+        restarts=table.integer("restarts", 3, most=1000),
         within_ms=table.duration("within", 60_000, least_ms=1000),
     )
     table.finish()
@@ -285,19 +285,19 @@ def _checks(top: Table) -> tuple[Check, ...]:
     for table in top.tables("check"):
         check = _check(table)
         if check.name in checks:
-            table.wrong("name", f"there are two checks '{check.name}'; give each a name of its own")
+            table.error("name", f"there are two checks '{check.name}'; give each a name of its own")
         checks[check.name] = check
     return tuple(checks.values())
 
 
 def _check(table: Table) -> Check:
     if "kind" not in table:
-        table.wrong("kind", "is missing", "one of: process, tcp, http, grpc, command, ping")
+        table.error("kind", "is missing", "one of: process, tcp, http, grpc, command, ping")
     kind = table.choice("kind", CheckKind.PROCESS)
     key = _TARGETS.get(kind)
     target: tuple[str, ...] = ()
     if key is not None and key not in table:
-        table.wrong(key, f"is missing: a check of kind '{kind.name.lower()}' needs it")
+        table.error(key, f"is missing: a check of kind '{kind.name.lower()}' needs it")
     elif key == "address":
         target = (table.address(key),)
     elif key == "command":
@@ -305,19 +305,19 @@ def _check(table: Table) -> Check:
     elif key is not None:
         target = (table.text(key),)
         if kind == CheckKind.PING and shutil.which("ping") is None:
-            table.wrong(key, "the program 'ping' is not installed")
+            table.error(key, "the program 'ping' is not installed")
         if kind == CheckKind.HTTP and not target[0].startswith(("http://", "https://")):
-            table.wrong(key, f"'{target[0]}' is no URL", 'such as "http://127.0.0.1:8080/healthz"')
+            table.error(key, f"'{target[0]}' is no URL", 'such as "http://127.0.0.1:8080/healthz"')
     default = About.HOST if kind == CheckKind.PING else About.PROGRAM
     check = Check(
-        name=table.name_of("name", kind.name.lower()),
+        name=table.identifier("name", kind.name.lower()),
         kind=kind,
         target=target,
         interval_ms=table.duration("interval", 1000, least_ms=10),
         timeout_ms=table.duration("timeout", 1000, least_ms=10),
-        rise=table.whole("rise", 1, least=1, most=1000),
-        fall=table.whole("fall", 3, least=1, most=1000),
-        status=table.whole("status", 0, most=599) if kind == CheckKind.HTTP else 0,
+        rise=table.integer("rise", 1, least=1, most=1000),
+        fall=table.integer("fall", 3, least=1, most=1000),
+        status=table.integer("status", 0, most=599) if kind == CheckKind.HTTP else 0,
         body=table.text("body") if kind == CheckKind.HTTP else "",
         about=table.choice("about", default),
     )
@@ -335,8 +335,8 @@ def _hooks(table: Table) -> Hooks:
     for name in ("on_promote", "on_demote", "on_standby"):
         words = getattr(hooks, name)
         if words and "://" not in words[0] and shutil.which(words[0]) is None:
-            table.wrong(name, f"the command '{words[0]}' is not there, or cannot be run")
+            table.error(name, f"the command '{words[0]}' is not there, or cannot be run")
         elif words and "://" in words[0] and not words[0].startswith(("http://", "https://")):
-            table.wrong(name, f"'{words[0]}' is neither a command nor an http URL")
+            table.error(name, f"'{words[0]}' is neither a command nor an http URL")
     table.finish()
     return hooks

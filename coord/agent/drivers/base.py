@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from coord.agent.actions import RoleChange
-from coord.client.session import LeaseKeeper
+from coord.client.session import LeaseTracker
 from coord.core.replication import Replication
 from coord.errors import Unavailable
 
@@ -95,7 +95,7 @@ class DatabaseDriver(Driver):
 
     on_restart: Callable[[str], None] | None = None
     """Set by the agent."""
-    keeper: LeaseKeeper | None = None
+    keeper: LeaseTracker | None = None
     """The member's; set by the agent."""
 
     @abstractmethod

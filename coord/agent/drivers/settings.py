@@ -73,21 +73,21 @@ def read_database(table: Table, address: str, folder: Path, account: str) -> dic
     member's; `folder`: paths are relative to it; `account`: the usual one."""
     data = table.text("data")
     if not data:
-        table.wrong("data", "is missing", 'such as "/var/lib/orders"')
+        table.error("data", "is missing", 'such as "/var/lib/orders"')
     host, _, port = address.rpartition(":")
     if not host or not port.isdigit():
-        table.wrong("data", "[member] address must say where the server is reached (host:port)")
+        table.error("data", "[member] address must say where the server is reached (host:port)")
         port = "0"
     account = table.text("account", account if os.geteuid() == 0 else "")
     if account:
         _check_account(table, account)
     first = table.text("first_sql")
     if first and not (folder / first).is_file():
-        table.wrong("first_sql", f"there is no file {folder / first}")
+        table.error("first_sql", f"there is no file {folder / first}")
     options = table.texts("options")
     for option in options:
         if "=" not in option:
-            table.wrong("options", f"'{option}' is not NAME=VALUE")
+            table.error("options", f"'{option}' is not NAME=VALUE")
     return {
         "data": folder / data,
         "account": account,
@@ -101,7 +101,7 @@ def read_database(table: Table, address: str, folder: Path, account: str) -> dic
         "first_sql": folder / first if first else None,
         "nosync": table.flag("nosync", False),
         "clone_command": table.command("clone_command"),
-        "keep_replaced": table.whole("keep_replaced", KEEP_REPLACED, least=1),
+        "keep_replaced": table.integer("keep_replaced", KEEP_REPLACED, least=1),
     }
 
 
@@ -109,27 +109,27 @@ def _check_account(table: Table, account: str) -> None:
     try:
         number = pwd.getpwnam(account).pw_uid
     except KeyError:
-        table.wrong("account", f"this system has no user '{account}'")
+        table.error("account", f"this system has no user '{account}'")
         return
     if number == 0:
-        table.wrong("account", "database servers refuse to run as root")
+        table.error("account", "database servers refuse to run as root")
     elif os.geteuid() not in (0, number):
-        table.wrong("account", f"only root can start servers as '{account}'", "leave it out")
+        table.error("account", f"only root can start servers as '{account}'", "leave it out")
 
 
 def _password(table: Table, folder: Path) -> str:
     """In a file of its own: agent.toml may be readable by many."""
     name = table.text("password_file")
     if not name:
-        table.wrong(
+        table.error(
             "password_file", "is missing: a file with one password, the same on all members"
         )
         return ""
     try:
         password = (folder / name).read_text().strip()
     except OSError as error:
-        table.wrong("password_file", f"{folder / name} cannot be read: {error.strerror}")
+        table.error("password_file", f"{folder / name} cannot be read: {error.strerror}")
         return ""
     if not password or not password.isprintable():
-        table.wrong("password_file", f"{folder / name} must hold one line, the password")
+        table.error("password_file", f"{folder / name} must hold one line, the password")
     return password

@@ -16,7 +16,7 @@ from coord.agent.drivers.lineage import Record
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import OPTIONS, error_of
 from coord.client.discovery import Client
-from coord.client.stream import Nodes
+from coord.client.stream import ChannelPool
 from coord.errors import (
     Conflict,
     CoordError,
@@ -65,7 +65,7 @@ class SyncState:
         self._tried: tuple[object, str] = (None, "")
         """What was said last without an answer, and its request id."""
         credentials = {"tls": identity.tls, "token": identity.token or None}
-        self._nodes = Nodes(
+        self._nodes = ChannelPool(
             identity.endpoints,
             clock=clock,
             rng=self._rng,

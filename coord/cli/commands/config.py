@@ -11,7 +11,7 @@ from coord.cli.options import Noun, Settings
 from coord.cli.output.errors import WRONG_USAGE
 from coord.cli.output.render import GOOD, WARN, count, paint, records, span_ms, table, wrapped
 from coord.cli.rpc.endpoints import HERE
-from coord.config import Certificate, Config, certify, load, sentence
+from coord.config import Config, TimingReport, analyze_timing, format_finding, load
 from coord.errors import ConfigError
 
 
@@ -43,7 +43,7 @@ def check(settings: Settings, file: Path | None) -> None:
         findings = [finding._asdict() for finding in error.findings]
         settings.show_json({"ok": False, "message": error.message, "findings": findings})
         click.get_current_context().exit(WRONG_USAGE)
-    certificate = certify(found, found.groups)
+    certificate = analyze_timing(found, found.groups)
     if settings.as_json:
         settings.show_json(told(found, certificate))
         return
@@ -51,7 +51,7 @@ def check(settings: Settings, file: Path | None) -> None:
         click.echo(line)
 
 
-def told(found: Config, certificate: Certificate) -> dict[str, Any]:
+def told(found: Config, certificate: TimingReport) -> dict[str, Any]:
     return {
         "ok": True,
         "cluster": found.cluster.name,
@@ -64,9 +64,9 @@ def told(found: Config, certificate: Certificate) -> dict[str, Any]:
     }
 
 
-def lines(file: Path, found: Config, certificate: Certificate) -> Iterator[str]:
+def lines(file: Path, found: Config, certificate: TimingReport) -> Iterator[str]:
     for warning in found.warnings:
-        yield paint(wrapped(f" ! {sentence(warning)}", indent="   "), WARN)
+        yield paint(wrapped(f" ! {format_finding(warning)}", indent="   "), WARN)
     nodes, groups = count(len(found.nodes), "node"), count(len(found.groups), "group")
     yield paint(f"{file} is good", GOOD) + f": {nodes}, {groups}"
     yield ""

@@ -41,7 +41,7 @@ from coord.server.rpc.validation import validate_request
 
 log = RateLimitedLog(logging.getLogger("coord.server.members"))
 
-OPEN_PATIENCE_MS: Final = 10_000
+OPEN_TIMEOUT_MS: Final = 10_000
 FLUSH_S: Final = 1.0
 BYTES_PER_SESSION: Final = 256
 """A large message is not queued if it has at most this much per live session of its stream."""
@@ -113,7 +113,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     async def Heartbeat(
         self, request: member_pb2.HeartbeatRequest, context: Context
     ) -> member_pb2.HeartbeatResponse:
-        return await self._desk.serve(request, handler_timeout_ms(context, OPEN_PATIENCE_MS))
+        return await self._desk.serve(request, handler_timeout_ms(context, OPEN_TIMEOUT_MS))
 
     async def Witness(
         self, request: member_pb2.WitnessRequest, context: Context
@@ -297,7 +297,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
 
     async def _open(self, wish: member_pb2.Open, outbox: Outbox) -> None:
         try:
-            begun = await self._sessions.open(wish, OPEN_PATIENCE_MS)
+            begun = await self._sessions.open(wish, OPEN_TIMEOUT_MS)
             if outbox not in self._streams:
                 return  # The connection went meanwhile; a retry on the next one finds the session.
             if isinstance(begun, Session):

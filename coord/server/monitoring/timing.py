@@ -17,8 +17,8 @@ from math import ceil
 from typing import Final
 
 from coord.api.v1 import admin_pb2
-from coord.config.schema import Config, Machines
-from coord.config.timing import certify, told
+from coord.config.schema import Config, Latencies
+from coord.config.timing import analyze_timing, describe_violation
 from coord.core.ids import NodeName
 from coord.core.leases import PPM, holder_deadline_ms
 from coord.node.port import Coordinator
@@ -128,15 +128,15 @@ def _drift_ppm(seen: deque[tuple[int, int]]) -> int:
 def broken(config: Config, coordinator: Coordinator, seen: Measured) -> list[str]:
     """What does not hold any more, each with its numbers and the setting to change."""
     timing = config.timing
-    machines = Machines(
+    machines = Latencies(
         round_trip_ms=max(1, ceil(seen.round_trip_ms)),
         fsync_ms=max(1, ceil(seen.sync_ms)),
         busy_ms=max(timing.assumed.busy_ms, seen.stall_ms),
     )
     groups = [(group.name, group.spec) for group in coordinator.state.groups.values()]
     found = [
-        f"as measured, {told(line)}; {_remedy(line.path)}"
-        for line in certify(config, groups, machines).broken
+        f"as measured, {describe_violation(line)}; {_remedy(line.path)}"
+        for line in analyze_timing(config, groups, machines).violations
     ]
     leases_ms = {spec.lease_ms or timing.lease_default_ms for _, spec in groups}
     lease_ms = min(leases_ms, default=timing.lease_default_ms)

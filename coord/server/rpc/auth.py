@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 
 import grpc
 
-from coord.config.access import ANYBODY, CLIENT_URI, Access, Role, token_digest
+from coord.config.access import CLIENT_URI, WILDCARD, Access, Role, token_digest
 from coord.errors import PermissionDenied, TooMuch, Unauthenticated
 from coord.ports import Clock
 
@@ -184,7 +184,7 @@ class Authorizer:
         clients = [uri.removeprefix(CLIENT_URI) for uri in uris if uri.startswith(CLIENT_URI)]
         named = clients or hosts or common
         caller = next((self._callers[name] for name in named if name in self._callers), None)
-        caller = caller or self._callers.get(ANYBODY)
+        caller = caller or self._callers.get(WILDCARD)
         if caller is not None:
             return caller
         if not named:

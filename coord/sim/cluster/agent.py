@@ -13,7 +13,7 @@ from coord.agent.drivers.hooks import HookDriver
 from coord.agent.member import ManagedMember
 from coord.agent.process.deadline import POLL_MAX_MS
 from coord.agent.process.guardian_client import GuardianClient
-from coord.client.shared_connection import Company
+from coord.client.shared_connection import SharedConnection
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.cluster.member import HEALTH, SimMember
 from coord.sim.cluster.programs import DEMOTE, KILL_MAX_S, PROGRAM, PROMOTE, Programs
@@ -146,7 +146,7 @@ class SimAgent(SimMember):
         processes.set_exit_report({"ward": {"secret": own.secret}})
         role = _Role(settings.program, settings.hooks, processes)
         role.member = self
-        company = cast(Company, self)  # The agent only calls `member`.
+        company = cast(SharedConnection, self)  # The agent only calls `member`.
         agent = ManagedMember(settings, role, processes, held, company=company, clock=self.clock)
         await agent.run(self._stop)
         witness.forget(own)

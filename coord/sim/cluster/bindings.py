@@ -18,19 +18,19 @@ from coord.agent.process import guardian_client as processes
 from coord.agent.witness import monitor as witness
 from coord.agent.witness import registry as wards
 from coord.client import aio, callbacks, driver, endpoints, stream
-from coord.client.registration import Joining
+from coord.client.registration import Registration
 from coord.errors import CoordError
 from coord.sim.env.kernel import BIRTH, TOKEN
 from coord.sim.env.loop import current
 from coord.sim.mutants.patches import Patches
 
 INTERVALS = (
-    (driver, "OPEN_PATIENCE_MS"),
-    (driver, "RESUME_PATIENCE_MS"),
+    (driver, "OPEN_TIMEOUT_MS"),
+    (driver, "RESUME_TIMEOUT_MS"),
     (driver, "REOPEN_MS"),
-    (driver, "GOODBYE_MS"),
-    (endpoints, "HOME_MS"),
-    (stream, "SPARE_KEPT_MS"),
+    (driver, "CLOSE_TIMEOUT_MS"),
+    (endpoints, "PREFERRED_RETRY_MS"),
+    (stream, "SPARE_IDLE_MS"),
     (agent, "JOIN_RETRY_S"),
     (processes, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
@@ -55,13 +55,13 @@ class SimLog:
         raise
 
 
-class SimJoining(Joining):
+class SimRegistration(Registration):
     """Keeps the resume token on the simulated disk."""
 
-    def _remembered(self) -> bytes:
+    def _read_token(self) -> bytes:
         return (self._file and current().kernel.read(TOKEN)) or b""
 
-    def _store(self, resume_token: bytes) -> None:
+    def _write_token(self, resume_token: bytes) -> None:
         with suppress(OSError):
             current().kernel.write(TOKEN, resume_token)
 
@@ -104,7 +104,7 @@ _ASYNCIO = SimpleNamespace(**vars(asyncio) | {"open_connection": _open_connectio
 def bound(pace: float) -> Iterator[None]:
     patches = Patches()
     try:
-        patches.put(aio, "Joining", SimJoining)
+        patches.put(aio, "Registration", SimRegistration)
         patches.put(aio, "register", _register)
         patches.put(processes, "asyncio", _ASYNCIO)
         patches.put(processes, "steady_ns", lambda: current().clock.steady_ns())

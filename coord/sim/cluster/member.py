@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from coord.client.aio import Member
-from coord.client.records import Tenure
-from coord.client.session import Authority, LeaseKeeper
+from coord.client.records import Grant
+from coord.client.session import Authority, LeaseTracker
 from coord.core.ids import GroupName, MemberId
 from coord.core.planning.ranking import Report
 from coord.errors import CoordError
@@ -74,7 +74,7 @@ class SimMember:
         """An agent on its host reports the end of its process."""
         self.reporter = SimReporter(host, group, MemberId(name), world, network, nodes)
         self.kernel = SimKernel(host, world, clock, lambda why: watcher.found(f"{self.key}: {why}"))
-        self.keeper = LeaseKeeper()
+        self.keeper = LeaseTracker()
         self._nodes = nodes
         self._report = Report()
         self._begun: dict[int, int] = {}
@@ -158,7 +158,7 @@ class SimMember:
 
     def _forget_process(self) -> None:
         self._member = None
-        self.keeper = LeaseKeeper()  # What it believed died with it.
+        self.keeper = LeaseTracker()  # What it believed died with it.
 
     # ---- what it believes ----
 
@@ -179,7 +179,7 @@ class SimMember:
     # ---- the service ----
 
     def member(self, group: str, member: str, **options: Any) -> Member:
-        """As `Company.member`, on the simulated network."""
+        """As `SharedConnection.member`, on the simulated network."""
         options |= {"witness": "simulated", "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.pace)}
         made = Member(
             group,
@@ -189,9 +189,9 @@ class SimMember:
             rng=self.rng,
             **options,
         )
-        made.nodes = lambda: SimNodes(self, self._nodes)
-        made._wish.incarnation = f"{self.host} life {self._life}"
-        self._member, self.keeper = made, options["keeper"]
+        made.pool_factory = lambda: SimNodes(self, self._nodes)
+        made._open_request.incarnation = f"{self.host} life {self._life}"
+        self._member, self.keeper = made, options["tracker"]
         self._send_report()
         return made
 
@@ -215,16 +215,16 @@ class SimMember:
                     on_promote=self._promoted,
                     on_demote=self._demoted,
                     state_file="simulated" if self.keeps_token else None,
-                    keeper=LeaseKeeper(),
+                    tracker=LeaseTracker(),
                 ):
                     await self._stop.wait()
             except CoordError:
                 await asyncio.sleep(OPEN_RETRY_S * self.pace)
 
-    def _promoted(self, tenure: Tenure) -> None:
+    def _promoted(self, tenure: Grant) -> None:
         self.watcher.promoted(self, tenure.slot, tenure.term)
 
-    def _demoted(self, tenure: Tenure) -> "asyncio.Future[None]":
+    def _demoted(self, tenure: Grant) -> "asyncio.Future[None]":
         if not current().alive:
             raise Killed
         now_ms = self.clock.member_ms()

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from coord.api.v1 import member_pb2
-from coord.client.stream import Nodes, OnEnd, OnMessage, SessionStream
+from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.errors import Unavailable
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.session_handler import SessionHandler
@@ -22,7 +22,7 @@ RETRANSMITS = 4
 """Then the connection fails: after about six seconds, as with the client's keepalive."""
 
 
-class SimNodes(Nodes):
+class SimNodes(ChannelPool):
     def __init__(self, member: "SimMember", nodes: Sequence[SimNode]) -> None:
         self._member = member
         self._by_name: dict[str, SimNode] = {node.name: node for node in nodes}
@@ -96,13 +96,13 @@ class SimStream(SessionStream):
             self._up.send(partial(self._arrive, request))
 
     @property
-    def behind(self) -> bool:
+    def backlogged(self) -> bool:
         return False
 
     def close(self) -> None:
         self._open = False
 
-    async def ended(self) -> None:
+    async def wait_closed(self) -> None:
         pass
 
     def _arrive(self, request: member_pb2.SessionRequest) -> None:

@@ -14,8 +14,8 @@ from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor import Supervisor
 from coord.agent.witness import registry as wards
 from coord.client import driver
-from coord.client.actions import Demote
-from coord.client.driver import Driver
+from coord.client.driver import SessionDriver
+from coord.client.session import Demote
 from coord.sim.cluster.guardian import SimGuardian
 from coord.sim.env.loop import current
 from coord.sim.mutants.base import Mutant
@@ -78,12 +78,12 @@ def orphans_survive(patches: Patches) -> None:
 
 
 def driver_does_not_wait(patches: Patches) -> None:
-    def carry_out(original: Original, self: Driver, action: Any) -> None:
+    def carry_out(original: Original, self: SessionDriver, action: Any) -> None:
         original(self, action)
         if isinstance(action, Demote):
-            self._stopped(self._tenure(action.slot, action.term))
+            self._stopped(self._grant(action.slot, action.term))
 
-    patches.around(Driver, "_carry_out", carry_out)
+    patches.around(SessionDriver, "_execute", carry_out)
 
 
 def driver_log_blocks(patches: Patches) -> None:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from coord.client import session as keeper
-from coord.client.session import LeaseKeeper
+from coord.client.session import LeaseTracker
 from coord.core import leases
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.witness import SimReporter
@@ -15,19 +15,19 @@ from coord.sim.mutants.patches import Patches
 
 def from_ack(patches: Patches) -> None:
     def acked(
-        original: Callable[..., Any], self: LeaseKeeper, now: int, session: bytes, sequence: int
+        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, sequence: int
     ) -> Any:
         sent = self._sent.get(sequence)
         if sent is not None:
             self._sent[sequence] = replace(sent, at_ms=now)
         return original(self, now, session, sequence)
 
-    patches.around(LeaseKeeper, "acked", acked)
+    patches.around(LeaseTracker, "acked", acked)
 
 
 def from_opening(patches: Patches) -> None:
     def opened(
-        original: Callable[..., Any], self: LeaseKeeper, now: int, session: bytes, **named: int
+        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, **named: int
     ) -> Any:
         actions = original(self, now, session, **named)
         if self.session == session and self._deadline is None:
@@ -35,7 +35,7 @@ def from_opening(patches: Patches) -> None:
             self.authority = replace(self.authority, until_ms=self._deadline)
         return actions
 
-    patches.around(LeaseKeeper, "opened", opened)
+    patches.around(LeaseTracker, "opened", opened)
 
 
 def no_margins(patches: Patches) -> None:
@@ -44,27 +44,27 @@ def no_margins(patches: Patches) -> None:
 
 
 def late_ack_revives(patches: Patches) -> None:
-    def settle(original: Callable[..., Any], self: LeaseKeeper, now: int) -> Any:
+    def settle(original: Callable[..., Any], self: LeaseTracker, now: int) -> Any:
         real, self.authority = self.authority, replace(self.authority, until_ms=now + 1)
         actions = original(self, now)
         self.authority = replace(self.authority, until_ms=real.until_ms)
         return actions
 
-    patches.around(LeaseKeeper, "_settle", settle)
+    patches.around(LeaseTracker, "_expire", settle)
 
 
 def taken_up_again(patches: Patches) -> None:
-    def roles(original: Callable[..., Any], self: LeaseKeeper, *args: Any) -> Any:
+    def roles(original: Callable[..., Any], self: LeaseTracker, *args: Any) -> Any:
         self._given_up.clear()
         return original(self, *args)
 
-    patches.around(LeaseKeeper, "roles", roles)
+    patches.around(LeaseTracker, "roles", roles)
 
 
 def released_before_stopped(patches: Patches) -> None:
     def asked(
         original: Callable[..., Any],
-        self: LeaseKeeper,
+        self: LeaseTracker,
         now: int,
         session: bytes,
         slot: int,
@@ -75,15 +75,15 @@ def released_before_stopped(patches: Patches) -> None:
             return self._release(slot, term)
         return original(self, now, session, slot, term, *rest)
 
-    patches.around(LeaseKeeper, "release_requested", asked)
+    patches.around(LeaseTracker, "release_requested", asked)
 
 
 def old_news(patches: Patches) -> None:
-    def roles(original: Callable[..., Any], self: LeaseKeeper, *args: Any) -> Any:
+    def roles(original: Callable[..., Any], self: LeaseTracker, *args: Any) -> Any:
         self._index = -1
         return original(self, *args)
 
-    patches.around(LeaseKeeper, "roles", roles)
+    patches.around(LeaseTracker, "roles", roles)
 
 
 def lost_link_is_death(patches: Patches) -> None:
@@ -100,35 +100,35 @@ def lost_link_is_death(patches: Patches) -> None:
 def from_grant(patches: Patches) -> None:
     """Whoever is told of a slot takes it that its lease runs from then on."""
 
-    def roles(original: Callable[..., Any], self: LeaseKeeper, now: int, *args: Any) -> Any:
+    def roles(original: Callable[..., Any], self: LeaseTracker, now: int, *args: Any) -> Any:
         if args[0] == self.session and args[2]:
             self._deadline = max(self._deadline or 0, now + self.lease_ms)
             self.authority = replace(self.authority, until_ms=self._deadline)
         return original(self, now, *args)
 
-    patches.around(LeaseKeeper, "roles", roles)
+    patches.around(LeaseTracker, "roles", roles)
 
 
 def forgotten_beats_count(patches: Patches) -> None:
     """An acknowledgement of something that it does not remember counts from its arrival."""
 
     def acked(
-        original: Callable[..., Any], self: LeaseKeeper, now: int, session: bytes, sequence: int
+        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, sequence: int
     ) -> Any:
         if session == self.session and sequence not in self._sent and self._deadline:
             self._deadline = max(self._deadline, now + self.lease_ms)
             self.authority = replace(self.authority, until_ms=self._deadline)
         return original(self, now, session, sequence)
 
-    patches.around(LeaseKeeper, "acked", acked)
+    patches.around(LeaseTracker, "acked", acked)
 
 
 def sequences_repeat(patches: Patches) -> None:
-    def beat(original: Callable[..., Any], self: LeaseKeeper, *args: Any, **named: Any) -> Any:
+    def beat(original: Callable[..., Any], self: LeaseTracker, *args: Any, **named: Any) -> Any:
         self._sequence = 0
         return original(self, *args, **named)
 
-    patches.around(LeaseKeeper, "_beat", beat)
+    patches.around(LeaseTracker, "_send_heartbeat", beat)
 
 
 def sleeps_with_its_machine(patches: Patches) -> None:

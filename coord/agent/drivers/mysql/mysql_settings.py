@@ -23,7 +23,7 @@ def read_mysql(table: Table, address: str, folder: Path) -> Mysql:
     server = find_server("mysqld", named) or find_program("mysqld", "/usr/sbin")
     client = find_program("mysqladmin", named or None)
     if server is None or client is None:
-        table.wrong(
+        table.error(
             "programs",
             "MySQL's server (8.4 or newer) is not installed, or not there",
             "for MariaDB, the table is called [mariadb]",

@@ -48,7 +48,7 @@ def read_server_settings(
 ) -> dict[str, Any]:
     """Return the arguments of `ServerSettings`, except `programs`. See `read_database`."""
     if find_spec("pymysql") is None:
-        table.wrong("data", "the agent needs PyMySQL for this", "pip install PyMySQL")
+        table.error("data", "the agent needs PyMySQL for this", "pip install PyMySQL")
     common = read_database(table, address, folder, "mysql")
     config_file = _file(table, "config_file", folder)
     file_options: tuple[str, ...] = ()
@@ -56,7 +56,7 @@ def read_server_settings(
         try:
             file_options = read_option_file(server, config_file)
         except ValueError as error:
-            table.wrong("config_file", f"the server cannot read {config_file}: {error}")
+            table.error("config_file", f"the server cannot read {config_file}: {error}")
     options = parse((*file_options, *common["options"]))
     if "listen" not in table:
         common["listen"] = options.get("bind-address", common["listen"])
@@ -69,12 +69,12 @@ def read_server_settings(
     tls_ca = _file(table, "tls_ca", folder)
     tls = table.flag("tls", bool(tls_ca) or required or (has_certificate and not disabled))
     if not tls and (tls_ca or required):
-        table.wrong("tls", "cannot be false with tls_ca or require-secure-transport")
+        table.error("tls", "cannot be false with tls_ca or require-secure-transport")
     if tls_ca:
         try:
             ssl.create_default_context(cafile=tls_ca)
         except OSError as error:
-            table.wrong("tls_ca", f"{tls_ca} is not a readable PEM certificate: {error}")
+            table.error("tls_ca", f"{tls_ca} is not a readable PEM certificate: {error}")
     return {
         **common,
         "server": server or Path(),
@@ -88,6 +88,6 @@ def read_server_settings(
 def _file(table: Table, key: str, folder: Path) -> Path | None:
     name = table.text(key)
     if name and not (folder / name).is_file():
-        table.wrong(key, f"there is no file {folder / name}")
+        table.error(key, f"there is no file {folder / name}")
         return None
     return (folder / name).absolute() if name else None

@@ -60,7 +60,7 @@ class Postgres(Database):
 def read_postgres(table: Table, address: str, folder: Path) -> Postgres:
     """See `read_database`."""
     if find_spec("psycopg") is None:
-        table.wrong("data", "the agent needs psycopg for this", "pip install 'psycopg[binary]'")
+        table.error("data", "the agent needs psycopg for this", "pip install 'psycopg[binary]'")
     common = read_database(table, address, folder, "postgres")
     settings = Postgres(
         **common,
@@ -72,7 +72,7 @@ def read_postgres(table: Table, address: str, folder: Path) -> Postgres:
         upgraded_from=table.text("upgraded_from"),
     )
     if settings.upgraded_from and not settings.upgraded_from.isdecimal():
-        table.wrong("upgraded_from", "must be the old system identifier, from pg_controldata")
+        table.error("upgraded_from", "must be the old system identifier, from pg_controldata")
     _check_options(table, settings.options)
     table.finish()
     return settings
@@ -83,28 +83,28 @@ def _check_options(table: Table, options: tuple[str, ...]) -> None:
         try:
             name, _ = parse_option(option)
         except ValueError as error:
-            table.wrong("options", f"{option!r} {error}", "write it as in postgresql.conf")
+            table.error("options", f"{option!r} {error}", "write it as in postgresql.conf")
             continue
         if name in MANAGED or name in ("port", "listen_addresses", "data_directory"):
-            table.doubtful("options", f"{name} is ignored, because the agent sets it", "remove it")
+            table.warn("options", f"{name} is ignored, because the agent sets it", "remove it")
 
 
 def _read_path(table: Table, key: str, folder: Path) -> Path | None:
     name = table.text(key)
     if name and not os.path.isfile(folder / name):
-        table.wrong(key, f"there is no file {folder / name}")
+        table.error(key, f"there is no file {folder / name}")
     return (folder / name).absolute() if name else None
 
 
 def _read_tls(table: Table, folder: Path) -> tuple[tuple[str, str], ...]:
     found = {key: str(path) for key in SSL_FILES if (path := _read_path(table, key, folder))}
     if ("sslcert" in found) != ("sslkey" in found):
-        table.wrong("sslcert" if "sslcert" in found else "sslkey", "set both sslcert and sslkey")
+        table.error("sslcert" if "sslcert" in found else "sslkey", "set both sslcert and sslkey")
     implied = "verify-full" if "sslrootcert" in found else "require" if found else ""
     if mode := table.text("sslmode", implied):
         found["sslmode"] = mode
         if mode not in SSL_MODES:
-            table.wrong("sslmode", f"must be one of {', '.join(SSL_MODES)}")
+            table.error("sslmode", f"must be one of {', '.join(SSL_MODES)}")
     return tuple(found.items())
 
 
@@ -112,7 +112,7 @@ def _read_programs(table: Table) -> Path:
     named = table.text("programs")
     folder = Path(named) if named else newest_programs()
     if folder is None or not (folder / "postgres").exists():
-        table.wrong(
+        table.error(
             "programs",
             f"{named} has no 'postgres'" if named else "PostgreSQL's server is not installed",
             f'install version {OLDEST} or newer, or name the folder: "/usr/pgsql-16/bin"',

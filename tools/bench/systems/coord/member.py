@@ -11,7 +11,7 @@ import time
 import coord
 
 
-def tell(event: str, tenure: coord.Tenure) -> None:
+def tell(event: str, tenure: coord.Grant) -> None:
     at_ns = time.monotonic_ns()  # first: printing takes time
     print(json.dumps({"event": event, "term": tenure.term, "at_ns": at_ns}), flush=True)
 

@@ -24,7 +24,7 @@ import uvloop
 
 from coord.api.v1 import member_pb2, types_pb2
 from coord.client.endpoints import BACKOFF_MS
-from coord.client.stream import READ_S, SPARE_KEPT_MS, UNSENT_MAX
+from coord.client.stream import READ_S, SPARE_IDLE_MS, UNSENT_MAX
 from tools.bench.generators.grpc_client import credentials_from_environment, open_channel, write_all
 
 GROUP_SIZE = 4
@@ -266,7 +266,7 @@ class Member:
             self._reconnect_s = None
         if stream is self._spare:
             self._main, self._spare = self._spare, self._main
-        elif self._spare and now_s - self._spare.used_s > SPARE_KEPT_MS / 1000:
+        elif self._spare and now_s - self._spare.used_s > SPARE_IDLE_MS / 1000:
             self._spare.close()
             self._spare = None
 

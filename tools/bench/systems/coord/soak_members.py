@@ -41,7 +41,7 @@ def group_of(number: int) -> str:
 class Service:
     """One member. It comes back whatever happens."""
 
-    def __init__(self, host: coord.Company, number: int) -> None:
+    def __init__(self, host: coord.SharedConnection, number: int) -> None:
         self._host = host
         self._number = number
         self._leaving = asyncio.Event()
@@ -49,10 +49,10 @@ class Service:
     def leave(self) -> None:
         self._leaving.set()
 
-    def _promoted(self, tenure: coord.Tenure) -> None:
+    def _promoted(self, tenure: coord.Grant) -> None:
         seen.primaries += 1
 
-    def _demoted(self, tenure: coord.Tenure) -> None:
+    def _demoted(self, tenure: coord.Grant) -> None:
         seen.primaries -= 1
         seen.lost += not self._leaving.is_set()
 
@@ -76,7 +76,7 @@ class Service:
 
 
 async def main(members: int) -> None:
-    hosts = [coord.Company() for _ in range(ON_A_HOST, members + ON_A_HOST, ON_A_HOST)]
+    hosts = [coord.SharedConnection() for _ in range(ON_A_HOST, members + ON_A_HOST, ON_A_HOST)]
     # Members of a group are on different hosts.
     services = [Service(hosts[number % len(hosts)], number) for number in range(members)]
 
