@@ -7,7 +7,7 @@ real agent, supervisor, witness and guardian logic (`agents`), on event loops in
 
 Simulated are clocks, links, disks and processes (`world`, `network`, `disk`, `kernel`), operators
 (`operators`, `newcomers`) and faults (`faults`, `host_faults`, `damages`). The node's I/O loop, the
-server's handlers, gRPC and the agent's parent are models, not the real code. `checkers` know the
+server's handlers, gRPC and the agent's parent are models, not the real code. `checker` know the
 true time, and look at every applied entry and at who works as primary; `judgements` checks the
 leader's decisions.
 
@@ -20,5 +20,5 @@ as text.
 Why not only tests of each part? Each part kept its word in the cases that its author thought of.
 What the simulator found is listed in tests/sim/bugs.md.
 
-Read next: `simulation` for a run, then `checkers` for what is promised.
+Read next: `simulation` for a run, then `checker` for what is promised.
 """

@@ -11,7 +11,7 @@ from traceback import format_exc
 from coord.config import load
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
-from coord.sim.options import Options, of_config
+from coord.sim.options import Options, options_from_config
 from coord.sim.runner import Result, Simulation
 from coord.system import process_cpu_s
 
@@ -20,7 +20,7 @@ SHRINK_RUNS = 300
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class Campaign:
     """What all runs of a campaign share."""
 
     config: Path | None = None
@@ -29,7 +29,9 @@ class Kind:
     def options(self, seed: str) -> Options | None:
         if self.config is None:
             return None
-        return of_config(load(self.config), SimRandomSource(f"{seed}/options"), tuple(FAULTS))
+        return options_from_config(
+            load(self.config), SimRandomSource(f"{seed}/options"), tuple(FAULTS)
+        )
 
     def run(
         self,
@@ -52,7 +54,7 @@ class Kind:
 
 
 @dataclass(slots=True)
-class Tally:
+class Summary:
     """What a campaign came to."""
 
     runs: int = 0
@@ -67,7 +69,7 @@ class Tally:
         self.runs += 1
         self.faults += result.faults
         self.virtual_s += result.virtual_s
-        if not result.calm:
+        if not result.sparse_faults:
             self.dense_faults += result.faults
             self.dense_cpu_s += result.cpu_s
         if result.failed:
@@ -81,7 +83,7 @@ class Tally:
     def violations(self) -> int:
         return sum(1 for result in self.failed if result.violations)
 
-    def figures(self) -> dict[str, float]:
+    def stats(self) -> dict[str, float]:
         return {
             "runs": self.runs,
             "faults": self.faults,
@@ -96,15 +98,15 @@ class Tally:
         return 1 if self.violations else 2 if self.failed else 0
 
 
-def run_all(kind: Kind, seeds: Iterable[str], jobs: int) -> Iterator[Result]:
+def run_all(campaign: Campaign, seeds: Iterable[str], jobs: int) -> Iterator[Result]:
     """Results as they come. With several jobs each has a process of its own."""
     if jobs <= 1:
-        yield from map(kind.run, seeds)
+        yield from map(campaign.run, seeds)
         return
     # The pool would take all seeds at once, and a campaign could not end after some minutes.
     free, ended = Semaphore(2 * jobs), Event()
 
-    def one_by_one() -> Iterator[str]:
+    def throttled_seeds() -> Iterator[str]:
         for seed in seeds:
             free.acquire()
             if ended.is_set():
@@ -113,7 +115,7 @@ def run_all(kind: Kind, seeds: Iterable[str], jobs: int) -> Iterator[Result]:
 
     with get_context("spawn").Pool(jobs) as pool:
         try:
-            for result in pool.imap_unordered(kind.run, one_by_one()):
+            for result in pool.imap_unordered(campaign.run, throttled_seeds()):
                 free.release()
                 yield result
         finally:
@@ -121,25 +123,25 @@ def run_all(kind: Kind, seeds: Iterable[str], jobs: int) -> Iterator[Result]:
             free.release()
 
 
-def shrink(kind: Kind, result: Result, told: Callable[[str], None]) -> list[int]:
+def shrink(campaign: Campaign, result: Result, log: Callable[[str], None]) -> list[int]:
     """The numbers of a few faults that still make this seed fail in the same way: parts of the list
     are left out as long as the failure stays, larger ones first."""
-    simulation = Simulation(result.seed, kind.options(result.seed))
+    simulation = Simulation(result.seed, campaign.options(result.seed))
     end_us = result.virtual_s * 1e6
     kept = [fault.number for fault in simulation.planned if fault.at_us <= end_us]
     runs, part = 0, max(1, len(kept) // 2)
     while runs < SHRINK_RUNS:
-        start, found = 0, False
+        start, shrunk = 0, False
         while start < len(kept) and runs < SHRINK_RUNS:
             fewer = kept[:start] + kept[start + part :]
-            tried = kind.run(result.seed, only=fewer)
+            tried = campaign.run(result.seed, only=fewer)
             runs += 1
             if tried.failed and bool(tried.violations) == bool(result.violations):
-                kept, found = fewer, True
-                told(f"{len(kept)} faults are enough")
+                kept, shrunk = fewer, True
+                log(f"{len(kept)} faults are enough")
             else:
                 start += part
-        if part == 1 and not found:
+        if part == 1 and not shrunk:
             break
         part = max(1, part // 2)
     return kept

@@ -1,13 +1,18 @@
 """After the faults: everything is mended, and then everything has to come to order by itself."""
 
+from contextlib import suppress
+
 from coord.agent.supervisor import RESTART_DELAY_MAX_MS
 from coord.client.driver import RESUME_TIMEOUT_MS
+from coord.core.ids import SlotIndex
 from coord.core.planning.ranking import Report
-from coord.core.state import FailoverMode
+from coord.core.planning.requests import failover
+from coord.core.state import FailoverMode, Group
+from coord.errors import Rejected
 from coord.sim.cluster.identity import SPARE
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SYNC_MS, SimNode
-from coord.sim.faults.context import Trouble
+from coord.sim.faults.context import FaultContext
 
 STOP_MS = 1.0
 """How long a member's work takes to stop."""
@@ -15,23 +20,23 @@ BEHIND_MAX = 20
 """Entries that a healthy follower may lack at any moment."""
 
 
-def quiet_ms(sim: Trouble) -> float:
+def recovery_timeout_ms(sim: FaultContext) -> float:
     """How long order may take: elections, the longest lease there was, a release that is not
     answered, a second lease of whoever is refused for it, a third for the members after them."""
     longest_ms = max(plan.spec.lease_ms or 3000 for plan in sim.options.groups)
-    lease_ms = max(longest_ms, 5000 * sim.options.pace)
+    lease_ms = max(longest_ms, 5000 * sim.options.time_scale)
     release_ms = max(plan.spec.release_timeout_ms for plan in sim.options.groups)
     allowed_ms = 20 * sim.options.engine.election_max_ms + 4 * lease_ms + 2 * release_ms
     allowed_ms += max(plan.spec.hold_ms for plan in sim.options.groups)
     if any(node.settings.epoch for node in sim.nodes):
         allowed_ms += 1.5 * sim.options.settings.lease_max_ms  # See `State.quiet_ms`.
-    allowed_ms += RESUME_TIMEOUT_MS * sim.options.pace
+    allowed_ms += RESUME_TIMEOUT_MS * sim.options.time_scale
     if sim.options.agents:
         allowed_ms += RESTART_DELAY_MAX_MS  # Before a program that crashed often is started again.
-    return allowed_ms * (1.5 if sim.options.wild_clocks else 1)
+    return allowed_ms * (1.5 if sim.options.excess_drift else 1)
 
 
-def make_peace(sim: Trouble) -> None:
+def repair_all(sim: FaultContext) -> None:
     sim.network.heal()
     sim.network.delay_ms, sim.network.jitter_ms = sim.options.delay_ms, sim.options.jitter_ms
     for member in sim.members:
@@ -47,7 +52,7 @@ def make_peace(sim: Trouble) -> None:
         node.thaw()
         node.start()
     for member in [member for member in sim.members if member.host != member.name]:
-        end_twin(sim, member)
+        remove_duplicate(sim, member)
     for member in sim.members:
         if member.stop_ms != STOP_MS:
             member.stop_ms = STOP_MS
@@ -58,40 +63,42 @@ def make_peace(sim: Trouble) -> None:
         member.start()
 
 
-def end_twin(sim: Trouble, twin: SimMember) -> None:
+def remove_duplicate(sim: FaultContext, duplicate: SimMember) -> None:
     """Somebody has noticed that there are two of the same name."""
-    if twin in sim.members:
-        twin.crash()
-        twin.retired = True
-        sim.members.remove(twin)
-        del sim.machines[twin.host]
+    if duplicate in sim.members:
+        duplicate.crash()
+        duplicate.retired = True
+        sim.members.remove(duplicate)
+        del sim.machines[duplicate.host]
 
 
-def disorder(sim: Trouble) -> list[str]:
+def find_unrecovered(sim: FaultContext) -> list[str]:
     """What is not as it should be."""
     leader = sim.leader()
-    if leader is None or sim.judge is None:
+    if leader is None or sim.ready_leader is None:
         return ["no node leads and judges"]
-    nodes = [node for node in sim.nodes if node.gone != SPARE]
-    found = [finding for node in nodes for finding in _lag(node, leader)]
+    nodes = [node for node in sim.nodes if node.status != SPARE]
+    problems = [violation for node in nodes for violation in _lag(node, leader)]
     state = leader.replica.state
     for plan in sim.options.groups:
         group = state.groups.get(plan.name)
         if group is None or group.deleting:
-            found.append(f"there is no group {plan.name}")
+            problems.append(f"there is no group {plan.name}")
             continue
-        for place, slot in enumerate(group.slots):
-            claims = [m.name for m in sim.members if m.group == plan.name and place in m.claims()]
-            if len(claims) != 1 and group.spec.failover is FailoverMode.AUTOMATIC:
+        for index, slot in enumerate(group.slots):
+            primaries = [
+                m.name for m in sim.members if m.group == plan.name and index in m.primary_terms()
+            ]
+            if len(primaries) != 1 and group.spec.failover is FailoverMode.AUTOMATIC:
                 owner = state.sessions.get(slot.owner)
-                found.append(
-                    f"{plan.name}/{place}: {' and '.join(claims) or 'nobody'} works as primary, "
+                problems.append(
+                    f"{plan.name}/{index}: {' and '.join(primaries) or 'nobody'} works as primary, "
                     f"the state names {owner.member if owner else 'nobody'}"
                 )
     for member in sim.members:
         if member.keeper.session not in state.handles:
-            found.append(f"{member.key} has no session")
-    return found
+            problems.append(f"{member.key} has no session")
+    return problems
 
 
 def _lag(node: SimNode, leader: SimNode) -> list[str]:
@@ -99,3 +106,31 @@ def _lag(node: SimNode, leader: SimNode) -> list[str]:
         return [f"{node.name} does not run"]
     behind = leader.replica.state.applied - node.replica.state.applied
     return [f"{node.name} is {behind} entries behind"] if behind > BEHIND_MAX else []
+
+
+def fill_vacant_slots(sim: FaultContext) -> None:
+    """Any other group must recover by itself."""
+    leader = sim.ready_leader
+    if leader is None:
+        return
+    view = leader.replica.judge.view(leader.replica.state)
+    for group in view.state.groups.values():
+        eligible = [m.name for m in sim.members if m.group == group.name and not m.nofailover]
+        if not _needs_operator(group, eligible):
+            continue
+        for index in [SlotIndex(n) for n, slot in enumerate(group.slots) if not slot.owner]:
+            with suppress(Rejected):
+                request_id = sim.request_id("failover")
+                command, _ = failover(
+                    view, group.name, index, eligible[0], now=False, request_id=request_id
+                )
+                leader.submit(request_id, command, lambda _: None)
+
+
+def _needs_operator(group: Group, eligible: list[str]) -> bool:
+    none_promotable = bool(group.heirs) and set(group.heirs).isdisjoint(eligible)
+    return (
+        none_promotable
+        or group.spec.failover == FailoverMode.MANUAL
+        or group.spec.max_failovers > 0
+    )

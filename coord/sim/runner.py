@@ -6,28 +6,25 @@ from dataclasses import dataclass, field
 
 from coord.core.ids import GroupName
 from coord.node.leader import Phase
-from coord.sim.checks.safety import Checkers
+from coord.sim.checks.safety import SafetyChecker
 from coord.sim.checks.stability import check_stability
 from coord.sim.cluster.agent import SimAgent
-from coord.sim.cluster.bindings import bound
+from coord.sim.cluster.bindings import bind_to_simulator
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.workload import Workload
 from coord.sim.env.clock import MS, SECOND, MachineClock, World
-from coord.sim.env.echoes import Echoes
-from coord.sim.env.network import Network
+from coord.sim.env.network import Network, StaleReplies
 from coord.sim.env.rng import SimRandomSource
-from coord.sim.faults.admin import tidy_up
+from coord.sim.faults.admin import undo_admin_changes
 from coord.sim.faults.catalog import FAULTS
-from coord.sim.group_settings import sometimes_restricted
-from coord.sim.manual_failovers import fill_vacant_slots
-from coord.sim.options import Options, drawn
-from coord.sim.recovery import disorder, make_peace, quiet_ms
+from coord.sim.options import Options, draw_options, maybe_restrict_failover
+from coord.sim.recovery import fill_vacant_slots, find_unrecovered, recovery_timeout_ms, repair_all
 
 FIRST_FAULT_S = 2
-WILD_PPM = 250_000
+EXCESS_DRIFT_PPM = 250_000
 """A clock that gains or loses a quarter of each second is broken, and nobody may die of it."""
-LOOK_EVERY_MS = 500
+RECOVERY_POLL_MS = 500
 """In peace, order must be found at two such looks in a row."""
 
 
@@ -38,20 +35,20 @@ class Result:
     virtual_s: float = 0
     violations: list[str] = field(default_factory=list)
     """Something happened that never may."""
-    unsettled: list[str] = field(default_factory=list)
+    liveness_failures: list[str] = field(default_factory=list)
     """Nothing wrong was said, but peace did not bring order."""
-    settled_s: float = 0
+    recovery_s: float = 0
     """How long peace took to bring it."""
-    calm: bool = False
+    sparse_faults: bool = False
     cpu_s: float = 0
 
     @property
     def failed(self) -> bool:
-        return bool(self.violations or self.unsettled)
+        return bool(self.violations or self.liveness_failures)
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class PlannedFault:
     """A fault: when, which kind. Its number names it, also when others are left out."""
 
     number: int
@@ -60,7 +57,7 @@ class Planned:
 
 
 class Simulation:
-    """Implements `trouble.Trouble`."""
+    """Implements `trouble.FaultContext`."""
 
     def __init__(
         self,
@@ -72,12 +69,12 @@ class Simulation:
     ) -> None:
         """`only`: of all faults that the seed plans, just these happen."""
         root = SimRandomSource(seed)
-        self.options = options or sometimes_restricted(
-            drawn(root.child("options"), tuple(FAULTS)), root.child("settings")
+        self.options = options or maybe_restrict_failover(
+            draw_options(root.child("options"), tuple(FAULTS)), root.child("settings")
         )
         self.seed = seed
         self.world = World()
-        self.world.environment = lambda: bound(self.options.pace)
+        self.world.environment = lambda: bind_to_simulator(self.options.time_scale)
         self.rng = root.child("start")
         self.machines: dict[str, MachineClock] = {}
         self.planned = [fault for fault in self._plan(root) if only is None or fault.number in only]
@@ -89,14 +86,14 @@ class Simulation:
         self.network = Network(
             self.world, root.child("network"), self.options.delay_ms, self.options.jitter_ms
         )
-        self.network.unruly = self.options.unruly
-        self.network.echoes = Echoes() if self.options.echoes else None
+        self.network.reorder_rate = self.options.reorder_rate
+        self.network.stale_replies = StaleReplies() if self.options.stale_replies else None
         self.members: list[SimMember] = []
-        self.checkers = Checkers(
-            self.world, self.members, self.options.gentle, self.options.wild_clocks
+        self.checker = SafetyChecker(
+            self.world, self.members, self.options.brief_outages, self.options.excess_drift
         )
         if trace is not None:
-            self.checkers.tell = self.trace
+            self.checker.trace = self.trace
         self.nodes = [
             SimNode(
                 name,
@@ -105,7 +102,7 @@ class Simulation:
                 self._machine(name),
                 root.child(name),
                 self.options,
-                self.checkers,
+                self.checker,
             )
             for name in self.options.nodes + self.options.spares
         ]
@@ -127,8 +124,8 @@ class Simulation:
             self._machine(host),
             self._root.child(host),
             self.nodes,
-            self.checkers,
-            self.options.pace,
+            self.checker,
+            self.options.time_scale,
             host,
         )
         witnessed = self._root.child(f"witness of {host}").happens(self.options.witnessed)
@@ -136,15 +133,15 @@ class Simulation:
         self.members.append(member)
         return member
 
-    def _plan(self, root: SimRandomSource) -> list[Planned]:
+    def _plan(self, root: SimRandomSource) -> list[PlannedFault]:
         rng, options = root.child("faults"), self.options
         kinds = options.faults or tuple(FAULTS)
         weights = [FAULTS[kind][1] for kind in kinds]
-        planned: list[Planned] = []
-        at_s = FIRST_FAULT_S * options.pace
+        planned: list[PlannedFault] = []
+        at_s = FIRST_FAULT_S * options.time_scale
         while at_s < options.duration_s:
             kind = rng.weighted(kinds, weights)
-            planned.append(Planned(len(planned) + 1, int(at_s * SECOND), kind))
+            planned.append(PlannedFault(len(planned) + 1, int(at_s * SECOND), kind))
             at_s += options.fault_every_s * rng.between(0, 2)
         return planned
 
@@ -152,20 +149,20 @@ class Simulation:
         """Rates differ by less than the allowed drift between any two machines, or by far more."""
         rng = self._root.child(f"clock of {name}")
         half_ppm = self.options.settings.drift_ppm * 49 // 100
-        if self.options.wild_clocks:
-            half_ppm = WILD_PPM
+        if self.options.excess_drift:
+            half_ppm = EXCESS_DRIFT_PPM
         clock = MachineClock(
             self.world,
-            rate_ppm=rng.whole(-half_ppm, half_ppm),
-            started_us=rng.whole(0, 10**12),
-            wall_offset_ms=rng.whole(-(10**7), 10**7),
+            rate_ppm=rng.integer(-half_ppm, half_ppm),
+            started_us=rng.integer(0, 10**12),
+            wall_offset_ms=rng.integer(-(10**7), 10**7),
         )
         self.machines[name] = clock
         return clock
 
     # ---- the run ----
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Starts everybody."""
         if self._workload:
             self._workload.start()
@@ -177,60 +174,62 @@ class Simulation:
     def run(self, until_s: float | None = None) -> Result:
         """All of it, or only the beginning."""
         self.trace(f"seed {self.seed}: {self.options}")
-        self.begin()
+        self.start()
         for fault in self.planned:
-            self.world.at(fault.at_us, lambda fault=fault: self._happen(fault))  # type: ignore[misc]
+            self.world.at(fault.at_us, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
         self._read()
-        findings = self.checkers.findings
+        violations = self.checker.violations
         end_s = min(until_s or 1e9, self.options.duration_s)
-        self.world.run_until(int(end_s * SECOND), findings)
-        result = Result(seed=self.seed, calm=self.options.calm)
-        if not findings and until_s is None:
-            result.unsettled = self._find_peace(findings)
-            result.settled_s = self.world.now_us / SECOND - self.options.duration_s
-            if self._workload and not (findings or result.unsettled or self.options.wild_clocks):
+        self.world.run_until(int(end_s * SECOND), violations)
+        result = Result(seed=self.seed, sparse_faults=self.options.sparse_faults)
+        if not violations and until_s is None:
+            result.liveness_failures = self._recover(violations)
+            result.recovery_s = self.world.now_us / SECOND - self.options.duration_s
+            if self._workload and not (
+                violations or result.liveness_failures or self.options.excess_drift
+            ):
                 self.trace("stability check")
                 check_stability(self, self._workload, self._root.child("stability"))
         result.virtual_s = self.world.now_us / SECOND
         result.faults = self.faults
-        result.violations = findings
+        result.violations = violations
         if result.violations:
-            result.unsettled = []
-        for finding in result.violations + result.unsettled:
-            self.trace(f"WRONG: {finding}")
+            result.liveness_failures = []
+        for violation in result.violations + result.liveness_failures:
+            self.trace(f"WRONG: {violation}")
         self.world.close()
         return result
 
-    def _happen(self, fault: Planned) -> None:
+    def _inject(self, fault: PlannedFault) -> None:
         self.rng = self._root.child(f"fault {fault.number}")
-        told = FAULTS[fault.kind][0](self)
-        if told:
+        description = FAULTS[fault.kind][0](self)
+        if description:
             self.faults += 1
-            self.trace(f"[{fault.number}] {told}")
+            self.trace(f"[{fault.number}] {description}")
 
-    def _find_peace(self, findings: Sequence[str]) -> list[str]:
+    def _recover(self, violations: Sequence[str]) -> list[str]:
         """Everything is mended, and soon all must be in order."""
         self.trace("peace")
         if self._workload:
             self._workload.stop()
-        make_peace(self)
-        end_us = self.world.now_us + quiet_ms(self) * MS
-        wrong = last = ["nothing was looked at"]
-        while not findings and self.world.now_us < end_us and (wrong or last):
-            tidy_up(self)
+        repair_all(self)
+        end_us = self.world.now_us + recovery_timeout_ms(self) * MS
+        problems = previous = ["nothing was looked at"]
+        while not violations and self.world.now_us < end_us and (problems or previous):
+            undo_admin_changes(self)
             fill_vacant_slots(self)
             self.world.run_until(
-                self.world.now_us + int(LOOK_EVERY_MS * MS * self.options.pace), findings
+                self.world.now_us + int(RECOVERY_POLL_MS * MS * self.options.time_scale), violations
             )
-            last, wrong = wrong, disorder(self)
-        return wrong or last
+            previous, problems = problems, find_unrecovered(self)
+        return problems or previous
 
     def _read(self) -> None:
         """Somebody wants to know how things are, and to be sure."""
         rng = self._root.child(f"read {self.world.now_us}")
         node = rng.one_of(self.nodes)
-        node.read(1 << 62 | self.world.now_us, self.checkers.newest)
-        self.world.after(rng.between(0.2, 4) * self.options.pace * SECOND, self._read)
+        node.read(1 << 62 | self.world.now_us, self.checker.last_applied)
+        self.world.after(rng.between(0.2, 4) * self.options.time_scale * SECOND, self._read)
 
     # ---- for faults ----
 
@@ -240,26 +239,26 @@ class Simulation:
         return max(leaders, key=lambda node: node.engine.leadership().raft_term, default=None)
 
     @property
-    def judge(self) -> SimNode | None:
+    def ready_leader(self) -> SimNode | None:
         """The leader, if it is ready to decide."""
         leader = self.leader()
         return leader if leader and leader.replica.judge.phase is Phase.JUDGING else None
 
-    def request(self, what: str) -> str:
+    def request_id(self, what: str) -> str:
         self._requests += 1
         return f"{what} {self._requests}"
 
     def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
         rng = self.rng
         # Short troubles are as dangerous as long ones, and more of them fit into a run.
-        delay_s = (low_s + (high_s - low_s) * rng.fraction() ** 2) * self.options.lasting
+        delay_s = (low_s + (high_s - low_s) * rng.fraction() ** 2) * self.options.fault_scale
 
-        def now() -> None:
+        def run() -> None:
             self.rng = rng
             call()
 
-        self.world.after(delay_s * SECOND, now)
+        self.world.after(delay_s * SECOND, run)
 
-    def trace(self, line: str) -> None:
+    def trace(self, message: str) -> None:
         if self._trace is not None:
-            self._trace(f"{self.world.now_us / SECOND:10.3f}  {line}")
+            self._trace(f"{self.world.now_us / SECOND:10.3f}  {message}")

@@ -19,20 +19,20 @@ from coord.core.planning.requests import switchover
 from coord.core.state import GroupSpec, Settings, State
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.segments import PREFIX
-from coord.sim.cluster.identity import HURT
+from coord.sim.cluster.identity import DAMAGED
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SYNC_MS, SimNode
 from coord.sim.env.clock import SECOND
 from coord.sim.env.disk import MemoryDisk
 from coord.sim.faults.membership import replace_node
 from coord.sim.faults.restore import restore
-from coord.sim.options import FREE_BYTES_MIN, GroupPlan, Options
+from coord.sim.options import FREE_BYTES_MIN, GroupOptions, Options
 from coord.sim.runner import Simulation
 from coord.store.v1.peer_pb2 import Envelope
 
 GROUP = GroupName("a")
 LEASE_MAX_MS = 10_000
-Who = SimNode | SimMember
+Process = SimNode | SimMember
 
 
 class Scenario:
@@ -40,51 +40,51 @@ class Scenario:
 
     def __init__(self) -> None:
         self.lines: list[str] = []
-        self._it: Who | None = None
+        self._it: Process | None = None
         self._backup = State()
         self._copies: dict[str, MemoryDisk] = {}
-        self._heard_before: list[tuple[NodeName, Envelope]] = []
+        self._recorded: list[tuple[NodeName, Envelope]] = []
 
     def do(self, command: str) -> list[str]:
         """Carries one command out and returns what happened meanwhile. ValueError: not a
         command."""
         self.lines = []
-        for pattern, act in COMMANDS:
-            if found := re.fullmatch(pattern, command):
-                act(self, *found.groups())
+        for pattern, method in COMMANDS:
+            if matched := re.fullmatch(pattern, command):
+                method(self, *matched.groups())
                 return self.lines
-        known = "\n".join(pattern for pattern, _ in COMMANDS)
-        raise ValueError(f"'{command}' is no command. There are:\n{known}")
+        patterns = "\n".join(pattern for pattern, _ in COMMANDS)
+        raise ValueError(f"'{command}' is no command. There are:\n{patterns}")
 
-    def say(self, line: str) -> None:
+    def log(self, line: str) -> None:
         self.lines.append(line)
 
     def cluster(self, nodes: str, members: str, lease_s: str) -> None:
         spec = GroupSpec(lease_ms=int(float(lease_s) * 1000), release_timeout_ms=2000)
         options = Options(
             nodes=tuple(NodeName(f"n{number + 1}") for number in range(int(nodes))),
-            groups=(GroupPlan(name=GROUP, spec=spec, members=int(members)),),
+            groups=(GroupOptions(name=GROUP, spec=spec, members=int(members)),),
             settings=Settings(cluster_id="sim", lease_max_ms=LEASE_MAX_MS),
             engine=EngineSettings(tail_kept=2, free_bytes_min=FREE_BYTES_MIN),
             snapshot_every=20,
         )
-        self.sim = Simulation("scenario", options, only=(), trace=self._heard)
-        self.sim.begin()
+        self.sim = Simulation("scenario", options, only=(), trace=self._on_trace)
+        self.sim.start()
 
-    def _heard(self, line: str) -> None:
-        at_s, _, told = line.strip().partition("  ")
-        self.say(f"{float(at_s):6.1f} s  {told}")
+    def _on_trace(self, line: str) -> None:
+        at_s, _, output = line.strip().partition("  ")
+        self.log(f"{float(at_s):6.1f} s  {output}")
 
     # ---- who ----
 
-    def who(self, name: str) -> Who:
-        found = self._named(name.removeprefix("the ").removeprefix("a "))
-        if found is None:
+    def process(self, name: str) -> Process:
+        process = self._resolve(name.removeprefix("the ").removeprefix("a "))
+        if process is None:
             raise ValueError(f"there is no {name} now")
-        self._it = found
-        return found
+        self._it = process
+        return process
 
-    def _named(self, name: str) -> Who | None:
+    def _resolve(self, name: str) -> Process | None:
         sim = self.sim
         match name:
             case "it":
@@ -94,81 +94,81 @@ class Scenario:
             case "follower":
                 return next((n for n in sim.nodes if n.alive and n is not sim.leader()), None)
             case "primary":
-                return next((member for member in sim.members if member.claims()), None)
+                return next((member for member in sim.members if member.primary_terms()), None)
             case "standby":
-                return next((m for m in sim.members if m.alive and not m.claims()), None)
+                return next((m for m in sim.members if m.alive and not m.primary_terms()), None)
             case _:
-                everybody: list[Who] = [*sim.nodes, *sim.members]
-                return next((one for one in everybody if one.name == name), None)
+                processes: list[Process] = [*sim.nodes, *sim.members]
+                return next((one for one in processes if one.name == name), None)
 
     def node(self, name: str) -> SimNode:
-        found = self.who(name)
-        if not isinstance(found, SimNode):
+        process = self.process(name)
+        if not isinstance(process, SimNode):
             raise ValueError(f"{name} is no node")
-        return found
+        return process
 
     # ---- what ----
 
     def wait(self, seconds: str) -> None:
         sim = self.sim
         sim.world.run_until(sim.world.now_us + int(float(seconds) * SECOND))
-        for finding in sim.checkers.findings:
-            self.say(f"WRONG: {finding}")
+        for violation in sim.checker.violations:
+            self.log(f"WRONG: {violation}")
 
     def kill(self, name: str) -> None:
-        who = self.who(name)
-        self.say(f"{who.name} is dead")
-        if isinstance(who, SimNode):
-            who.crash(power=False)
+        process = self.process(name)
+        self.log(f"{process.name} is dead")
+        if isinstance(process, SimNode):
+            process.crash(power=False)
         else:
-            who.crash()
+            process.crash()
 
     def start(self, name: str) -> None:
-        who = self.who(name)
-        who.start()
-        self.say(f"{who.name} {'runs' if who.alive else 'refuses to start'}")
+        process = self.process(name)
+        process.start()
+        self.log(f"{process.name} {'runs' if process.alive else 'refuses to start'}")
 
     def freeze(self, what: str, name: str) -> None:
-        who = self.who(name)
-        who.freeze(machine=what == "suspend")
-        self.say(f"{who.name} stands still")
+        process = self.process(name)
+        process.freeze(machine=what == "suspend")
+        self.log(f"{process.name} stands still")
 
     def thaw(self, name: str) -> None:
-        who = self.who(name)
-        self.say(f"{who.name} goes on")
-        who.thaw()
+        process = self.process(name)
+        self.log(f"{process.name} goes on")
+        process.thaw()
 
     def cut(self, one: str, other: str) -> None:
-        first, second = self.who(one), self.who(other)
-        self.say(f"nothing passes between {first.name} and {second.name}")
+        first, second = self.process(one), self.process(other)
+        self.log(f"nothing passes between {first.name} and {second.name}")
         self.sim.network.block(first.name, second.name)
         self.sim.network.block(second.name, first.name)
 
     def isolate(self, name: str) -> None:
-        who = self.who(name)
-        self.say(f"{who.name} is alone")
+        process = self.process(name)
+        self.log(f"{process.name} is alone")
         for other in self.sim.machines:
-            if other != who.name:
-                self.sim.network.block(who.name, other)
-                self.sim.network.block(other, who.name)
+            if other != process.name:
+                self.sim.network.block(process.name, other)
+                self.sim.network.block(other, process.name)
 
     def record(self, name: str) -> None:
         """Keeps all that a node hears from others."""
         node = self.node(name)
-        hear, self._heard_before = node.hear, []
+        receive, self._recorded = node.receive, []
 
         def recorded(peer: NodeName, envelope: Envelope) -> None:
-            self._heard_before.append((peer, envelope))
-            hear(peer, envelope)
+            self._recorded.append((peer, envelope))
+            receive(peer, envelope)
 
-        node.hear = recorded  # type: ignore[method-assign]
+        node.receive = recorded  # type: ignore[method-assign]
 
     def repeat(self, name: str) -> None:
         node = self.node(name)
-        before, self._heard_before = self._heard_before, []
-        self.say(f"{len(before)} messages of before reach {node.name} once more")
+        before, self._recorded = self._recorded, []
+        self.log(f"{len(before)} messages of before reach {node.name} once more")
         for peer, envelope in before:
-            node.hear(peer, envelope)
+            node.receive(peer, envelope)
 
     def heal(self) -> None:
         self.sim.network.heal()
@@ -176,123 +176,125 @@ class Scenario:
     def slow_disk(self, name: str, seconds: str) -> None:
         node = self.node(name)
         node.sync_ms = float(seconds) * 1000 or SYNC_MS
-        self.say(f"{node.name}'s disk needs {seconds} s for a sync")
+        self.log(f"{node.name}'s disk needs {seconds} s for a sync")
 
     def fill_disk(self, name: str) -> None:
         node = self.node(name)
         node.disk.capacity_bytes -= node.disk.free_bytes() - FREE_BYTES_MIN // 2
-        self.say(f"{node.name}'s disk is nearly full")
+        self.log(f"{node.name}'s disk is nearly full")
 
-    def make_room(self, name: str) -> None:
+    def free_disk(self, name: str) -> None:
         self.node(name).disk.capacity_bytes = 1 << 30
 
     def fail_disk(self, name: str) -> None:
         node = self.node(name)
         node.disk.failing = {"sync"}
-        self.say(f"{node.name}'s disk reports errors")
+        self.log(f"{node.name}'s disk reports errors")
 
     def damage(self, name: str) -> None:
         """One bit of its log, of long ago."""
         node = self.node(name)
         node.crash(power=False)
         node.disk.flip(next(n for n in node.disk.names() if n.startswith(PREFIX)), 100)
-        node.gone = HURT
-        self.say(f"{node.name} is dead, and a bit of its log is flipped")
+        node.status = DAMAGED
+        self.log(f"{node.name} is dead, and a bit of its log is flipped")
 
     def empty_disk(self, name: str) -> None:
         node = self.node(name)
         node.crash(power=False)
         node.disk = MemoryDisk(capacity_bytes=1 << 30)
-        node.papers.forget()
-        self.say(f"{node.name} is dead, and its disk is another one")
+        node.identity.mark_emptied()
+        self.log(f"{node.name} is dead, and its disk is another one")
 
     def replace(self, name: str) -> None:
         """As coordctl node replace does it."""
         node = self.node(name)
-        self.say(f"{node.name} begins anew")
+        self.log(f"{node.name} begins anew")
         replace_node(self.sim, node)
 
     def cut_power(self, name: str) -> None:
         nodes = self.sim.nodes if name == "all nodes" else [self.node(name)]
         for node in nodes:
-            self.say(f"{node.name} loses power")
+            self.log(f"{node.name} loses power")
             node.crash(power=True)
 
     def copy_disk(self, name: str) -> None:
         node = self.node(name)
         self._copies[node.name] = node.disk.copy()
-        self.say(f"{node.name}'s disk is copied")
+        self.log(f"{node.name}'s disk is copied")
 
     def roll_back(self, name: str) -> None:
         node = self.node(name)
         node.crash(power=False)
-        node.disk, node.gone = self._copies[node.name], HURT
-        self.say(f"{node.name} is dead, and its disk is the copy")
+        node.disk, node.status = self._copies[node.name], DAMAGED
+        self.log(f"{node.name} is dead, and its disk is the copy")
 
     def back_up(self) -> None:
-        judge = self.sim.judge
-        assert judge is not None
-        self._backup = judge.replica.state.copy()
+        leader = self.sim.ready_leader
+        assert leader is not None
+        self._backup = leader.replica.state.copy()
 
     def restore(self) -> None:
         restore(self.sim, self._backup)
 
     def set_clock(self, name: str, seconds: str) -> None:
-        who = self.who(name)
-        self.sim.machines[who.name].wall_offset_ms += int(float(seconds) * 1000)
-        self.say(f"{who.name}'s wall clock jumps by {seconds} s")
+        process = self.process(name)
+        self.sim.machines[process.name].wall_offset_ms += int(float(seconds) * 1000)
+        self.log(f"{process.name}'s wall clock jumps by {seconds} s")
 
-    def twin(self, name: str) -> None:
+    def duplicate(self, name: str) -> None:
         """A second process with the same configuration, on another machine."""
-        who = self.who(name)
-        assert isinstance(who, SimMember)
-        twin = self.sim.add_member(who.name, who.group, f"{who.name}'")
-        twin.keeps_token = False
-        twin.start()
-        self.say(f"somebody starts {who.name} once more, elsewhere")
+        process = self.process(name)
+        assert isinstance(process, SimMember)
+        duplicate = self.sim.add_member(process.name, process.group, f"{process.name}'")
+        duplicate.keeps_token = False
+        duplicate.start()
+        self.log(f"somebody starts {process.name} once more, elsewhere")
 
     # ---- operators ----
 
     def switch(self) -> None:
-        judge = self.sim.judge
-        assert judge is not None
-        view = judge.replica.judge.view(judge.replica.state)
-        request_id = self.sim.request("switch")
+        leader = self.sim.ready_leader
+        assert leader is not None
+        view = leader.replica.judge.view(leader.replica.state)
+        request_id = self.sim.request_id("switch")
         command = switchover(view, GROUP, SlotIndex(0), "", request_id=request_id)
-        judge.ask(request_id, command, lambda _: None)
+        leader.submit(request_id, command, lambda _: None)
 
     def remove(self, name: str) -> None:
-        request_id = self.sim.request("remove")
-        member = MemberId(self.who(name).name)
+        request_id = self.sim.request_id("remove")
+        member = MemberId(self.process(name).name)
         command = RemoveMember(request_id=request_id, group=GROUP, member=member)
-        self.sim.nodes[0].ask(request_id, command, lambda _: None)
+        self.sim.nodes[0].submit(request_id, command, lambda _: None)
 
     def delete(self) -> None:
-        request_id = self.sim.request("delete")
+        request_id = self.sim.request_id("delete")
         command = DeleteGroup(request_id=request_id, name=GROUP)
-        self.sim.nodes[0].ask(request_id, command, lambda _: None)
+        self.sim.nodes[0].submit(request_id, command, lambda _: None)
 
     def create(self) -> None:
-        request_id = self.sim.request("create")
+        request_id = self.sim.request_id("create")
         spec = self.sim.options.groups[0].spec
         command = PutGroup(request_id=request_id, name=GROUP, spec=spec)
-        self.sim.nodes[0].ask(request_id, command, lambda _: None)
+        self.sim.nodes[0].submit(request_id, command, lambda _: None)
 
     # ---- how it is ----
 
     def show(self) -> None:
         """Who would call themselves primary now, and who leads."""
-        claims = [f"{m.name} (term {m.claims()[0]})" for m in self.sim.members if m.claims()]
-        self.say(f"primary: {' AND '.join(claims) or 'nobody'}")
+        claims = [
+            f"{m.name} (term {m.primary_terms()[0]})" for m in self.sim.members if m.primary_terms()
+        ]
+        self.log(f"primary: {' AND '.join(claims) or 'nobody'}")
         for node in self.sim.nodes:
             if not node.alive:
-                self.say(f"{node.name} does not run")
+                self.log(f"{node.name} does not run")
         leader = self.sim.leader()
-        self.say(f"leader: {leader.name if leader else 'nobody'}")
+        self.log(f"leader: {leader.name if leader else 'nobody'}")
 
     def show_node(self, name: str) -> None:
         node = self.node(name)
-        self.say(f"{node.name} has applied entry {node.replica.state.applied}")
+        self.log(f"{node.name} has applied entry {node.replica.state.applied}")
 
 
 NUMBER = r"(-?[\d.]+)"
@@ -300,7 +302,7 @@ COMMANDS: list[tuple[str, Callable[..., None]]] = [
     (rf"a cluster of (\d) nodes and (\d) members, lease {NUMBER} s", Scenario.cluster),
     (rf"wait {NUMBER} s", Scenario.wait),
     (r"kill (.+)", Scenario.kill),
-    (r"start (.+) once more", Scenario.twin),
+    (r"start (.+) once more", Scenario.duplicate),
     (r"start (.+)", Scenario.start),
     (r"(freeze|suspend) (.+)", Scenario.freeze),
     (r"thaw (.+)", Scenario.thaw),
@@ -309,7 +311,7 @@ COMMANDS: list[tuple[str, Callable[..., None]]] = [
     (r"mend the network", Scenario.heal),
     (rf"the disk of (.+) needs {NUMBER} s", Scenario.slow_disk),
     (r"fill the disk of (.+)", Scenario.fill_disk),
-    (r"make room on the disk of (.+)", Scenario.make_room),
+    (r"make room on the disk of (.+)", Scenario.free_disk),
     (r"the disk of (.+) fails", Scenario.fail_disk),
     (r"damage the disk of (.+)", Scenario.damage),
     (r"exchange the disk of (.+)", Scenario.empty_disk),
@@ -334,12 +336,12 @@ COMMANDS: list[tuple[str, Callable[..., None]]] = [
 def replay(text: str) -> str:
     """The same text, with what happens now below each command."""
     scenario = Scenario()
-    told: list[str] = []
+    output: list[str] = []
     for line in text.splitlines():
         if line.startswith("> "):
-            told += [line, *(f"    {said}" for said in scenario.do(line.removeprefix("> ")))]
+            output += [line, *(f"    {event}" for event in scenario.do(line.removeprefix("> ")))]
         elif not line.startswith("    "):
-            told.append(line)
+            output.append(line)
     if hasattr(scenario, "sim"):
         scenario.sim.world.close()
-    return "\n".join(told) + "\n"
+    return "\n".join(output) + "\n"

@@ -98,7 +98,7 @@ class Trouble:
 
     def cut_power_while_writing(self) -> None:
         for name in self.some():
-            self.cluster.members[name].disk.before = power_until(self.dice.whole(0, 5))
+            self.cluster.members[name].disk.before = power_until(self.dice.integer(0, 5))
 
     def cut_power_once_written(self) -> None:
         for name in self.some():

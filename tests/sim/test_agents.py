@@ -14,7 +14,7 @@ def sim(request):
     simulation = Simulation("1", Options(agents=1), only=())
     for member in simulation.members:
         member.setups = (request.param,)
-    simulation.begin()
+    simulation.start()
     wait(simulation, 5000)
     yield simulation
     simulation.world.close()
@@ -22,25 +22,25 @@ def sim(request):
 
 def wait(sim, ms):
     sim.world.run_until(sim.world.now_us + ms * MS)
-    assert sim.checkers.findings == []
+    assert sim.checker.violations == []
 
 
 def primary(sim):
-    (member,) = [member for member in sim.members if member.claims()]
+    (member,) = [member for member in sim.members if member.primary_terms()]
     return member
 
 
 def test_the_program_and_its_term_survive_a_killed_agent(sim):
     member = primary(sim)
-    before = member.claims(), list(member.programs.children)
+    before = member.primary_terms(), list(member.programs.children)
     member.kill_agent()
     wait(sim, 5000)
-    assert (member.claims(), list(member.programs.children)) == before
+    assert (member.primary_terms(), list(member.programs.children)) == before
 
 
 def test_the_guardian_kills_the_program_of_an_isolated_frozen_agent(sim):
     member = primary(sim)
-    member.ignores_sigterm = True
+    member.programs.ignores_sigterm = True
     member.freeze(machine=False)
     for node in sim.nodes:
         sim.network.block(member.host, node.name)
@@ -65,10 +65,10 @@ def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
     new = next(m for m in sim.members if m is not old)
     new.freeze(machine=False)
     for target in (new, old):
-        judge, request_id = sim.judge, sim.request("switch")
+        judge, request_id = sim.ready_leader, sim.request_id("switch")
         view = judge.replica.judge.view(judge.replica.state)
         command = switchover(view, "a", 0, target.name, request_id=request_id)
-        judge.ask(request_id, command, lambda _: None)
+        judge.submit(request_id, command, lambda _: None)
         wait(sim, 300)
     new.thaw()
     wait(sim, 1000)

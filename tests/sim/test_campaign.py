@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from coord.sim import __main__ as program
-from coord.sim.campaign import Kind, shrink
+from coord.sim.campaign import Campaign, shrink
 from coord.sim.runner import Result
 
 
 @dataclass(frozen=True, slots=True)
-class Broken(Kind):
+class Broken(Campaign):
     """A cluster that fails whenever the faults 3 and 7 both happen."""
 
     def run(self, seed: str, *, only: Collection[int] | None = None, **_: Any) -> Result:
@@ -24,22 +24,22 @@ class Broken(Kind):
 
 
 def test_only_the_faults_that_matter_are_left() -> None:
-    kind = Broken()
-    assert shrink(kind, kind.run("105"), lambda _: None) == [3, 7]
+    campaign = Broken()
+    assert shrink(campaign, campaign.run("105"), lambda _: None) == [3, 7]
 
 
 def test_what_failed_is_told_with_the_command_that_repeats_it(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(program, "Kind", Broken)
+    monkeypatch.setattr(program, "Campaign", Broken)
     assert program.main(["--seeds", "2", "--from", "5", "--json"]) == 1
     told = capsys.readouterr()
     assert "scripts/simulate --from 5 --seeds 1 --trace" in told.err
-    figures = json.loads(told.out)
-    assert figures["runs"] == 2
-    assert figures["faults"] == 40
-    assert figures["virtual_hours"] == 1
-    assert (figures["violations"], figures["liveness_failures"]) == (2, 0)
+    stats = json.loads(told.out)
+    assert stats["runs"] == 2
+    assert stats["faults"] == 40
+    assert stats["virtual_hours"] == 1
+    assert (stats["violations"], stats["liveness_failures"]) == (2, 0)
 
 
 def test_somebodys_own_cluster_can_be_simulated(capsys: pytest.CaptureFixture[str]) -> None:

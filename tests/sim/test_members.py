@@ -16,4 +16,4 @@ def test_whoever_missed_the_first_answer_learns_its_roles_with_the_second() -> N
         assert sim.world.now_us < 10_000 * MS
     scenario.do("mend the network")
     scenario.do("wait 1 s")
-    assert member.claims() == {0: 1}
+    assert member.primary_terms() == {0: 1}

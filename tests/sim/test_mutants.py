@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord.sim.mutants.catalog import hunt, named, taken_out
-from coord.sim.mutants.host import HOSTS
+from coord.sim.mutants.catalog import apply_mutant, run_mutant, select_mutants
+from coord.sim.mutants.host import HOST_MUTANTS
 from coord.sim.runner import Simulation
 
 QUICK = (
-    *(mutant.name for mutant in HOSTS),
+    *(mutant.name for mutant in HOST_MUTANTS),
     "lease-from-ack",
     "no-drift-margins",
     "released-taken-up-again",
@@ -30,14 +30,14 @@ QUICK = (
 
 @pytest.mark.parametrize("name", QUICK)
 def test_it_is_missed_when_it_is_taken_out(name: str) -> None:
-    (mutant,) = named([name])
-    found = hunt(mutant, ["1", "2", "3", "4", "5"])
-    assert found.result is not None, f"nobody missed this: {mutant.without}"
-    assert found.result.violations
+    (mutant,) = select_mutants([name])
+    outcome = run_mutant(mutant, ["1", "2", "3", "4", "5"])
+    assert outcome.result is not None, f"nobody missed this: {mutant.safeguard}"
+    assert outcome.result.violations
 
 
 def test_afterwards_everything_is_back_in_its_place() -> None:
-    (mutant,) = named(["released-taken-up-again"])
-    with taken_out(mutant):
+    (mutant,) = select_mutants(["released-taken-up-again"])
+    with apply_mutant(mutant):
         pass
     assert not Simulation("1", mutant.options("1")).run().failed

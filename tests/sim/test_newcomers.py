@@ -6,8 +6,8 @@ import pytest
 
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
-from coord.sim.faults.membership import newest_roster
-from coord.sim.options import drawn
+from coord.sim.faults.membership import latest_membership
+from coord.sim.options import draw_options
 from coord.sim.runner import Simulation
 
 CHANGES = ("operator_replaces_a_node", "operator_removes_a_node")
@@ -16,14 +16,14 @@ CHANGES = ("operator_replaces_a_node", "operator_removes_a_node")
 @pytest.mark.parametrize("seed", ["nodes 100", "nodes 119"])
 def test_disks_are_lost_and_nodes_removed_and_nobody_notices(seed: str) -> None:
     kinds = tuple(FAULTS)
-    options = drawn(SimRandomSource(seed), kinds)
+    options = draw_options(SimRandomSource(seed), kinds)
     options = replace(
         options,
-        gentle=False,
+        brief_outages=False,
         faults=(*(options.faults or kinds), *CHANGES),
-        duration_s=min(options.duration_s, 60 * options.pace),
+        duration_s=min(options.duration_s, 60 * options.time_scale),
     )
     simulation = Simulation(seed, options)
     result = simulation.run()
     assert not result.failed, result
-    assert newest_roster(simulation).epoch >= 3
+    assert latest_membership(simulation).epoch >= 3

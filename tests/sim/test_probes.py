@@ -15,7 +15,7 @@ from coord.sim.runner import Simulation
 def owners(seed: str) -> dict[tuple[str, int, int], str]:
     simulation = Simulation(seed)
     assert not simulation.run().failed
-    return simulation.checkers.owners
+    return simulation.checker.owners
 
 
 def test_whatever_probes_say_the_same_members_get_the_same_slots(
@@ -25,7 +25,7 @@ def test_whatever_probes_say_the_same_members_get_the_same_slots(
 
     def probed(judge: Judge, state: State) -> View:
         seen = {
-            handle: Probe(ok=rng.happens(0.5), detail=f"tcp took {rng.whole(1, 999)} ms")
+            handle: Probe(ok=rng.happens(0.5), detail=f"tcp took {rng.integer(1, 999)} ms")
             for handle in state.sessions
         }
         return replace(view(judge, state), probes=seen)

@@ -21,7 +21,7 @@ def fingerprint(seed: str) -> str:
     lines: list[str] = []
     simulation = Simulation(seed, trace=lines.append)
     simulation.run()
-    lines += [f"{index} {digest.hex()}" for index, digest in simulation.checkers.digests.items()]
+    lines += [f"{index} {digest.hex()}" for index, digest in simulation.checker.digests.items()]
     lines.append(str(simulation.world.events))
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()
 

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.sim.env.rng import SimRandomSource
-from coord.sim.options import gentle
+from coord.sim.options import draw_brief_outages
 from coord.sim.runner import Simulation
 
 
@@ -11,11 +11,11 @@ from coord.sim.runner import Simulation
 def test_no_promise_is_broken_and_order_returns(seed: str) -> None:
     result = Simulation(seed).run()
     assert result.violations == []
-    assert result.unsettled == []
+    assert result.liveness_failures == []
     assert result.faults > 50
 
 
 def test_nobody_loses_a_role_while_only_nodes_fail() -> None:
-    result = Simulation("1", gentle(1.0, SimRandomSource("1"))).run()
+    result = Simulation("1", draw_brief_outages(1.0, SimRandomSource("1"))).run()
     assert not result.failed
     assert result.faults > 10

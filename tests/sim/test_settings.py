@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from coord.core.state import FailoverMode
-from coord.sim.cluster import checked_planner as judgements
-from coord.sim.mutants.catalog import hunt, named, taken_out
+from coord.sim.cluster import checked_planner
+from coord.sim.mutants.catalog import apply_mutant, run_mutant, select_mutants
 from coord.sim.runner import Simulation
 
 SEEDS = [str(number) for number in range(1, 21)]
@@ -26,27 +26,27 @@ SEEDS = [str(number) for number in range(1, 21)]
     ],
 )
 def test_an_ignored_setting_is_reported(name, setting):
-    found = hunt(named([name])[0], SEEDS)
-    assert found.result is not None, found.finding
-    assert f"despite {setting}" in found.finding
+    outcome = run_mutant(select_mutants([name])[0], SEEDS)
+    assert outcome.result is not None, outcome.violation
+    assert f"despite {setting}" in outcome.violation
 
 
 def test_the_cooldown_check_alone_finds_an_endless_handover(monkeypatch):
-    monkeypatch.setattr(judgements, "check_decision", lambda *_: ())
-    found = hunt(named(["endless-handover"])[0], SEEDS)
-    assert found.result is not None, found.finding
-    assert "despite the cooldown" in found.finding
+    monkeypatch.setattr(checked_planner, "check_decision", lambda *_: ())
+    outcome = run_mutant(select_mutants(["endless-handover"])[0], SEEDS)
+    assert outcome.result is not None, outcome.violation
+    assert "despite the cooldown" in outcome.violation
 
 
 def test_the_stability_check_alone_finds_an_endless_handover(monkeypatch):
-    monkeypatch.setattr(judgements.WaitChecker, "check", lambda *_: ())
-    monkeypatch.setattr(judgements, "check_decision", lambda *_: ())
-    (mutant,) = named(["endless-handover"])
+    monkeypatch.setattr(checked_planner.WaitChecker, "check", lambda *_: ())
+    monkeypatch.setattr(checked_planner, "check_decision", lambda *_: ())
+    (mutant,) = select_mutants(["endless-handover"])
 
     def violations(seed):
         return Simulation(seed, replace(mutant.options(seed), duration_s=1)).run().violations
 
-    with taken_out(mutant):
+    with apply_mutant(mutant):
         seed = next(seed for seed in SEEDS if "calm cluster" in str(violations(seed)))
     assert not violations(seed)
 

@@ -22,36 +22,38 @@ def check_decision(view: View, command: Command) -> Iterator[str]:
                 member = view.state.sessions[grant.to].member
                 yield f"{member} was chosen for {grant.group}/{grant.slot} despite {problem}"
     elif isinstance(command, AskRelease) and command.cause in AUTOMATIC and not command.cancel:
-        for asked in command.asked:
-            group = view.state.groups[asked.group]
+        for release in command.asked:
+            group = view.state.groups[release.group]
             problems = list(_automation_limits(view, group))
-            if target := view.state.session_of(asked.group, asked.to):
+            if target := view.state.session_of(release.group, release.to):
                 problems += _check_report(view, group, target)
                 if command.cause == Cause.FAILBACK:
                     problems += _check_failback(view, group, target)
             for problem in problems:
-                yield f"the owner of {group.name}/{asked.slot} was demoted despite {problem}"
+                yield f"the owner of {group.name}/{release.slot} was demoted despite {problem}"
 
 
 def _check_grant(view: View, command: Transfer, grant: Grant) -> Iterator[str]:
     group, to = view.state.groups[grant.group], view.state.sessions[grant.to]
     slot = group.slots[grant.slot]
-    ending = {one.handle for one in command.endings}
+    ending = {item.handle for item in command.endings}
     if to.handle in ending:  # It stands for the member's queued session, which has no report yet.
         if not group.spec.resume:
             yield "resume = false"
         return
     yield from _check_report(view, group, to)
-    if to.member == slot.last_member or _ordered(slot, to):
+    if to.member == slot.last_member or _operator_requested(slot, to):
         return
     yield from _automation_limits(view, group, first_owner=not slot.term)
     if group.spec.slots == 1 and not (slot.request and slot.request.to == to.member):
         for other in _sessions(view, group):
-            if other.handle not in {*ending, slot.owner} and _surely_fit(view, group, other):
+            if other.handle not in {*ending, slot.owner} and _certainly_eligible(
+                view, group, other
+            ):
                 yield from _check_order(view, group, to, other)
 
 
-def _ordered(slot: Slot, to: Session) -> bool:
+def _operator_requested(slot: Slot, to: Session) -> bool:
     """Whether an operator asked for this move."""
     request = slot.request
     return request is not None and request.cause not in AUTOMATIC and request.to in ("", to.member)
@@ -66,11 +68,11 @@ def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -
     if spec.failover == FailoverMode.MANUAL:
         yield "failover = manual"
     recent = [
-        one
-        for one in view.state.history.get(group.name, ())
-        if one.cause in FAILURES
-        and view.wall_ms - one.at_ms < spec.flap_window_ms
-        and any(move.new and move.new != move.old for move in one.moves)
+        item
+        for item in view.state.history.get(group.name, ())
+        if item.cause in FAILURES
+        and view.wall_ms - item.at_ms < spec.flap_window_ms
+        and any(move.new and move.new != move.old for move in item.moves)
     ]
     if len(recent) >= spec.max_failovers > 0:
         yield f"max_failovers = {spec.max_failovers}"
@@ -104,7 +106,7 @@ def _check_order(view: View, group: Group, to: Session, other: Session) -> Itera
         yield f"the higher priority of {other.member}"
 
 
-def _surely_fit(view: View, group: Group, session: Session) -> bool:
+def _certainly_eligible(view: View, group: Group, session: Session) -> bool:
     """Errs towards False; lag is left to the caller."""
     member, report = (
         view.state.members[group.name][session.member],

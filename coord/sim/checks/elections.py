@@ -14,18 +14,18 @@ from collections.abc import Callable
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import SECOND
 
-RECENT = 0.9
+RECENT_FRACTION = 0.9
 """This part of the shortest election timeout, so that clocks may differ."""
-STEADY = 10
+STEADY_TIMEOUTS = 10
 """Links count that have stood for so many of those; a leader who handed over is left alone for as
 many."""
 
 
-class Depositions:
-    def __init__(self, found: Callable[[str], None]) -> None:
-        self._found = found
+class ElectionChecker:
+    def __init__(self, fail: Callable[[str], None]) -> None:
+        self._fail = fail
         self._leaders: dict[int, str] = {}
-        self._fallen: dict[int, str] = {}
+        self._deposed: dict[int, str] = {}
         """Raft term -> who led well until he heard of it."""
         self._since_s: dict[str, float] = {}
         """When each leader won, on his clock. He counts all others as if they had answered then."""
@@ -37,24 +37,24 @@ class Depositions:
 
     def deposed(self, node: SimNode, raft_term: int, now_us: int) -> None:
         """This node has just heard of a newer term, or given up."""
-        if _led_well(node, now_us, self._since_s.get(node.name, 0)):
-            self._fallen[raft_term] = node.name
+        if _had_quorum(node, now_us, self._since_s.get(node.name, 0)):
+            self._deposed[raft_term] = node.name
             self._compare(raft_term)
 
     def _compare(self, raft_term: int) -> None:
-        before, now = self._fallen.get(raft_term), self._leaders.get(raft_term)
-        if before is not None and now is not None:
-            self._found(
-                f"{now} was elected in raft term {raft_term}, though {before} led, and a majority "
+        old, new = self._deposed.get(raft_term), self._leaders.get(raft_term)
+        if old is not None and new is not None:
+            self._fail(
+                f"{new} was elected in raft term {raft_term}, though {old} led, and a majority "
                 f"had just answered him"
             )
 
 
-def _led_well(node: SimNode, now_us: int, won_s: float) -> bool:
+def _had_quorum(node: SimNode, now_us: int, won_s: float) -> bool:
     replicator = node.engine._replicator
     now_s = node.clock.engine_s()
-    since_s = max(won_s, now_s - RECENT * replicator._protected_s)
-    steady_s = STEADY * replicator._protected_s
+    since_s = max(won_s, now_s - RECENT_FRACTION * replicator._protected_s)
+    steady_s = STEADY_TIMEOUTS * replicator._protected_s
     if now_s < replicator._successor_until_s + steady_s:
         return False
     since_us = now_us - steady_s * SECOND

@@ -16,7 +16,7 @@ from coord.wire.commands import decode_command
 
 
 class GrantChecker:
-    def __init__(self, world: World, found: Callable[[str], None], *, wild_clocks: bool) -> None:
+    def __init__(self, world: World, fail: Callable[[str], None], *, excess_drift: bool) -> None:
         self.progress: dict[tuple[str, str], int] = {}
         """The true progress by group and member. It never decreases."""
         self.acknowledged: dict[tuple[str, int, int], int] = {}
@@ -25,9 +25,9 @@ class GrantChecker:
         self.regrants: Counter[str] = Counter()
         """By group: grants to the session that had just been asked to release the slot."""
         self.feature_level = 0
-        self._world, self._found, self._wild_clocks = world, found, wild_clocks
+        self._world, self._fail, self._excess_drift = world, fail, excess_drift
         self._slots: dict[str, Sequence[Slot]] = {}
-        self._heirs: dict[str, Sequence[str]] = {}
+        self._promotable: dict[str, Sequence[str]] = {}
         self._expired_us: dict[tuple[str, int, int], int] = {}
 
     def restored(self) -> None:
@@ -56,7 +56,7 @@ class GrantChecker:
     def _check_group(self, entry: Entry, state: State, group: Group) -> None:
         command = decode_command(entry.command)
         if isinstance(command, SetHeirs) and command.heirs == group.heirs:
-            self._heirs[group.name] = command.heirs
+            self._promotable[group.name] = command.heirs
         grants = command.grants if isinstance(command, Transfer) else ()
         forced = {grant.slot for grant in grants if grant.forced and grant.group == group.name}
         previous = self._slots.get(group.name, ())
@@ -70,21 +70,23 @@ class GrantChecker:
             problems = list(_hard_limits(state, group, to))
             if index not in forced:
                 problems += _exclusions(state, to)
-                problems += self._succession(state, group, to, (group.name, index, before.term))
+                problems += self._check_successor(
+                    state, group, to, (group.name, index, before.term)
+                )
             for problem in problems:
-                self._found(f"{group.name}/{index} was granted to {to.member} despite {problem}")
+                self._fail(f"{group.name}/{index} was granted to {to.member} despite {problem}")
 
-    def _succession(
+    def _check_successor(
         self, state: State, group: Group, to: Session, last: tuple[str, int, int]
     ) -> Iterator[str]:
-        spec, heirs = group.spec, self._heirs.get(group.name)
+        spec, promotable = group.spec, self._promotable.get(group.name)
         # Without `data` the group is new, or its backup is older than the first list.
-        if group.data and heirs and to.member not in heirs:
-            yield f"heirs: only {', '.join(heirs)} have every commit"
+        if group.data and promotable and to.member not in promotable:
+            yield f"heirs: only {', '.join(promotable)} have every commit"
         lag = self.acknowledged.get(last, 0) - self.progress.get((group.name, to.member), 0)
         if lag > spec.max_lag > 0:
             yield f"max_lag = {spec.max_lag}: it is {lag} behind the last primary"
-        if last in self._expired_us and not self._wild_clocks:
+        if last in self._expired_us and not self._excess_drift:
             waited_ms = (self._world.now_us - self._expired_us[last]) / MS
             if waited_ms + 2 < spec.hold_ms * (1 - state.settings.drift_ppm / 1e6):
                 yield f"hold = {spec.hold_ms} ms: the owner expired {waited_ms:.0f} ms ago"

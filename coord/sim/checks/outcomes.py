@@ -9,8 +9,8 @@ from coord.errors import CoordError, Rejected, Unavailable
 class OutcomeChecker:
     """The error and the commit may come in either order."""
 
-    def __init__(self, found: Callable[[str], None]) -> None:
-        self._found = found
+    def __init__(self, fail: Callable[[str], None]) -> None:
+        self._fail = fail
         self._denied: dict[str, CoordError] = {}
         self._applied: set[str] = set()
 
@@ -27,6 +27,6 @@ class OutcomeChecker:
 
     def _check(self, request_id: str) -> None:
         if request_id in self._applied and (error := self._denied.get(request_id)):
-            self._found(
+            self._fail(
                 f"request '{request_id}' took effect, but its caller got {error.reason}: {error}"
             )

@@ -29,14 +29,14 @@ class WaitChecker:
             return
         if command.cause not in (Cause.UNHEALTHY, Cause.FAILBACK):
             return
-        asked, now_ms = command.asked[0], view.leases.now_ms
-        demoted = f"the owner of {asked.group} was demoted despite"
-        term, at_ms = self._requests.get(asked.group, (asked.term, now_ms))
-        if term != asked.term and now_ms - at_ms < COOLDOWN_MS:
+        release, now_ms = command.asked[0], view.leases.now_ms
+        demoted = f"the owner of {release.group} was demoted despite"
+        term, at_ms = self._requests.get(release.group, (release.term, now_ms))
+        if term != release.term and now_ms - at_ms < COOLDOWN_MS:
             yield f"{demoted} the cooldown: the last attempt was {now_ms - at_ms} ms ago"
-        self._requests[asked.group] = asked.term, now_ms
-        target = view.state.session_of(asked.group, asked.to)
+        self._requests[release.group] = release.term, now_ms
+        target = view.state.session_of(release.group, release.to)
         if command.cause == Cause.FAILBACK and target and target.handle in self._opened_ms:
             age_ms = now_ms - self._opened_ms[target.handle]
-            if age_ms < view.state.groups[asked.group].spec.failback_hold_ms:
-                yield f"{demoted} failback_hold: {asked.to} joined {age_ms} ms ago"
+            if age_ms < view.state.groups[release.group].spec.failback_hold_ms:
+                yield f"{demoted} failback_hold: {release.to} joined {age_ms} ms ago"

@@ -19,8 +19,7 @@ from coord.sim.cluster.member import HEALTH, SimMember
 from coord.sim.cluster.programs import DEMOTE, KILL_MAX_S, PROGRAM, PROMOTE, Programs
 from coord.sim.cluster.witness import resume_witness
 from coord.sim.env.clock import MS, SECOND
-from coord.sim.env.kernel import BIRTH
-from coord.sim.env.loop import current
+from coord.sim.env.kernel import START_TIME, current
 
 SETUPS: tuple[tuple[Run, tuple[str, ...], tuple[str, ...]], ...] = (
     (Run.PRIMARY, (), ()),
@@ -33,7 +32,7 @@ RESTART_MAX_S = 1.0
 """Until the next agent runs. Mostly it is much sooner."""
 
 
-class _Role(HookDriver):
+class _ReportingDriver(HookDriver):
     """Reports health and progress the way a database's role does."""
 
     member: SimMember
@@ -49,7 +48,6 @@ class SimAgent(SimMember):
 
     under_agent = True
     guardian: SimGuardian | None = None
-    ignores_sigterm = False
     setups = SETUPS
     _until_ms = 0
     _highest_term = 0
@@ -57,7 +55,7 @@ class SimAgent(SimMember):
 
     @cached_property
     def programs(self) -> Programs:
-        return Programs(self)
+        return Programs(self, self.check_program)
 
     # ---- faults ----
 
@@ -76,42 +74,44 @@ class SimAgent(SimMember):
 
     def freeze(self, *, machine: bool) -> None:
         super().freeze(machine=machine)
-        self._begun = {}
+        self._pending_writes = {}
 
     def thaw(self) -> None:
         if self.clock.suspended:
             # The program resumes with its host and runs until the guardian next reads the clock.
             # Only fencing by term covers that time.
-            span_us = self.clock.true_span_us(POLL_MAX_MS * self.pace * MS + KILL_MAX_S * SECOND)
+            span_us = self.clock.true_span_us(
+                POLL_MAX_MS * self.time_scale * MS + KILL_MAX_S * SECOND
+            )
             self._unchecked_until_us = self.world.now_us + span_us + MS
             self.world.at(self._unchecked_until_us, self.check_program)
         super().thaw()
 
     # ---- for the checkers ----
 
-    def claims(self) -> dict[int, int]:
+    def primary_terms(self) -> dict[int, int]:
         if self.clock.suspended or self.world.now_us < self._unchecked_until_us:
             return {}
         return self.programs.terms()
 
-    def believes_until_us(self) -> int:
+    def lease_end_us(self) -> int:
         return self.clock.true_us_at_member_ms(self._until_ms)
 
     def check_program(self) -> None:
         """The program may have begun to work as primary."""
-        self.watcher.claim_changed(self)
-        for slot, term in self.claims().items():
+        self.watcher.authority_changed(self)
+        for slot, term in self.primary_terms().items():
             if term == self._highest_term:
                 self.watcher.wrote(self, slot, term)  # Restarted in place.
             else:
                 self._highest_term = term
                 self.watcher.promoted(self, slot, term)
 
-    def _check_claims(self) -> None:
+    def _check_authority(self) -> None:
         until_ms = self.keeper.authority.until_ms
         if until_ms and until_ms != self._until_ms:
             self._until_ms = until_ms
-            self.watcher.claim_changed(self)
+            self.watcher.authority_changed(self)
 
     # ---- the agent ----
 
@@ -122,7 +122,7 @@ class SimAgent(SimMember):
     def _agent_exited(self) -> None:
         self._forget_process()
         if self.alive and not self.left:
-            delay_s = RESTART_MAX_S * self.pace * self.rng.fraction() ** 4
+            delay_s = RESTART_MAX_S * self.time_scale * self.rng.fraction() ** 4
             self._parent.call_later(delay_s, self._start_process)
 
     def _send_report(self) -> None:
@@ -130,7 +130,7 @@ class SimAgent(SimMember):
 
     async def _connect(self) -> Any:
         if self.guardian is None or not self.guardian.process.alive:
-            self.guardian = SimGuardian(self, self._parent)
+            self.guardian = SimGuardian(self, self.programs, self._parent)
         return self.guardian.connect()
 
     async def _main(self) -> None:
@@ -138,18 +138,20 @@ class SimAgent(SimMember):
         witness = resume_witness(self.rng, self.reporter)
         self.kernel.witness = current(), witness
         processes = GuardianClient(self.clock, self._connect, self.kernel.kill)
-        held = await processes.open()
+        handoff = await processes.open()
         self.kernel.read("settings")  # A role may read its files here.
-        holders = {current().pid: BIRTH, processes.guardian: BIRTH}
-        secret = held.exit_report["ward"]["secret"] if held else ""
-        own = witness.guard(self.group, self.name, holders, secret)
-        processes.set_exit_report({"ward": {"secret": own.secret}})
-        role = _Role(settings.program, settings.hooks, processes)
-        role.member = self
-        company = cast(SharedConnection, self)  # The agent only calls `member`.
-        agent = ManagedMember(settings, role, processes, held, company=company, clock=self.clock)
+        holders = {current().pid: START_TIME, processes.guardian: START_TIME}
+        secret = handoff.exit_report["ward"]["secret"] if handoff else ""
+        monitored = witness.guard(self.group, self.name, holders, secret)
+        processes.set_exit_report({"ward": {"secret": monitored.secret}})
+        driver = _ReportingDriver(settings.program, settings.hooks, processes)
+        driver.member = self
+        connection = cast(SharedConnection, self)  # The agent only calls `member`.
+        agent = ManagedMember(
+            settings, driver, processes, handoff, company=connection, clock=self.clock
+        )
         await agent.run(self._stop)
-        witness.forget(own)
+        witness.forget(monitored)
         processes.set_exit_report(None)
         processes.set_handoff(None)
         processes.close()
@@ -157,7 +159,7 @@ class SimAgent(SimMember):
     def _settings(self) -> MemberConfig:
         rng = self.rng.child("settings")
         run, on_promote, on_demote = rng.one_of(self.setups)
-        timeout_ms = int(rng.one_of([100, 1000, 5000]) * self.pace)
+        timeout_ms = int(rng.one_of([100, 1000, 5000]) * self.time_scale)
         return MemberConfig(
             member=Identity(
                 group=self.group,

@@ -1,6 +1,6 @@
 """Connects the real client and agent to the simulated kernel while the world runs.
 
-`bound` lists every name that is replaced. All other code of these modules runs unchanged.
+`bind_to_simulator` lists every name that is replaced. All other code of these modules runs unchanged.
 """
 
 import asyncio
@@ -13,16 +13,13 @@ from types import SimpleNamespace
 from typing import Any
 
 from coord.agent import member as agent
-from coord.agent.process import deadline, procfs
-from coord.agent.process import guardian_client as processes
-from coord.agent.witness import monitor as witness
-from coord.agent.witness import registry as wards
+from coord.agent.process import deadline, guardian_client, procfs
+from coord.agent.witness import monitor, registry
 from coord.client import aio, callbacks, driver, endpoints, stream
 from coord.client.registration import Registration
 from coord.errors import CoordError
-from coord.sim.env.kernel import BIRTH, TOKEN
-from coord.sim.env.loop import current
-from coord.sim.mutants.patches import Patches
+from coord.sim.env.kernel import START_TIME, TOKEN, current
+from coord.sim.patches import Patches
 
 INTERVALS = (
     (driver, "OPEN_TIMEOUT_MS"),
@@ -32,7 +29,7 @@ INTERVALS = (
     (endpoints, "PREFERRED_RETRY_MS"),
     (stream, "SPARE_IDLE_MS"),
     (agent, "JOIN_RETRY_S"),
-    (processes, "POLL_S"),
+    (guardian_client, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
 )
 """Stretched by the run's pace, like leases and elections."""
@@ -48,7 +45,7 @@ class SimLog:
         self._queued = bool(real.filters)
 
     def __getattr__(self, level: str) -> Callable[..., None]:
-        return lambda *args, **named: None if self._queued else current().kernel.write_log()
+        return lambda *args, **kwargs: None if self._queued else current().kernel.write_log()
 
     def exception(self, message: str, *args: object) -> None:
         """The product logs a callback's exception and continues. Here it is a finding."""
@@ -74,22 +71,24 @@ async def _register(socket: str, group: str, member: str) -> str:
 
     def serve() -> None:
         with suppress(CoordError):
-            caller.witness_id = real.register(group, member, {caller.pid: BIRTH})
+            caller.witness_id = real.register(group, member, {caller.pid: START_TIME})
 
     process.call_soon(serve)
     await asyncio.sleep(0.001)
     return caller.witness_id
 
 
-def _read_wards(folder: Path) -> list[wards.MonitoredMember]:
+def _read_registry(folder: Path) -> list[registry.MonitoredMember]:
     kernel = current().kernel
-    stored = kernel.read(wards.FILE)
-    return wards.trusted(stored, kernel.place, procfs.alive) if stored else []
+    stored = kernel.read(registry.FILE)
+    return registry.trusted(stored, kernel.boot_identity, procfs.alive) if stored else []
 
 
-def _write_wards(folder: Path, watched: list[wards.MonitoredMember]) -> None:
+def _write_registry(folder: Path, members: list[registry.MonitoredMember]) -> None:
     kernel = current().kernel
-    kernel.write(wards.FILE, {**kernel.place, "wards": [asdict(ward) for ward in watched]})
+    kernel.write(
+        registry.FILE, {**kernel.boot_identity, "wards": [asdict(member) for member in members]}
+    )
 
 
 async def _open_connection(sock: Any, limit: int) -> tuple[asyncio.StreamReader, Any]:
@@ -101,27 +100,29 @@ _ASYNCIO = SimpleNamespace(**vars(asyncio) | {"open_connection": _open_connectio
 
 
 @contextmanager
-def bound(pace: float) -> Iterator[None]:
+def bind_to_simulator(time_scale: float) -> Iterator[None]:
     patches = Patches()
     try:
-        patches.put(aio, "Registration", SimRegistration)
-        patches.put(aio, "register", _register)
-        patches.put(processes, "asyncio", _ASYNCIO)
-        patches.put(processes, "steady_ns", lambda: current().clock.steady_ns())
-        patches.put(wards, "read", _read_wards)
-        patches.put(wards, "write", _write_wards)
-        patches.put(procfs, "_pidfd_open", lambda pid: current().kernel.pidfd_open(pid))
-        patches.put(procfs, "process_start_time", lambda pid: current().kernel.birth_of(pid))
-        patches.put(procfs, "_exited", lambda pid: pid not in current().kernel.processes)
-        patches.put(procfs, "_check_namespace", lambda: None)
-        for module in (agent, procfs, witness):
-            patches.put(module, "os", _OS)
-        for module in (driver, callbacks, agent, processes, witness):
-            patches.put(module, "log", SimLog(module.log))
-        patches.put(endpoints, "BACKOFF_MS", tuple(ms * pace for ms in endpoints.BACKOFF_MS))
+        patches.replace(aio, "Registration", SimRegistration)
+        patches.replace(aio, "register", _register)
+        patches.replace(guardian_client, "asyncio", _ASYNCIO)
+        patches.replace(guardian_client, "steady_ns", lambda: current().clock.steady_ns())
+        patches.replace(registry, "read", _read_registry)
+        patches.replace(registry, "write", _write_registry)
+        patches.replace(procfs, "_pidfd_open", lambda pid: current().kernel.pidfd_open(pid))
+        patches.replace(procfs, "process_start_time", lambda pid: current().kernel.birth_of(pid))
+        patches.replace(procfs, "_exited", lambda pid: pid not in current().kernel.processes)
+        patches.replace(procfs, "_check_namespace", lambda: None)
+        for module in (agent, procfs, monitor):
+            patches.replace(module, "os", _OS)
+        for module in (driver, callbacks, agent, guardian_client, monitor):
+            patches.replace(module, "log", SimLog(module.log))
+        patches.replace(
+            endpoints, "BACKOFF_MS", tuple(ms * time_scale for ms in endpoints.BACKOFF_MS)
+        )
         for module, name in INTERVALS:
             interval = getattr(module, name)
-            patches.put(module, name, type(interval)(interval * pace))
+            patches.replace(module, name, type(interval)(interval * time_scale))
         yield
     finally:
         patches.undo()

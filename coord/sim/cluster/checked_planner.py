@@ -17,10 +17,10 @@ from coord.sim.checks.decisions import check_decision
 from coord.sim.checks.waits import WaitChecker
 
 
-class WatchedPlanner(Planner):
+class CheckedPlanner(Planner):
     """The real one, with somebody looking at each decision."""
 
-    found: Callable[[str], None]
+    fail: Callable[[str], None]
 
     def __init__(self) -> None:
         super().__init__()
@@ -34,43 +34,46 @@ class WatchedPlanner(Planner):
     def plan(self, view: View) -> list[Decision]:
         decisions = super().plan(view)
         for decision in decisions:
-            for finding in _asked_too_much(view, decision.command):
-                self.found(finding)
-            for finding in check_decision(view, decision.command):
-                self.found(finding)
-            for finding in self._waits.check(view, decision.command):
-                self.found(finding)
+            for violation in _check_max_moves(view, decision.command):
+                self.fail(violation)
+            for violation in check_decision(view, decision.command):
+                self.fail(violation)
+            for violation in self._waits.check(view, decision.command):
+                self.fail(violation)
         return decisions
 
     def complete(
         self, view: View, command: Transfer, *, detect_ms: int = 0, actor: str = ""
     ) -> Transfer:
         completed = super().complete(view, command, detect_ms=detect_ms, actor=actor)
-        for finding in (*_left_lying(view, completed), *check_decision(view, completed)):
-            self.found(finding)
+        for violation in (
+            *_check_slots_reassigned(view, completed),
+            *check_decision(view, completed),
+        ):
+            self.fail(violation)
         return completed
 
 
-def _left_lying(view: View, command: Transfer) -> Iterator[str]:
+def _check_slots_reassigned(view: View, command: Transfer) -> Iterator[str]:
     """The entry that ends a member gives all its slots to those who live, if any of them is fit."""
     state = view.state
     ended = {ending.handle for ending in command.endings if ending.handle in state.sessions}
-    given = {(grant.group, grant.slot) for grant in command.grants}
+    granted = {(grant.group, grant.slot) for grant in command.grants}
     for name in {state.sessions[handle].group: None for handle in ended}:
         group = state.groups[name]
-        left = [
-            place
-            for place, slot in enumerate(group.slots[: group.spec.slots])
-            if slot.owner in ended and (name, place) not in given
+        vacant = [
+            index
+            for index, slot in enumerate(group.slots[: group.spec.slots])
+            if slot.owner in ended and (name, index) not in granted
         ]
-        if not left or _may_wait(view, group):
+        if not vacant or _may_wait(view, group):
             continue
         for session in state.sessions.values():
             if session.group != name or session.handle in ended:
                 continue
-            well = view.reports.get(session.handle, NO_REPORT).health != FAILED
-            if well and is_eligible(state, session):
-                yield f"{name}/{left} were left without owner, though {session.member} is fit"
+            healthy = view.reports.get(session.handle, NO_REPORT).health != FAILED
+            if healthy and is_eligible(state, session):
+                yield f"{name}/{vacant} were left without owner, though {session.member} is fit"
                 break
 
 
@@ -90,13 +93,13 @@ def _may_wait(view: View, group: Group) -> bool:
     )
 
 
-def _asked_too_much(view: View, command: Command) -> Iterator[str]:
+def _check_max_moves(view: View, command: Command) -> Iterator[str]:
     """Sharing out anew never takes more slots from the living at a time than the group allows."""
     if not isinstance(command, AskRelease) or command.cause is not Cause.REBALANCED:
         return
-    for name in {asked.group: None for asked in command.asked}:
+    for name in {release.group: None for release in command.asked}:
         group = view.state.groups[name]
         moving = sum(1 for slot in group.slots if slot.release is not None)
-        moving += sum(1 for asked in command.asked if asked.group == name)
+        moving += sum(1 for release in command.asked if release.group == name)
         if moving > group.spec.max_moves > 0:
             yield f"{moving} slots of {name} are asked for at a time, not {group.spec.max_moves}"

@@ -5,14 +5,12 @@ import json
 import signal
 from collections import deque
 from collections.abc import Container
-from typing import TYPE_CHECKING
 
 from coord.agent.process.deadline import KillDeadline, Reading
 from coord.agent.process.jobs import Jobs
-from coord.sim.env.loop import Handle, SimLoop, current
-
-if TYPE_CHECKING:
-    from coord.sim.cluster.agent import SimAgent
+from coord.sim.cluster.member import SimMember
+from coord.sim.cluster.programs import Programs
+from coord.sim.env.kernel import Handle, SimLoop, current
 
 
 class Link:
@@ -51,13 +49,13 @@ class Link:
 class SimGuardian:
     """Implements `jobs.Host`, in place of `agent.guardian`."""
 
-    def __init__(self, member: "SimAgent", parent: SimLoop) -> None:
+    def __init__(self, member: SimMember, programs: Programs, parent: SimLoop) -> None:
         self.process = member.kernel.fork()
         self.pid = self.process.pid
         self.jobs = Jobs(self)
         self._member = member
         self._parent = parent
-        self._programs = member.programs
+        self._programs = programs
         self._link: Link | None = None
         self._pending: deque[Link] = deque()
         self._notified = False
@@ -124,8 +122,8 @@ class SimGuardian:
         for link in self._pending:
             link.hang_up()
 
-    def _child_exited(self, pid: int, how: str) -> None:
-        self._exited[pid] = how
+    def _child_exited(self, pid: int, status: str) -> None:
+        self._exited[pid] = status
         self.process.call_soon(self._step)
 
     # ---- jobs.Host ----

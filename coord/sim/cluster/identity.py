@@ -13,26 +13,28 @@ from coord.store.v1 import peer_pb2
 
 CLUSTER = "sim"
 
-LEAVES = -2
-"""`SimNode.gone` of a node that shall be removed: until then another loss is too many."""
-HURT = -3
+ACTIVE = -1
+"""`SimNode.status` of a node that is, or is becoming, a normal part of the cluster."""
+REMOVING = -2
+"""`SimNode.status` of a node that shall be removed: until then another loss is too many."""
+DAMAGED = -3
 """Of a node that may have to be replaced: it depends on whether it starts."""
 SPARE = -4
 """Of a machine on which no node was ever started."""
-DOUBTED = -5
+ROLLED_BACK = -5
 """Of a node that started from a copy of its disk: whoever restored that watches it."""
 
 
-class Papers:
+class SimIdentity:
     """Of one machine, until it gets another node."""
 
     admission: JoinGuard
-    identity: Identity
+    stored: Identity
 
     def __init__(
         self,
         name: NodeName,
-        founders: Sequence[NodeName],
+        initial_nodes: Sequence[NodeName],
         *,
         joins: bool,
         cluster_id: str = CLUSTER,
@@ -40,55 +42,55 @@ class Papers:
         """`joins`: an operator says that this node is new to a cluster that runs."""
         self._name = name
         self._cluster_id = cluster_id
-        self._others = [other for other in founders if other != name]
+        self._peers = [other for other in initial_nodes if other != name]
         self._joins = joins
         self._started = False
-        self.observes = False
+        self.observer = False
         """It shall never vote."""
         self.emptied = False
         """The disk was, and nobody said so."""
 
     @property
     def incarnation(self) -> bytes:
-        return self.identity.incarnation if self._started else b""
+        return self.stored.incarnation if self._started else b""
 
-    def known(self, node: Node) -> bytes:
+    def incarnation_of(self, node: Node) -> bytes:
         """The incarnation that this node knows another one by."""
         return self.admission.incarnation(node) if self._started else b""
 
     def open(self, disk: Disk, rng: RandomSource) -> None:
         """Raises StorageError if the node may not take part with this disk."""
-        self.identity = open_identity(
+        self.stored = open_identity(
             disk, rng, cluster_id=self._cluster_id, node=self._name, create=True
         )
         # Whoever installs a cluster vouches for its nodes once.
         self.admission = JoinGuard(
-            disk, self._others, first_start=not self._started, joins=self._joins
+            disk, self._peers, first_start=not self._started, joins=self._joins
         )
         if not self.admission.admitted.is_set():
             raise StorageError(f"{self._name} is new, and waits until it has met all others")
         self._started = True
 
-    def anew(self) -> "Papers":
+    def replacement(self) -> "SimIdentity":
         """For the node that takes this one's place, on a new disk."""
-        successor = Papers(self._name, self._others, joins=True, cluster_id=self._cluster_id)
-        successor.observes = self.observes
+        successor = SimIdentity(self._name, self._peers, joins=True, cluster_id=self._cluster_id)
+        successor.observer = self.observer
         return successor
 
-    def forget(self) -> None:
+    def mark_emptied(self) -> None:
         """Somebody exchanged the disk."""
         self._joins, self.emptied = False, True
 
     def hello(self) -> peer_pb2.Hello:
         return peer_pb2.Hello(
             node=self._name,
-            incarnation=self.identity.incarnation,
+            incarnation=self.stored.incarnation,
             epoch=self.admission.roster.epoch,
             feature_level=FEATURE_LEVEL,
             origin=self.admission.origin,
         )
 
-    def objection(self, hello: peer_pb2.Hello, state: State) -> str | None:
+    def check_peer(self, hello: peer_pb2.Hello, state: State) -> str | None:
         """Why there is no link with whoever says this."""
         self.admission.update_roster(state, Roster)
         if hello.incarnation in state.roster.removed:

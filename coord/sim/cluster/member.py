@@ -2,21 +2,19 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from coord.client.aio import Member
 from coord.client.records import Grant
 from coord.client.session import Authority, LeaseTracker
-from coord.core.ids import GroupName, MemberId
+from coord.core.ids import GroupName, MemberId, SessionId
 from coord.core.planning.ranking import Report
 from coord.errors import CoordError
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.streams import SimNodes
-from coord.sim.cluster.watched import MemberWatcher
 from coord.sim.cluster.witness import SimReporter, resume_witness
 from coord.sim.env.clock import MachineClock, World
-from coord.sim.env.kernel import SimKernel
-from coord.sim.env.loop import Killed, current
+from coord.sim.env.kernel import Killed, SimKernel, current
 from coord.sim.env.network import Network
 from coord.sim.env.rng import SimRandomSource
 
@@ -26,6 +24,20 @@ DEMOTE_LATE_MS = 3
 """Timers are rounded to milliseconds."""
 ZONES = ("east", "west")
 HEALTH = ("healthy", "degraded", "failed")
+
+
+class MemberWatcher(Protocol):
+    """Who sees everything that members believe and do."""
+
+    def fail(self, violation: str) -> None: ...
+
+    def authority_changed(self, member: "SimMember") -> None: ...
+
+    def promoted(self, member: "SimMember", slot: int, term: int) -> None: ...
+
+    def wrote(self, member: "SimMember", slot: int, term: int) -> None: ...
+
+    def acked(self, session: SessionId, sequence: int) -> None: ...
 
 
 class SimMember:
@@ -43,7 +55,7 @@ class SimMember:
         rng: SimRandomSource,
         nodes: Sequence[SimNode],
         watcher: MemberWatcher,
-        pace: float,
+        time_scale: float,
         host: str,
     ) -> None:
         """`host`: the machine's name."""
@@ -55,7 +67,7 @@ class SimMember:
         self.network = network
         self.rng = rng
         self.watcher = watcher
-        self.pace = pace
+        self.time_scale = time_scale
         self.alive = False
         self.retired = False  # Nobody starts it any more.
         self.frozen = False
@@ -73,14 +85,16 @@ class SimMember:
         self.witnessed = False
         """An agent on its host reports the end of its process."""
         self.reporter = SimReporter(host, group, MemberId(name), world, network, nodes)
-        self.kernel = SimKernel(host, world, clock, lambda why: watcher.found(f"{self.key}: {why}"))
+        self.kernel = SimKernel(
+            host, world, clock, lambda error: watcher.fail(f"{self.key}: {error}")
+        )
         self.keeper = LeaseTracker()
         self._nodes = nodes
         self._report = Report()
-        self._begun: dict[int, int] = {}
+        self._pending_writes: dict[int, int] = {}
         """Writes that had been checked, and not sent, when the process froze: slot -> term."""
-        self._life = 0
-        self._seen: Authority | None = None
+        self._generation = 0
+        self._last_authority: Authority | None = None
         self._thawed_ms = 0
         self._member: Member | None = None
         self._stop = asyncio.Event()
@@ -125,7 +139,7 @@ class SimMember:
         if self.alive and not self.frozen:
             self.frozen = True
             self._loop.freeze()
-            self._begun = self.claims()
+            self._pending_writes = self.primary_terms()
             if machine:
                 self.clock.suspend()
 
@@ -134,7 +148,7 @@ class SimMember:
         if self.frozen:
             self.frozen = False
             self._thawed_ms = self.clock.member_ms()
-            for slot, term in self._begun.items():
+            for slot, term in self._pending_writes.items():
                 self.watcher.wrote(self, slot, term)
 
     def leave(self) -> None:
@@ -150,10 +164,10 @@ class SimMember:
         self._agent.spawn(main())
 
     def _start_process(self) -> None:
-        self._life += 1
+        self._generation += 1
         self._stop = asyncio.Event()
         self._loop = self.kernel.fork()
-        self._loop.on_idle = self._check_claims
+        self._loop.on_idle = self._check_authority
         self._loop.spawn(self._main())
 
     def _forget_process(self) -> None:
@@ -162,26 +176,32 @@ class SimMember:
 
     # ---- what it believes ----
 
-    def claims(self) -> dict[int, int]:
+    def primary_terms(self) -> dict[int, int]:
         """Slots of which it would truthfully call itself primary at this instant."""
         authority = self.keeper.authority
         return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
 
-    def believes_until_us(self) -> int:
+    def lease_end_us(self) -> int:
         """The true time at which it stops believing, if nothing comes."""
         return self.clock.true_us_at_member_ms(self.keeper.authority.until_ms)
 
-    def _check_claims(self) -> None:
-        if self.keeper.authority is not self._seen:
-            self._seen = self.keeper.authority
-            self.watcher.claim_changed(self)
+    def check_ack(self, session: SessionId, sequence: int) -> None:
+        self.watcher.acked(session, sequence)
+
+    def _check_authority(self) -> None:
+        if self.keeper.authority is not self._last_authority:
+            self._last_authority = self.keeper.authority
+            self.watcher.authority_changed(self)
 
     # ---- the service ----
 
     def member(self, group: str, member: str, **options: Any) -> Member:
         """As `SharedConnection.member`, on the simulated network."""
-        options |= {"witness": "simulated", "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.pace)}
-        made = Member(
+        options |= {
+            "witness": "simulated",
+            "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.time_scale),
+        }
+        client = Member(
             group,
             member,
             endpoints=["simulated:1"],
@@ -189,11 +209,11 @@ class SimMember:
             rng=self.rng,
             **options,
         )
-        made.pool_factory = lambda: SimNodes(self, self._nodes)
-        made._open_request.incarnation = f"{self.host} life {self._life}"
-        self._member, self.keeper = made, options["tracker"]
+        client.pool_factory = lambda: SimNodes(self, self._nodes)
+        client._open_request.incarnation = f"{self.host} life {self._generation}"
+        self._member, self.keeper = client, options["tracker"]
         self._send_report()
-        return made
+        return client
 
     def _send_report(self) -> None:
         if self._member is not None:
@@ -219,18 +239,18 @@ class SimMember:
                 ):
                     await self._stop.wait()
             except CoordError:
-                await asyncio.sleep(OPEN_RETRY_S * self.pace)
+                await asyncio.sleep(OPEN_RETRY_S * self.time_scale)
 
-    def _promoted(self, tenure: Grant) -> None:
-        self.watcher.promoted(self, tenure.slot, tenure.term)
+    def _promoted(self, grant: Grant) -> None:
+        self.watcher.promoted(self, grant.slot, grant.term)
 
-    def _demoted(self, tenure: Grant) -> "asyncio.Future[None]":
+    def _demoted(self, grant: Grant) -> "asyncio.Future[None]":
         if not current().alive:
             raise Killed
         now_ms = self.clock.member_ms()
         late_ms = now_ms - self.keeper.authority.until_ms
         if late_ms > DEMOTE_LATE_MS and now_ms - self._thawed_ms > self.keeper.lease_ms:
-            self.watcher.found(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
+            self.watcher.fail(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
         stopped: asyncio.Future[None] = self._loop.create_future()
         delay_s = self.stop_ms / 1000 * self.rng.between(0.5, 1.5)
         self._loop.call_later(delay_s, lambda: None if stopped.done() else stopped.set_result(None))

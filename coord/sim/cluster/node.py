@@ -1,30 +1,30 @@
 """A coordinator node as a process on a machine: the real replica, engine and journal."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from functools import lru_cache, partial
+from typing import Protocol
 
 from coord.core.commands import Command
 from coord.core.events import Answered, Event, Passed
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Roster
 from coord.core.state import Group, Outcome, Slot
-from coord.engine.port import Image, Ready
+from coord.engine.port import Entry, Image, Ready
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.storage.journal import Journal
 from coord.errors import CoordError, StorageError
 from coord.node.effects import Capture
+from coord.node.replica import Replica
 from coord.node.waiters import Waiters
-from coord.sim.cluster.checked_planner import WatchedPlanner
-from coord.sim.cluster.identity import SPARE, Papers
-from coord.sim.cluster.mishaps import Mishaps
-from coord.sim.cluster.watched import WatchedReplica, Watcher
+from coord.sim.cluster.checked_planner import CheckedPlanner
+from coord.sim.cluster.identity import ACTIVE, SPARE, SimIdentity
 from coord.sim.env.clock import MS, SECOND, MachineClock, World
 from coord.sim.env.disk import MemoryDisk, PowerLoss
 from coord.sim.env.network import Network
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.options import Options
 from coord.store.v1 import peer_pb2
-from coord.wire.commands import encode_command
+from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import encode_state
 
 UNREAD_MAX = 10_000
@@ -41,6 +41,57 @@ STEPS_MAX = 400
 SYNC_MS = 0.5
 
 
+class NodeWatcher(Protocol):
+    """Who sees everything that nodes do."""
+
+    def fail(self, violation: str) -> None: ...
+
+    def started(self, node: "SimNode") -> None: ...
+
+    def stopped(self, node: "SimNode", reason: str) -> None: ...
+
+    def leads(self, node: "SimNode", raft_term: int) -> None: ...
+
+    def deposed(self, node: "SimNode", raft_term: int) -> None: ...
+
+    def applied(self, node: "SimNode", entry: Entry, events: Sequence[Event]) -> None: ...
+
+
+class WatchedReplica(Replica):
+    """The real one, with somebody looking at each entry that it applies."""
+
+    on_applied: Callable[[Entry, Sequence[Event]], None]
+    # All nodes apply the same entries, and a command never changes: one reading serves them all.
+    decode = staticmethod(lru_cache(10_000)(decode_command))
+
+    def scale_timeouts(self, time_scale: float) -> None:
+        """Where messages take seconds, nothing is asked for again every second."""
+        self._errands.resend_ms = int(self._errands.resend_ms * max(1, time_scale))
+
+    def _apply(self, entry: Entry) -> list[Event]:
+        events = super()._apply(entry)
+        self.on_applied(entry, events)
+        return events
+
+
+class CrashOnError:
+    """An exception is the end of the process, not of the simulation."""
+
+    __slots__ = ("_node",)
+
+    def __init__(self, node: "SimNode") -> None:
+        self._node = node
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+        if error is None or isinstance(error, KeyboardInterrupt | SystemExit | AssertionError):
+            return False
+        self._node.handle_exception(error)
+        return True
+
+
 class SimNode:
     """Implements `network.Host`."""
 
@@ -52,7 +103,7 @@ class SimNode:
         clock: MachineClock,
         rng: SimRandomSource,
         options: Options,
-        watcher: Watcher,
+        watcher: NodeWatcher,
     ) -> None:
         self.name = name
         self.clock = clock
@@ -60,29 +111,29 @@ class SimNode:
         self.alive = False
         self.frozen = False
         self.starts = 0
-        self.gone = -1 if name in options.nodes else SPARE
+        self.status = ACTIVE if name in options.nodes else SPARE
         """The epoch at which the one came that had this name, and is gone for good; -1: nobody."""
         self.roster = Roster()
         """The newest one that this machine ever applied, whatever became of its disk."""
-        self.papers = Papers(name, options.nodes, joins=name not in options.nodes)
+        self.identity = SimIdentity(name, options.nodes, joins=name not in options.nodes)
         self.settings = options.settings
         self.sync_ms = SYNC_MS
         self._world = world
         self._network = network
         self._rng = rng
         self._options = options
-        self._notice_us = int(NOTICE_US * options.pace)
+        self._notice_us = int(NOTICE_US * options.time_scale)
         self._watcher = watcher
-        self._life = 0
+        self._generation = 0
         """Whatever was planned in an earlier life does not happen."""
         self._busy = False
-        self._alarm_us = -1
+        self._next_step_us = -1
         self._idle_since_ms = -1
-        self._own_steps, self._own_since_us = 0, 0
+        self._idle_steps, self._idle_steps_since_us = 0, 0
         self._led_term = 0
         self.thawed_us = 0
         self._unread: list[Callable[[], None]] = []
-        self._asked: dict[str, Callable[[Outcome | CoordError], None]] = {}
+        self._callbacks: dict[str, Callable[[Outcome | CoordError], None]] = {}
         self._reads: dict[int, int] = {}
         """Reads that wait: token -> the index that their answer must contain."""
         network.add(self)
@@ -99,15 +150,15 @@ class SimNode:
 
     def start(self) -> None:
         """Starts the process; it dies at once if its disk says so."""
-        if self.alive or self.gone == SPARE:
+        if self.alive or self.status == SPARE:
             return
         self.clock.resume()  # A machine on which something starts is awake.
-        self._life += 1
+        self._generation += 1
         self.starts += 1
         self.frozen = self._busy = False
-        self._alarm_us = self._idle_since_ms = -1
+        self._next_step_us = self._idle_since_ms = -1
         self._led_term = 0
-        self._unread, self._asked, self._reads = [], {}, {}
+        self._unread, self._callbacks, self._reads = [], {}, {}
         self.waiters = Waiters()
         try:
             self._load()
@@ -119,12 +170,12 @@ class SimNode:
             return
         self.alive = True
         self._watcher.started(self)
-        self._network.review()
+        self._network.links_changed()
         self.wake()
 
     def _load(self) -> None:
         options, rng = self._options, self._rng
-        self.papers.open(self.disk, rng.child(f"papers {self.starts}"))
+        self.identity.open(self.disk, rng.child(f"papers {self.starts}"))
         self.engine = SyncObjEngine(
             name=self.name,
             peers=options.nodes,
@@ -132,7 +183,7 @@ class SimNode:
             rng=rng.child(f"engine {self.starts}"),
             disk=self.disk,
             settings=options.engine,
-            joins=self.papers.admission.joins,
+            joins=self.identity.admission.joins,
         )
         self.replica = WatchedReplica(
             name=self.name,
@@ -145,12 +196,12 @@ class SimNode:
             ],
             snapshot_every=options.snapshot_every,
         )
-        self.replica.keep_pace(options.pace)
+        self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
-        self.replica.judge.planner = planner = WatchedPlanner()
-        planner.found = self._watcher.found
+        self.replica.judge.planner = planner = CheckedPlanner()
+        planner.fail = self._watcher.found
         self.replica.begin()
-        self.papers.admission.set_roster_from_log(*self.engine.roster)
+        self.identity.admission.set_roster_from_log(*self.engine.roster)
 
     def crash(self, *, power: bool) -> None:
         """The process dies; with `power`, what its disk had not synced is up to chance."""
@@ -164,7 +215,7 @@ class SimNode:
         """From now on this is another node."""
         if self.alive:
             self.crash(power=False)
-        self.gone, self.papers = since, self.papers.anew()
+        self.status, self.identity = since, self.identity.replacement()
         self.empty_disk()
 
     def empty_disk(self) -> None:
@@ -172,31 +223,31 @@ class SimNode:
 
     def _die(self) -> None:
         self.alive = self.frozen = False
-        self._life += 1
+        self._generation += 1
         self._network.died(self.name)
 
     def freeze(self, *, machine: bool) -> None:
         """SIGSTOP, or (with `machine`) a suspended VM, whose steady clock stands still, too."""
         if self.running:
-            self._look_at_clock()
+            self._replay_idle_ticks()
             self.frozen = True
             if machine:
                 self.clock.suspend()
-            self._network.review()
+            self._network.links_changed()
 
     def thaw(self) -> None:
         self.clock.resume()
         self.thawed_us = self._world.now_us
         if self.alive and self.frozen:
             self.frozen = False
-            self._network.review()
+            self._network.links_changed()
             unread, self._unread = self._unread, []
-            for place, call in enumerate(unread):
+            for index, call in enumerate(unread):
                 # What waited in its sockets is read while it is at work again, not before.
-                self._later(READ_MS * place / len(unread), partial(self._take, call))
+                self._later(READ_MS * index / len(unread), partial(self._handle, call))
             self.wake()
 
-    def broken(self, error: BaseException) -> None:
+    def handle_exception(self, error: BaseException) -> None:
         """A storage error ends the process, as it should; anything else is a finding."""
         if isinstance(error, PowerLoss):
             self.crash(power=True)
@@ -204,32 +255,32 @@ class SimNode:
             self._watcher.stopped(self, error.message)
             self.crash(power=False)
         else:
-            self._watcher.found(f"{self.name} stopped: {type(error).__name__}: {error}")
+            self._watcher.fail(f"{self.name} stopped: {type(error).__name__}: {error}")
             self._die()
 
     # ---- its loop: as node.coordinator, without its sockets and threads ----
 
     def wake(self) -> None:
         """Something came in: a step soon."""
-        self._own_steps = 0
+        self._idle_steps = 0
         if self.alive:
-            self._plan_step(self._world.now_us + self._notice_us)
+            self._schedule_step(self._world.now_us + self._notice_us)
 
-    def _plan_step(self, when_us: int) -> None:
-        if self._alarm_us < 0 or when_us < self._alarm_us:
-            self._alarm_us = when_us
-            life = self._life
-            self._world.at(when_us, lambda: self._step(life, when_us))
+    def _schedule_step(self, when_us: int) -> None:
+        if self._next_step_us < 0 or when_us < self._next_step_us:
+            self._next_step_us = when_us
+            generation = self._generation
+            self._world.at(when_us, lambda: self._step(generation, when_us))
 
-    def _step(self, life: int, planned_us: int) -> None:
-        if life != self._life or planned_us != self._alarm_us:
+    def _step(self, generation: int, planned_us: int) -> None:
+        if generation != self._generation or planned_us != self._next_step_us:
             return
-        self._alarm_us = -1
+        self._next_step_us = -1
         if self._busy or self.frozen:
             return  # The end of the sync, or of the freeze, plans the next one.
-        self._refuse_to_spin()
-        with Mishaps(self):
-            self._look_at_clock()
+        self._check_busy_loop()
+        with CrashOnError(self):
+            self._replay_idle_ticks()
             ready = self.replica.step()
             for peer, message in ready.early:
                 self._network.send(self.name, peer, peer_pb2.Envelope(raft=message))
@@ -247,32 +298,32 @@ class SimNode:
 
     def _later(self, delay_ms: float, call: Callable[[], None]) -> None:
         """What this process does then, if it still lives."""
-        life = self._life
+        generation = self._generation
 
-        def now() -> None:
-            if life == self._life:
+        def run() -> None:
+            if generation == self._generation:
                 if self.frozen:
-                    self._unread.append(now)
+                    self._unread.append(run)
                 else:
-                    with Mishaps(self):
+                    with CrashOnError(self):
                         call()
 
-        self._world.after(delay_ms * MS, now)
+        self._world.after(delay_ms * MS, run)
 
-    def _look_at_clock(self) -> None:
+    def _replay_idle_ticks(self) -> None:
         """The looks that an idle node has taken between its last step and now."""
         if self._idle_since_ms >= 0:
             now_ms, tick_ms = self.clock.node_ms(), self.replica.leases.tick_ms()
-            for look_ms in range(self._idle_since_ms + tick_ms, now_ms + 1, tick_ms):
-                self.replica.leases.read(look_ms)
+            for at_ms in range(self._idle_since_ms + tick_ms, now_ms + 1, tick_ms):
+                self.replica.leases.read(at_ms)
             self._idle_since_ms = -1
 
-    def _refuse_to_spin(self) -> None:
-        self._own_steps += 1
-        if self._own_steps == 1 or self._world.now_us - self._own_since_us > SECOND:
-            self._own_steps, self._own_since_us = 1, self._world.now_us
-        elif self._own_steps > STEPS_MAX:
-            self._watcher.found(f"{self.name} spins: {STEPS_MAX} steps in a second, for nothing")
+    def _check_busy_loop(self) -> None:
+        self._idle_steps += 1
+        if self._idle_steps == 1 or self._world.now_us - self._idle_steps_since_us > SECOND:
+            self._idle_steps, self._idle_steps_since_us = 1, self._world.now_us
+        elif self._idle_steps > STEPS_MAX:
+            self._watcher.fail(f"{self.name} spins: {STEPS_MAX} steps in a second, for nothing")
 
     def _finish(self, ready: Ready) -> None:
         effects = self.replica.finish(ready)
@@ -285,21 +336,21 @@ class SimNode:
             self.waiters.replaced(state)
             self._watcher.started(self)
         if effects.events:
-            self._answer(effects.events)
+            self._complete_requests(effects.events)
             self.waiters.tell(state, effects.events)
-        found = self.engine.leadership()
-        led_term = found.raft_term if found.leads else 0
+        leadership = self.engine.leadership()
+        led_term = leadership.raft_term if leadership.leads else 0
         if led_term != self._led_term:
             self._led_term = led_term
-            (self._watcher.leads if led_term else self._watcher.deposed)(self, found.raft_term)
+            (self._watcher.leads if led_term else self._watcher.deposed)(self, leadership.raft_term)
         for request_id, error in effects.failed:
-            if (told := self._asked.pop(request_id, None)) is not None:
-                told(error)
+            if (callback := self._callbacks.pop(request_id, None)) is not None:
+                callback(error)
         self.waiters.strangers(effects.strangers)
         if effects.capture is not None:
             self._save(effects.capture)
         self._idle_since_ms = self.clock.node_ms()
-        self._plan_step(self._world.now_us + max(50, self.replica.due_in_ms(SLEEP_MS) * MS))
+        self._schedule_step(self._world.now_us + max(50, self.replica.due_in_ms(SLEEP_MS) * MS))
 
     def _save(self, capture: Capture) -> None:
         """Beside the steps; if it fails, a later snapshot is tried."""
@@ -318,72 +369,72 @@ class SimNode:
     # ---- links ----
 
     def hello(self) -> peer_pb2.Hello:
-        return self.papers.hello()
+        return self.identity.hello()
 
-    def welcomes(self, hello: peer_pb2.Hello) -> bool:
-        with Mishaps(self):
-            return self.papers.objection(hello, self.replica.state) is None
+    def accepts_peer(self, hello: peer_pb2.Hello) -> bool:
+        with CrashOnError(self):
+            return self.identity.check_peer(hello, self.replica.state) is None
         return False
 
-    def hear(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
-        def receive() -> None:
-            answer = self.replica.receive(peer, envelope)
-            if answer is not None:
-                self._network.send(self.name, peer, answer)
+    def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
+        def handle() -> None:
+            reply = self.replica.receive(peer, envelope)
+            if reply is not None:
+                self._network.send(self.name, peer, reply)
             if self.replica.waits:
                 self.wake()
             elif envelope.HasField("talk"):
-                self._plan_step(self._world.now_us + self.replica.due_in_ms(SLEEP_MS) * MS)
+                self._schedule_step(self._world.now_us + self.replica.due_in_ms(SLEEP_MS) * MS)
 
-        self._take(receive, wakes=False)
+        self._handle(handle, wakes=False)
 
     def link_up(self, peer: NodeName) -> None:
         def connect() -> None:
             self.replica.connected(peer)
             self.replica.judge.peer_levels[peer] = FEATURE_LEVEL  # As the peer's report would.
 
-        self._take(connect)
+        self._handle(connect)
 
     def link_down(self, peer: NodeName) -> None:
-        self._take(lambda: self.replica.disconnected(peer))
+        self._handle(lambda: self.replica.disconnected(peer))
 
-    def _take(self, call: Callable[[], None], *, wakes: bool = True) -> None:
+    def _handle(self, call: Callable[[], None], *, wakes: bool = True) -> None:
         if self.frozen:
             if len(self._unread) < UNREAD_MAX:
                 self._unread.append(call)
         elif self.alive:
-            with Mishaps(self):
+            with CrashOnError(self):
                 call()
             if wakes:
                 self.wake()
 
     # ---- what its servers would do ----
 
-    def ask(
+    def submit(
         self,
         request_id: str,
         command: Command,
-        told: Callable[[Outcome | CoordError], None],
+        callback: Callable[[Outcome | CoordError], None],
         timeout_ms: float = 0,
     ) -> None:
-        """Submits a command; `told` hears the outcome, or never, as with any crashed server."""
+        """Submits a command; `callback` hears the outcome, or never, as with any crashed server."""
 
-        def submit() -> None:
-            self._asked[request_id] = told
+        def propose() -> None:
+            self._callbacks[request_id] = callback
             self.replica.submit(request_id, encode_command(command))
             if timeout_ms:
                 self._later(timeout_ms, time_out)
 
         def time_out() -> None:
-            if self._asked.get(request_id) is told:
-                del self._asked[request_id]
-                told(self.replica.give_up(request_id))
+            if self._callbacks.get(request_id) is callback:
+                del self._callbacks[request_id]
+                callback(self.replica.give_up(request_id))
 
-        self._take(submit)
+        self._handle(propose)
 
-    def do(self, call: Callable[["SimNode"], None]) -> None:
+    def dispatch(self, call: Callable[["SimNode"], None]) -> None:
         """A client's message has arrived: handled now, or when the process thaws."""
-        self._take(lambda: call(self))
+        self._handle(lambda: call(self))
 
     def read(self, token: int, newest: int) -> None:
         """A linearizable read: its answer must contain everything up to `newest`."""
@@ -392,23 +443,23 @@ class SimNode:
             self._reads[token] = newest
             self.replica.confirm(token)
 
-        self._take(confirm)
+        self._handle(confirm)
 
-    def _passed(self, tokens: Iterable[int]) -> None:
+    def _check_reads(self, tokens: Iterable[int]) -> None:
         for token in tokens:
             newest = self._reads.pop(token, 0)
             if self.replica.state.applied < newest:
-                self._watcher.found(
+                self._watcher.fail(
                     f"a read at {self.name} was answered from index {self.replica.state.applied}, "
                     f"though {newest} had been told before it began"
                 )
 
-    def _answer(self, events: Sequence[Event]) -> None:
+    def _complete_requests(self, events: Sequence[Event]) -> None:
         for event in events:
             match event:
-                case Answered(request_id, outcome) if request_id in self._asked:
-                    self._asked.pop(request_id)(outcome)
+                case Answered(request_id, outcome) if request_id in self._callbacks:
+                    self._callbacks.pop(request_id)(outcome)
                 case Passed(tokens):
-                    self._passed(tokens)
+                    self._check_reads(tokens)
                 case _:
                     pass

@@ -2,12 +2,9 @@
 
 import signal
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
 
-from coord.sim.env.loop import SimLoop
-
-if TYPE_CHECKING:
-    from coord.sim.cluster.agent import SimAgent
+from coord.sim.cluster.member import SimMember
+from coord.sim.env.kernel import SimLoop
 
 PROGRAM, PROMOTE, DEMOTE = "program", "promote", "demote"
 KILL_MAX_S = 0.01
@@ -19,13 +16,15 @@ class Programs:
     """The program knows nothing of leases. It works as primary from its start in that role, or
     from a promote hook, until a demote hook completes or its last process is gone."""
 
-    def __init__(self, member: "SimAgent") -> None:
+    def __init__(self, member: SimMember, on_role_change: Callable[[], None]) -> None:
+        self.ignores_sigterm = False
         self.children: dict[int, SimLoop] = {}
         self.guarded: dict[int, None] = {}
         """The cgroup."""
         self.parents: dict[int, int] = {}
         """Worker -> the process that forked it. Workers leave its process group."""
         self._member = member
+        self._on_role_change = on_role_change
         self._terms: dict[int, dict[int, int]] = {}
         """For each process of the program: slot -> term under which it works."""
         self._killed: set[int] = set()
@@ -42,14 +41,14 @@ class Programs:
         terms = {int(env["COORD_SLOT"]): int(env["COORD_TERM"])} if primary else {}
         if name == PROGRAM:
             if self._terms:
-                member.watcher.found(f"{member.key}: the program was started a second time")
+                member.watcher.fail(f"{member.key}: the program was started a second time")
             self._terms[process.pid] = {}
             if member.rng.happens(0.3):
                 worker = self._fork(guarded, exited).pid
                 self._terms[worker], self.parents[worker] = {}, process.pid
-            self._work(terms)
+            self._set_terms(terms)
         else:
-            delay_s = HOOK_MAX_S * member.pace * member.rng.fraction() ** 3
+            delay_s = HOOK_MAX_S * member.time_scale * member.rng.fraction() ** 3
             if name == DEMOTE:
                 delay_s += member.stop_ms / 1000
             process.call_later(delay_s, self._complete_hook, process, terms)
@@ -62,7 +61,7 @@ class Programs:
         if number == signal.SIGKILL:
             self._killed.add(pid)
             process.call_later(KILL_MAX_S * member.rng.fraction(), process.kill)
-        elif number == signal.SIGTERM and not member.ignores_sigterm:
+        elif number == signal.SIGTERM and not self.ignores_sigterm:
             process.call_later(member.stop_ms / 1000, process.kill)
 
     def crash(self) -> bool:
@@ -83,20 +82,20 @@ class Programs:
         if guarded:
             self.guarded[pid] = None
 
-        def gone() -> None:
+        def on_exit() -> None:
             for table in (self.children, self.guarded, self.parents, self._terms):
                 table.pop(pid, None)
             exited(pid, "killed by SIGKILL" if pid in self._killed else "exit code 0")
             self._killed.discard(pid)
 
-        process.on_exit.append(gone)
+        process.on_exit.append(on_exit)
         return process
 
     def _complete_hook(self, hook: SimLoop, terms: dict[int, int]) -> None:
         if hook.pid not in self._killed:
-            self._work(terms)
+            self._set_terms(terms)
             hook.kill()
 
-    def _work(self, terms: dict[int, int]) -> None:
+    def _set_terms(self, terms: dict[int, int]) -> None:
         self._terms = dict.fromkeys(self._terms, terms)
-        self._member.check_program()
+        self._on_role_change()

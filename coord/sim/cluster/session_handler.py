@@ -18,7 +18,6 @@ from coord.server.member.outbox import opened_to_proto
 from coord.server.member.roles import RoleEncoder, release_to_proto
 from coord.server.member.sessions import is_same_process
 from coord.sim.cluster.node import SimNode
-from coord.sim.cluster.watched import MemberWatcher
 from coord.sim.env.rng import SimRandomSource
 from coord.wire.api import SESSION_ID_BYTES, opening_from_proto
 
@@ -30,12 +29,12 @@ class SessionHandler(MemberStream):
         self,
         node: SimNode,
         rng: SimRandomSource,
-        watcher: MemberWatcher,
+        on_ack: Callable[[SessionId, int], None],
         send: Callable[[Response], None],
     ) -> None:
         self._node = node
         self._rng = rng
-        self._watcher = watcher
+        self._on_ack = on_ack
         self._send = send
         self._roles = RoleEncoder(cast(Coordinator, node.replica))  # It reads only `state`.
         self._expected: set[SessionId] = set()
@@ -48,8 +47,8 @@ class SessionHandler(MemberStream):
         handles = self._node.replica.state.handles
         match request.WhichOneof("kind"):
             case "beats":
-                for beat in request.beats.beats:
-                    self._beat(beat)
+                for heartbeat in request.beats.beats:
+                    self._heartbeat(heartbeat)
             case "open":
                 self._open(request.open)
             case "released" if handle := handles.get(SessionId(request.released.session_id)):
@@ -61,48 +60,57 @@ class SessionHandler(MemberStream):
             case "close" if handle := handles.get(SessionId(request.close.session_id)):
                 self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
 
-    def _beat(self, beat: member_pb2.Beat) -> None:
-        session, state = SessionId(beat.session_id), self._node.replica.state
+    def _heartbeat(self, heartbeat: member_pb2.Beat) -> None:
+        session, state = SessionId(heartbeat.session_id), self._node.replica.state
         self._node.waiters.attach(state, session, self)
         if session not in self._received and session in state.handles:
-            for asked in self._roles.pending_releases(state.sessions[state.handles[session]]):
-                self._send(Response(release_requested=asked))
-        self._received[session] = beat.sequence
-        self._node.replica.beat(session, beat.sequence, decode_report(beat), decode_taken(beat))
+            for release_request in self._roles.pending_releases(
+                state.sessions[state.handles[session]]
+            ):
+                self._send(Response(release_requested=release_request))
+        self._received[session] = heartbeat.sequence
+        self._node.replica.beat(
+            session, heartbeat.sequence, decode_report(heartbeat), decode_taken(heartbeat)
+        )
 
     def _submit(self, command: Transfer) -> None:
         request_id = f"member/{self._rng.token(12).hex()}"
-        self._node.ask(request_id, replace(command, request_id=request_id), lambda _: None)
+        self._node.submit(request_id, replace(command, request_id=request_id), lambda _: None)
 
     def _open(self, request: member_pb2.Open) -> None:
         opening = opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES)))
         request_id = f"open/{opening.group}/{opening.member}/{request.request_id}"
 
         def answer(result: Outcome | CoordError) -> None:
-            error = self._begin(opening, result) if isinstance(result, Outcome) else result
+            error = self._attach(opening, result) if isinstance(result, Outcome) else result
             if error is not None:
                 failed = member_pb2.OpenFailed(
                     reason=error.reason, message=error.message, request_id=request.request_id
                 )
                 self._send(Response(open_failed=failed))
 
-        self._node.ask(request_id, Open(request_id=request_id, opening=opening), answer)
+        self._node.submit(request_id, Open(request_id=request_id, opening=opening), answer)
 
-    def _begin(self, opening: Opening, outcome: Outcome) -> CoordError | None:
+    def _attach(self, opening: Opening, outcome: Outcome) -> CoordError | None:
         if outcome.error:
             return error_from_name(outcome.error, outcome.message)
         state = self._node.replica.state
-        found: Opening | Session | None = state.sessions.get(outcome.handle)
+        session: Opening | Session | None = state.sessions.get(outcome.handle)
         if outcome.handle == NOBODY:
-            known = state.members.get(opening.group, {}).get(opening.member)
-            both = known.queued if known else None, state.session_of(opening.group, opening.member)
-            found = next((one for one in both if one and is_same_process(one, opening)), None)
-        if found is None:
+            member = state.members.get(opening.group, {}).get(opening.member)
+            candidates = (
+                member.queued if member else None,
+                state.session_of(opening.group, opening.member),
+            )
+            session = next(
+                (one for one in candidates if one and is_same_process(one, opening)), None
+            )
+        if session is None:
             return SessionLost("the session of this request has ended")
-        self._expected.add(found.id)
-        if isinstance(found, Session):
-            self.opened(found)
-        self._node.waiters.attach(state, found.id, self)
+        self._expected.add(session.id)
+        if isinstance(session, Session):
+            self.opened(session)
+        self._node.waiters.attach(state, session.id, self)
         return None
 
     # ---- responses ----
@@ -115,7 +123,7 @@ class SessionHandler(MemberStream):
 
     def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
         for session, sequence in acks:
-            self._watcher.acked(session, sequence)
+            self._on_ack(session, sequence)
             if sequence <= self._received.get(session, -1):
                 response = Response()
                 response.acks.acks.add(session_id=session, sequence=sequence)

@@ -3,18 +3,18 @@
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from coord.api.v1 import member_pb2
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
+from coord.core.ids import SessionId
 from coord.errors import Unavailable
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.session_handler import SessionHandler
-from coord.sim.env.clock import MS
-from coord.sim.env.loop import current
-
-if TYPE_CHECKING:
-    from coord.sim.cluster.member import SimMember
+from coord.sim.env.clock import MS, MachineClock, World
+from coord.sim.env.kernel import current
+from coord.sim.env.network import Network
+from coord.sim.env.rng import SimRandomSource
 
 RETRANSMIT_MS = 200
 """Doubles with each try, as in TCP."""
@@ -22,8 +22,21 @@ RETRANSMITS = 4
 """Then the connection fails: after about six seconds, as with the client's keepalive."""
 
 
+class StreamOwner(Protocol):
+    """What a stream needs from the simulated member that opens it."""
+
+    host: str
+    clock: MachineClock
+    world: World
+    network: Network
+    rng: SimRandomSource
+    time_scale: float
+
+    def check_ack(self, session: SessionId, sequence: int) -> None: ...
+
+
 class SimNodes(ChannelPool):
-    def __init__(self, member: "SimMember", nodes: Sequence[SimNode]) -> None:
+    def __init__(self, member: StreamOwner, nodes: Sequence[SimNode]) -> None:
         self._member = member
         self._by_name: dict[str, SimNode] = {node.name: node for node in nodes}
         super().__init__(
@@ -37,7 +50,7 @@ class SimNodes(ChannelPool):
 class _Pipe:
     """One direction of a connection: messages arrive in order, or the connection fails."""
 
-    def __init__(self, member: "SimMember", start: str, end: str, fail: Callable[[], None]) -> None:
+    def __init__(self, member: StreamOwner, start: str, end: str, fail: Callable[[], None]) -> None:
         self._member = member
         self._deliver = partial(member.network.deliver, start, end)
         self._fail = fail
@@ -64,7 +77,7 @@ class _Pipe:
     def _lost(self) -> None:
         if not self._waiting:
             self._waiting = True
-            wait_us = (RETRANSMIT_MS << self._tries) * MS * self._member.pace
+            wait_us = (RETRANSMIT_MS << self._tries) * MS * self._member.time_scale
             then = self._transmit if self._tries < RETRANSMITS else self._fail
             self._tries += 1
             self._member.world.after(wait_us, then)
@@ -74,7 +87,7 @@ class SimStream(SessionStream):
     """What was sent may still arrive after the sender has closed the stream or died."""
 
     def __init__(
-        self, member: "SimMember", node: SimNode, on_message: OnMessage, on_end: OnEnd
+        self, member: StreamOwner, node: SimNode, on_message: OnMessage, on_end: OnEnd
     ) -> None:
         self.endpoint = node.name
         self._on_message = on_message
@@ -86,7 +99,7 @@ class SimStream(SessionStream):
         self._down = _Pipe(member, node.name, member.host, self._fail)
         self._handler: SessionHandler | None = None
         if node.alive:
-            self._handler = SessionHandler(node, member.rng, member.watcher, self._respond)
+            self._handler = SessionHandler(node, member.rng, member.check_ack, self._respond)
             member.network.on_death(node.name, self._reset)
         else:
             self._reset()
@@ -107,7 +120,7 @@ class SimStream(SessionStream):
 
     def _arrive(self, request: member_pb2.SessionRequest) -> None:
         if (handler := self._handler) is not None:
-            self._node.do(lambda _: handler.handle(request))
+            self._node.dispatch(lambda _: handler.handle(request))
 
     def _respond(self, response: member_pb2.SessionResponse) -> None:
         if self._open and self._loop.alive:

@@ -20,7 +20,7 @@ from coord.sim.env.rng import SimRandomSource
 
 def resume_witness(rng: SimRandomSource, reporter: "SimReporter") -> Witness:
     """The real witness, in the calling process, with what the state directory holds."""
-    witness = Witness(Path(), rng, lambda ward: reporter.report(ward.secret))
+    witness = Witness(Path(), rng, lambda monitored: reporter.report(monitored.secret))
     witness.resume()
     return witness
 
@@ -49,10 +49,10 @@ class SimReporter:
 
     def ended(self, process: str) -> None:
         """Tells all nodes, and once more for those that could not hear it."""
-        self._tell(process)
-        self._world.after(SECOND, lambda: self._tell(process))
+        self._send(process)
+        self._world.after(SECOND, lambda: self._send(process))
 
-    def _tell(self, process: str) -> None:
+    def _send(self, process: str) -> None:
         def arrive(node: SimNode) -> None:
             session = node.replica.state.session_of(self._group, self._member)
             if session is None or session.witness != process:
@@ -60,7 +60,7 @@ class SimReporter:
             request_id = f"witness/{session.handle}"
             ending = Ending(handle=session.handle, cause=Cause.WITNESSED)
             command = Transfer(request_id=request_id, endings=(ending,))
-            node.ask(request_id, command, lambda _: None)
+            node.submit(request_id, command, lambda _: None)
 
         for node in self._nodes:
-            self._network.deliver(self._host, node.name, lambda node=node: node.do(arrive))  # type: ignore[misc]
+            self._network.deliver(self._host, node.name, lambda node=node: node.dispatch(arrive))  # type: ignore[misc]

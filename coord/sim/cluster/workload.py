@@ -10,8 +10,8 @@ from coord.core.state import GRANT_RULES_LEVEL
 from coord.sim.cluster.member import SimMember
 from coord.sim.env.clock import SECOND
 from coord.sim.env.rng import SimRandomSource
-from coord.sim.faults.context import Trouble
-from coord.sim.options import GroupPlan
+from coord.sim.faults.context import FaultContext
+from coord.sim.options import GroupOptions
 
 STEP_S = 0.5
 SAMPLES_KEPT = 20
@@ -19,9 +19,9 @@ SAMPLES_KEPT = 20
 
 
 class Workload:
-    def __init__(self, sim: Trouble, rng: SimRandomSource) -> None:
+    def __init__(self, sim: FaultContext, rng: SimRandomSource) -> None:
         self._sim, self._rng = sim, rng
-        self._checker = sim.checkers.grants
+        self._checker = sim.checker.grants
         self._running = False
         self._lagging: set[str] = set()
         self._samples: defaultdict[tuple[str, int, int], deque[tuple[int, int]]] = defaultdict(
@@ -45,10 +45,10 @@ class Workload:
             for member in self.members(plan):
                 self.advance(member, self.head(plan))
 
-    def members(self, plan: GroupPlan) -> list[SimMember]:
+    def members(self, plan: GroupOptions) -> list[SimMember]:
         return [member for member in self._sim.members if member.group == plan.name]
 
-    def head(self, plan: GroupPlan) -> int:
+    def head(self, plan: GroupOptions) -> int:
         return max(self._progress(member) for member in self.members(plan))
 
     def advance(self, member: SimMember, progress: int) -> None:
@@ -70,36 +70,36 @@ class Workload:
                     self._lagging ^= {member.host}
                 if member.report.health == DEGRADED and self._rng.happens(0.1):
                     member.report = replace(member.report, health=HEALTHY)
-                if member.claims() and not member.frozen:
+                if member.primary_terms() and not member.frozen:
                     self._write(plan, member, head)
                 else:
                     self.advance(member, 0 if member.host in self._lagging else head)
-        self._sim.world.after(STEP_S * self._sim.options.pace * SECOND, self._step)
+        self._sim.world.after(STEP_S * self._sim.options.time_scale * SECOND, self._step)
 
-    def _write(self, plan: GroupPlan, member: SimMember, head: int) -> None:
-        self.advance(member, head + self._rng.whole(0, 10))
+    def _write(self, plan: GroupOptions, member: SimMember, head: int) -> None:
+        self.advance(member, head + self._rng.integer(0, 10))
         if self._rng.happens(0.02):
             member.report = replace(member.report, health=DEGRADED)
         if plan.synchronous and self._rng.happens(0.3):
-            self._name_heirs(plan, member)
+            self._set_promotable(plan, member)
         if self._checker.feature_level < GRANT_RULES_LEVEL:
             return  # Progress is not replicated yet.
         # The lease proves that a heartbeat sent at this time or later was acknowledged.
         sent_ms = member.keeper.authority.until_ms - member.keeper.lease_ms
-        for slot, term in member.claims().items():
+        for slot, term in member.primary_terms().items():
             samples = self._samples[plan.name, slot, term]
             while samples and samples[0][0] < sent_ms:
                 self._checker.acknowledged[plan.name, slot, term] = samples.popleft()[1]
             samples.append((member.clock.member_ms(), member.report.progress))
 
-    def _name_heirs(self, plan: GroupPlan, primary: SimMember) -> None:
+    def _set_promotable(self, plan: GroupOptions, primary: SimMember) -> None:
         in_sync = [m.name for m in self.members(plan) if m.host not in self._lagging]
         command = SetHeirs(
-            request_id=self._sim.request("heirs"),
+            request_id=self._sim.request_id("heirs"),
             group=plan.name,
             slot=SlotIndex(0),
-            term=Term(primary.claims()[0]),
+            term=Term(primary.primary_terms()[0]),
             data="database",
             heirs=tuple(map(MemberId, dict.fromkeys([primary.name, *in_sync]))),
         )
-        self._rng.one_of(self._sim.nodes).ask(command.request_id, command, lambda _: None)
+        self._rng.one_of(self._sim.nodes).submit(command.request_id, command, lambda _: None)

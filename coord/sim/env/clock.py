@@ -18,9 +18,9 @@ class World:
     def __init__(self) -> None:
         self.now_us = 0
         self.events = 0
-        self._planned: list[tuple[int, int, Call]] = []
+        self._queue: list[tuple[int, int, Call]] = []
         self._count = 0
-        self._findings: Sequence[str] = ()
+        self._violations: Sequence[str] = ()
         self.environment: Callable[[], AbstractContextManager[None]] = nullcontext
         """Entered while events run."""
         self._on_close: list[Call] = []
@@ -42,26 +42,26 @@ class World:
         self._count += 1
         if when_us < self.now_us:
             when_us = self.now_us
-        heapq.heappush(self._planned, (when_us, self._count, call))
+        heapq.heappush(self._queue, (when_us, self._count, call))
 
     def after(self, delay_us: float, call: Call) -> None:
         self.at(self.now_us + int(delay_us), call)
 
-    def run_until(self, end_us: int, findings: Sequence[str] = ()) -> None:
+    def run_until(self, end_us: int, violations: Sequence[str] = ()) -> None:
         """Or until there are findings."""
-        self._findings = findings
+        self._violations = violations
         with self.environment():
             self.run_nested(end_us)
 
     def run_nested(self, end_us: int) -> None:
         """From inside an event that takes time. Returns later than `end_us` if another event that
         takes time is under way then."""
-        planned, heappop, findings = self._planned, heapq.heappop, self._findings
-        while planned and planned[0][0] <= end_us and not findings:
-            self.now_us, _, call = heappop(planned)
+        queue, heappop, violations = self._queue, heapq.heappop, self._violations
+        while queue and queue[0][0] <= end_us and not violations:
+            self.now_us, _, call = heappop(queue)
             self.events += 1
             call()
-        if not findings:
+        if not violations:
             self.now_us = max(self.now_us, end_us)
 
 

@@ -191,10 +191,10 @@ def _tear(file: _File, rng: RandomSource) -> None:
         file.synced = len(file.data)
     unsynced = len(file.data) - file.synced
     if unsynced:
-        fate = rng.fraction()
-        if fate < 0.5:  # A prefix, often none of it.
-            del file.data[file.synced + int(unsynced * max(0.0, fate * 3 - 0.5)) :]
-        elif fate < 0.8:  # The length is right, but some sectors never arrived.
+        outcome = rng.fraction()
+        if outcome < 0.5:  # A prefix, often none of it.
+            del file.data[file.synced + int(unsynced * max(0.0, outcome * 3 - 0.5)) :]
+        elif outcome < 0.8:  # The length is right, but some sectors never arrived.
             start = file.synced
             while start < len(file.data):
                 end = min(len(file.data), (start // SECTOR_BYTES + 1) * SECTOR_BYTES)

@@ -1,18 +1,227 @@
 """The operating system of a member's host: processes, /proc, the state disk and the log."""
 
+import asyncio
 import errno
+import warnings
+from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
+from traceback import format_exc
 from typing import Any
 
 from coord.agent.witness.monitor import Witness
-from coord.sim.env.clock import MS, MachineClock, World
-from coord.sim.env.loop import SimLoop, current
+from coord.errors import CoordError
+from coord.sim.env.clock import MS, SECOND, MachineClock, World
 
 FIRST_PID = 1 << 23
 """Above Linux's limit, so that a simulated pid never names a real process."""
 TOKEN = "session.json"
-BIRTH = 1
+START_TIME = 1
 """The start time of every process: pids are not reused."""
+
+
+class Killed(BaseException):
+    """Unwinds the stack of a process that has been killed."""
+
+
+class Handle:
+    """A scheduled callback."""
+
+    __slots__ = ("args", "call")
+
+    def __init__(self, call: Callable[..., object], args: tuple[Any, ...]) -> None:
+        self.call: Callable[..., object] | None = call
+        self.args = args
+
+    def cancel(self) -> None:
+        self.call = None
+
+
+class SimLoop(asyncio.BaseEventLoop):
+    """Runs real tasks, futures and timeouts. It has no sockets and no threads.
+
+    Callbacks take no time unless they call `block`. They only run as events of the world, never
+    inside the code that scheduled them.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        clock: MachineClock,
+        kernel: "SimKernel",
+        pid: int,
+        on_error: Callable[[str], None],
+    ) -> None:
+        super().__init__()
+        self.set_debug(False)
+        self.clock = clock
+        self.kernel = kernel
+        self.pid = pid
+        self.witness_id = ""
+        """What it is registered as with its host's witness."""
+        self.on_exit: list[Callable[[], object]] = []
+        self.alive = True
+        self.frozen = False
+        self.on_idle: Callable[[], None] = lambda: None
+        """Called before time passes, if the process has run."""
+        self._world = world
+        self._on_error = on_error
+        self._queue: deque[Handle] = deque()
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._busy = False
+        self._woken = False
+
+    def __del__(self) -> None:
+        """It holds no system resources."""
+
+    # ---- asyncio ----
+
+    def time(self) -> float:
+        return self.clock.engine_s()
+
+    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+        handle = Handle(callback, args)
+        if self.alive:
+            self._queue.append(handle)
+            if not self._busy:
+                self._wake()
+        return handle
+
+    def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+        return self.call_at(self.clock.engine_s() + delay, callback, *args)
+
+    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+        handle = Handle(callback, args)
+
+        def due() -> None:
+            if handle.call is not None and self.alive:
+                self._queue.append(Handle(self._fire, (when, handle)))
+                self._run()
+
+        self._world.after(self.clock.true_span_us((when - self.time()) * SECOND), due)
+        return handle
+
+    def _fire(self, when: float, handle: Handle) -> None:
+        if self.time() < when:  # The machine was suspended, and its timers with it.
+            self.call_at(when, self._fire, when, handle)
+        elif handle.call is not None:
+            handle.call(*handle.args)
+
+    def create_task(self, coro: Any, **options: Any) -> "asyncio.Task[Any]":
+        task = asyncio.Task(coro, loop=self)
+        self._tasks[task] = None
+        task.add_done_callback(self._task_done)
+        return task
+
+    def _task_done(self, task: "asyncio.Task[Any]") -> None:
+        """A background task that fails unexpectedly is a finding."""
+        del self._tasks[task]
+        with suppress(CoordError, OSError):
+            if not task.cancelled():
+                task.result()
+
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
+        """The product uses threads only for the state disk."""
+
+        async def run() -> Any:
+            await asyncio.sleep(self.kernel.disk_ms / 1000)
+            return func(*args)
+
+        return self.create_task(run())
+
+    def add_reader(self, fd: Any, callback: Any, *args: Any) -> None:  # type: ignore[override]
+        """Only for pidfds."""
+        self.kernel.processes[fd].on_exit.append(lambda: self.call_soon(callback, *args))
+
+    def remove_reader(self, fd: Any) -> bool:
+        return True  # A reader is called only once.
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Only the garbage collector calls this, at times that differ from run to run."""
+
+    # ---- the process ----
+
+    def spawn(self, main: Any) -> None:
+        """Runs a coroutine. An exception from it is a finding."""
+        self._world.on_close(self.close)
+        self.create_task(main).add_done_callback(lambda done: done.cancelled() or done.result())
+
+    def freeze(self) -> None:
+        self.frozen = True
+
+    def thaw(self) -> None:
+        self.frozen = False
+        if self._queue:
+            self._wake()
+
+    def block(self, until_us: int) -> None:
+        """A blocking call in the running callback: the rest of the world runs meanwhile."""
+        if not self.alive or until_us <= self._world.now_us:
+            return
+        self.on_idle()
+        task = asyncio.current_task(self)
+        if task is not None:
+            asyncio.tasks._leave_task(self, task)
+        self._world.run_nested(until_us)
+        if task is not None:
+            asyncio.tasks._enter_task(self, task)
+        if not self.alive:
+            raise Killed
+
+    def kill(self) -> None:
+        if self.alive:
+            self.alive = False
+            self._wake()
+            for call in self.on_exit:
+                call()
+
+    def close(self) -> None:
+        self.alive = False
+        self._run()
+
+    def _wake(self) -> None:
+        if not self._woken:
+            self._woken = True
+            self._world.at(0, self._run)
+
+    def _run(self) -> None:
+        self._woken = False
+        if self._busy:
+            return
+        outer, queue = asyncio._get_running_loop(), self._queue
+        asyncio._set_running_loop(self)
+        self._busy = True
+        try:
+            while queue and self.alive and not (self.frozen or self.clock.suspended):
+                handle = queue.popleft()
+                if handle.call is not None:
+                    handle.call(*handle.args)
+        except (Exception, Killed):
+            if self.alive:
+                self._on_error(format_exc())
+        finally:
+            if self.alive:
+                self.on_idle()
+            else:
+                self._discard_tasks()
+            self._busy = False
+            asyncio._set_running_loop(outer)
+
+    def _discard_tasks(self) -> None:
+        """Runs their `finally` blocks now, when they have no effect. The garbage collector would
+        run them inside some other process."""
+        while self._tasks:
+            coroutine: Any = self._tasks.popitem()[0].get_coro()
+            while getattr(coroutine, "cr_frame", None) is not None:
+                with warnings.catch_warnings(action="ignore"), suppress(BaseException):
+                    coroutine.throw(Killed())
+
+
+def current() -> SimLoop:
+    """The process whose code is running."""
+    loop = asyncio.get_running_loop()
+    assert isinstance(loop, SimLoop)
+    return loop
 
 
 class SimKernel:
@@ -24,7 +233,7 @@ class SimKernel:
         """Who listens on the agent's socket."""
         self.files: dict[str, Any] = {}
         """The state directory."""
-        self.place = {"boot": host, "namespace": "pid", "origin": host}
+        self.boot_identity = {"boot": host, "namespace": "pid", "origin": host}
         """As `agent.wards.place`."""
         self.disk_ms = 0.0
         self.disk_full = False
@@ -63,7 +272,9 @@ class SimKernel:
     def reboot(self) -> None:
         for pid in list(self.processes):
             self.kill(pid)
-        self.place = self.place | {"boot": f"{self.place['origin']} {self._last_pid}"}
+        self.boot_identity = self.boot_identity | {
+            "boot": f"{self.boot_identity['origin']} {self._last_pid}"
+        }
 
     def pidfd_open(self, pid: int) -> int:
         """The pid serves as the descriptor."""
@@ -74,7 +285,7 @@ class SimKernel:
         return pid
 
     def birth_of(self, pid: int) -> int | None:
-        return BIRTH if pid in self.processes and self.failing != "proc" else None
+        return START_TIME if pid in self.processes and self.failing != "proc" else None
 
     # ---- calls that block the calling process ----
 

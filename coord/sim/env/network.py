@@ -11,11 +11,10 @@ from typing import Protocol
 
 from coord.core.ids import NodeName
 from coord.sim.env.clock import MS, SECOND, World
-from coord.sim.env.echoes import Echoes
 from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
 
-NOTICED_US = SECOND
+KEEPALIVE_US = SECOND
 """Until a silent connection is given up, by keepalive."""
 
 
@@ -34,15 +33,41 @@ class Host(Protocol):
 
     def hello(self) -> peer_pb2.Hello: ...
 
-    def welcomes(self, hello: peer_pb2.Hello) -> bool:
+    def accepts_peer(self, hello: peer_pb2.Hello) -> bool:
         """Whether it wants a link with whoever says this."""
         ...
 
-    def hear(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None: ...
+    def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None: ...
 
     def link_up(self, peer: NodeName) -> None: ...
 
     def link_down(self, peer: NodeName) -> None: ...
+
+
+REPLY_KINDS = {
+    "vote_request": "vote_reply",
+    "append": "append_reply",
+    "snapshot_chunk": "append_reply",
+}
+
+
+class StaleReplies:
+    """The last answer of each kind on each way between two nodes."""
+
+    def __init__(self) -> None:
+        self._last: dict[tuple[NodeName, NodeName, str, bool], peer_pb2.Envelope] = {}
+
+    def previous_reply(
+        self, start: NodeName, end: NodeName, envelope: peer_pb2.Envelope
+    ) -> peer_pb2.Envelope | None:
+        """What `end` had answered to the last such question, if this message is one."""
+        raft = envelope.raft
+        kind = raft.WhichOneof("kind") or ""
+        pre = raft.vote_request.pre or raft.vote_reply.pre
+        if kind in REPLY_KINDS:
+            return self._last.get((end, start, REPLY_KINDS[kind], pre))
+        self._last[start, end, kind, pre] = envelope
+        return None
 
 
 class Network:
@@ -59,23 +84,23 @@ class Network:
         """Pairs that are connected now, with the connection's number."""
         self._linked_us: dict[tuple[NodeName, NodeName], int] = {}
         """Since when, also for those that are over."""
-        self._turned_away: set[tuple[NodeName, NodeName]] = set()
+        self._rejected: set[tuple[NodeName, NodeName]] = set()
         """They try again."""
         self._connections = 0
-        self._reviewed_us = -1
-        self.unruly = 0.0
+        self._changed_us = -1
+        self.reorder_rate = 0.0
         """This share of the nodes' messages comes late, out of turn or twice: TCP does not do it,
         and whoever builds on something else should know that nothing breaks."""
-        self.echoes: Echoes | None = None
+        self.stale_replies: StaleReplies | None = None
         self._arrived_us: dict[tuple[str, str], int] = {}
         self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
 
-    def free(self, start: str, end: str) -> bool:
+    def reachable(self, start: str, end: str) -> bool:
         return (start, end) not in self._blocked
 
     def block(self, start: str, end: str) -> None:
         self._blocked[start, end] = self._blocked.get((start, end), 0) + 1
-        self.review()
+        self.links_changed()
 
     def unblock(self, start: str, end: str) -> None:
         left = self._blocked.get((start, end), 0) - 1
@@ -83,11 +108,11 @@ class Network:
             self._blocked[start, end] = left
         else:
             self._blocked.pop((start, end), None)
-        self.review()
+        self.links_changed()
 
     def heal(self) -> None:
         self._blocked.clear()
-        self.review()
+        self.links_changed()
 
     def deliver(
         self,
@@ -103,8 +128,8 @@ class Network:
             self._world.now_us + int(delay_us), self._arrived_us.get((start, end), 0) + 1
         )
         self._arrived_us[start, end] = arrives_us
-        if self.free(start, end):
-            self._world.at(arrives_us, lambda: call() if self.free(start, end) else lost())
+        if self.reachable(start, end):
+            self._world.at(arrives_us, lambda: call() if self.reachable(start, end) else lost())
         else:
             lost()
 
@@ -121,15 +146,15 @@ class Network:
 
         def arrive() -> None:
             if self._links.get(pair) == number:
-                self._hosts[end].hear(start, envelope)
+                self._hosts[end].receive(start, envelope)
 
-        if self.echoes is not None:
-            again = self.echoes.old_answer(start, end, envelope)
-            if again is not None:
-                self.deliver(end, start, lambda: self._hosts[start].hear(end, again))
-        if self.unruly and self._rng.happens(self.unruly):
+        if self.stale_replies is not None:
+            stale = self.stale_replies.previous_reply(start, end, envelope)
+            if stale is not None:
+                self.deliver(end, start, lambda: self._hosts[start].receive(end, stale))
+        if self.reorder_rate and self._rng.happens(self.reorder_rate):
             late_us = (self.delay_ms + self.jitter_ms) * MS * 100 * self._rng.fraction() ** 3
-            self._world.after(late_us, lambda: arrive() if self.free(start, end) else None)
+            self._world.after(late_us, lambda: arrive() if self.reachable(start, end) else None)
             if self._rng.happens(0.5):
                 return
         self.deliver(start, end, arrive)
@@ -139,47 +164,52 @@ class Network:
         pair = (one, other) if one < other else (other, one)
         return self._linked_us[pair] if pair in self._links else 1 << 62
 
-    def review(self) -> None:
+    def links_changed(self) -> None:
         """Something changed: links end or begin, as soon as somebody notices."""
-        if self._reviewed_us == self._world.now_us:
+        if self._changed_us == self._world.now_us:
             return
-        self._reviewed_us = self._world.now_us
-        self._world.after(MS, self._look)
-        self._world.after(NOTICED_US, lambda: self._look(patient=False))
+        self._changed_us = self._world.now_us
+        self._world.after(MS, self._update_links)
+        self._world.after(KEEPALIVE_US, lambda: self._update_links(keep_silent_links=False))
 
-    def _look(self, *, patient: bool = True) -> None:
+    def _update_links(self, *, keep_silent_links: bool = True) -> None:
         names = sorted(self._hosts)
-        for place, first in enumerate(names):
-            for second in names[place + 1 :]:
-                self._look_at((first, second), patient)
+        for index, first in enumerate(names):
+            for second in names[index + 1 :]:
+                self._update_link((first, second), keep_silent_links)
 
-    def _look_at(self, pair: tuple[NodeName, NodeName], patient: bool) -> None:
+    def _update_link(self, pair: tuple[NodeName, NodeName], keep_silent_links: bool) -> None:
         first, second = (self._hosts[name] for name in pair)
-        fine = first.running and second.running and self.free(*pair) and self.free(pair[1], pair[0])
+        usable = (
+            first.running
+            and second.running
+            and self.reachable(*pair)
+            and self.reachable(pair[1], pair[0])
+        )
         dead = not (first.alive and second.alive)
         if pair in self._links:
-            if dead or (not fine and not patient):
+            if dead or (not usable and not keep_silent_links):
                 self.cut(pair)
-        elif fine:
+        elif usable:
             self._connections += 1
             number = self._connections
 
             def connect() -> None:
                 ok = first.running and second.running and pair not in self._links
-                if not (ok and self.free(*pair) and self.free(pair[1], pair[0])):
+                if not (ok and self.reachable(*pair) and self.reachable(pair[1], pair[0])):
                     return
-                if first.welcomes(second.hello()) and second.welcomes(first.hello()):
+                if first.accepts_peer(second.hello()) and second.accepts_peer(first.hello()):
                     self._links[pair] = number
                     self._linked_us[pair] = self._world.now_us
                     first.link_up(second.name)
                     second.link_up(first.name)
-                elif pair not in self._turned_away:
-                    self._turned_away.add(pair)
-                    self._world.after(NOTICED_US, again)
+                elif pair not in self._rejected:
+                    self._rejected.add(pair)
+                    self._world.after(KEEPALIVE_US, retry)
 
-            def again() -> None:
-                self._turned_away.discard(pair)
-                self._look_at(pair, patient=True)
+            def retry() -> None:
+                self._rejected.discard(pair)
+                self._update_link(pair, keep_silent_links=True)
 
             self._world.after(self._rng.between(2, 150) * MS, connect)
 
@@ -194,10 +224,10 @@ class Network:
         for pair in [pair for pair in self._links if name in pair]:
             del self._links[pair]
             other = self._hosts[pair[pair[0] == name]]
-            self._world.after(MS, partial(self._lose, other, name))
-        self.review()
+            self._world.after(MS, partial(self._notify_link_down, other, name))
+        self.links_changed()
 
-    def _lose(self, host: Host, peer: NodeName) -> None:
+    def _notify_link_down(self, host: Host, peer: NodeName) -> None:
         if host.alive:
             host.link_down(peer)
 
@@ -207,4 +237,4 @@ class Network:
             for name, other in (pair, pair[::-1]):
                 if self._hosts[name].alive:
                     self._hosts[name].link_down(other)
-            self.review()
+            self.links_changed()

@@ -28,7 +28,7 @@ class SimRandomSource:
     def between(self, low: float, high: float) -> float:
         return low + (high - low) * self._random.random()
 
-    def whole(self, low: int, high: int) -> int:
+    def integer(self, low: int, high: int) -> int:
         """`high` included."""
         return self._random.randint(low, high)
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from coord.core.ids import GroupName
-from coord.sim.checks.safety import Checkers
+from coord.sim.checks.safety import SafetyChecker
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import MachineClock, World
@@ -13,7 +13,7 @@ from coord.sim.env.rng import SimRandomSource
 from coord.sim.options import Options
 
 
-class Trouble(Protocol):
+class FaultContext(Protocol):
     """A running simulation."""
 
     options: Options
@@ -24,22 +24,22 @@ class Trouble(Protocol):
     nodes: list[SimNode]
     members: list[SimMember]
     machines: dict[str, MachineClock]
-    checkers: Checkers
+    checker: SafetyChecker
 
     def leader(self) -> SimNode | None: ...
 
     @property
-    def judge(self) -> SimNode | None: ...
+    def ready_leader(self) -> SimNode | None: ...
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:
         """On a machine of its own."""
         ...
 
-    def trace(self, line: str) -> None:
+    def trace(self, message: str) -> None:
         """For whoever wants to read what happens."""
         ...
 
-    def request(self, what: str) -> str:
+    def request_id(self, prefix: str) -> str:
         """A new request id."""
         ...
 
@@ -48,5 +48,15 @@ class Trouble(Protocol):
         ...
 
 
-Fault = Callable[[Trouble], str]
+Fault = Callable[[FaultContext], str]
 """Does something bad and says what; nothing if there was nothing to be done."""
+
+
+def pick_node(sim: FaultContext) -> SimNode:
+    """One that can suffer, if there is one."""
+    return sim.rng.one_of([node for node in sim.nodes if node.running] or sim.nodes)
+
+
+def pick_member(sim: FaultContext) -> SimMember:
+    running = [member for member in sim.members if member.alive and not member.frozen]
+    return sim.rng.one_of(running or sim.members)

@@ -15,20 +15,25 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import PREFIX
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
-from coord.sim.cluster.identity import DOUBTED, HURT
+from coord.sim.cluster.identity import ACTIVE, DAMAGED, ROLLED_BACK
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import MS
 from coord.sim.env.disk import MemoryDisk
-from coord.sim.faults.context import Fault, Trouble
-from coord.sim.faults.membership import candidate, is_whole, look_after, replace_node
+from coord.sim.faults.context import Fault, FaultContext
+from coord.sim.faults.membership import (
+    is_fully_redundant,
+    pick_expendable_node,
+    reconcile_until_done,
+    replace_node,
+)
 
-LOOKS = 60
+POLLS = 60
 """So often it is looked whether a restored node has met its leader."""
 
-Memory = tuple[list[LogEntry], int, str | None, Snapshot | None]
+PersistentState = tuple[list[LogEntry], int, str | None, Snapshot | None]
 
 
-def remembered(disk: MemoryDisk) -> Memory:
+def read_persistent_state(disk: MemoryDisk) -> PersistentState:
     """What a node that starts with this disk believes: log, term, vote and snapshot. Raises
     StorageError if it refuses to."""
     copy = disk.copy()
@@ -38,94 +43,102 @@ def remembered(disk: MemoryDisk) -> Memory:
     return journal[:], journal.getCurrentTerm(), vote, SnapshotStore(copy).load()
 
 
-def disk_rots(sim: Trouble) -> str:
-    node = candidate(sim)
+def flip_disk_bit(sim: FaultContext) -> str:
+    node = pick_expendable_node(sim)
     if node is None or not node.running:
         return ""
     node.crash(power=False)
-    before = remembered(node.disk)
+    before = read_persistent_state(node.disk)
     name = sim.rng.one_of([name for name in node.disk.names() if not name.endswith(".new")])
-    end = _old_bytes(node.disk, name)
+    end = _detectable_bytes(node.disk, name)
     if not end:
         sim.later(0.1, 4, node.start)
         return ""
-    node.disk.flip(name, sim.rng.whole(0, end - 1), 1 << sim.rng.whole(0, 7))
+    node.disk.flip(name, sim.rng.integer(0, end - 1), 1 << sim.rng.integer(0, 7))
     try:
-        if remembered(node.disk) != before:
-            sim.checkers.found(f"{node.name} believes a damaged disk: a bit of {name} was flipped")
+        if read_persistent_state(node.disk) != before:
+            sim.checker.fail(f"{node.name} believes a damaged disk: a bit of {name} was flipped")
     except StorageError:
         pass
-    node.gone = HURT
-    look_after(sim)
+    node.status = DAMAGED
+    reconcile_until_done(sim)
     return f"a bit of {node.name}'s {name} is flipped"
 
 
-def _old_bytes(disk: MemoryDisk, name: str) -> int:
+def _detectable_bytes(disk: MemoryDisk, name: str) -> int:
     """Damage to a journal's last frame looks like a write during which the power went, until a
     second later: bits that old disks lose are older."""
-    newest = max(found for found in disk.names() if found.startswith(PREFIX))
+    newest = max(name for name in disk.names() if name.startswith(PREFIX))
     data = disk.read(name)
     return data.rfind(b"\x89cJ\n") if name == newest else len(data)
 
 
-def disk_is_emptied(sim: Trouble) -> str:
+def disk_is_emptied(sim: FaultContext) -> str:
     """Somebody exchanges a disk, and starts the node as if nothing had happened."""
-    node = candidate(sim)
+    node = pick_expendable_node(sim)
     if node is None or not node.running:
         return ""
     listed = node.replica.state.roster.node(node.name) or Node(name=node.name)
-    mine = node.papers.incarnation
-    met = any(other.papers.known(listed) == mine for other in sim.nodes if other is not node)
+    incarnation = node.identity.incarnation
+    met = any(
+        other.identity.incarnation_of(listed) == incarnation
+        for other in sim.nodes
+        if other is not node
+    )
     node.crash(power=False)
     node.empty_disk()
-    node.papers.forget()
-    node.gone = HURT
-    sim.later(0.1, 4, lambda: _greet(sim, node, met=met))
+    node.identity.mark_emptied()
+    node.status = DAMAGED
+    sim.later(0.1, 4, lambda: _try_to_join(sim, node, met=met))
     return f"{node.name} comes back with an empty disk"
 
 
-def _greet(sim: Trouble, node: SimNode, *, met: bool) -> None:
+def _try_to_join(sim: FaultContext, node: SimNode, *, met: bool) -> None:
     """It asks the others to let it in, as a new node does when a cluster is founded. Then somebody
     notices that it is refused. If it had `met` nobody yet, it has promised nothing, and is new."""
-    look_after(sim)
-    if node.gone != HURT or node.alive:
+    reconcile_until_done(sim)
+    if node.status != DAMAGED or node.alive:
         return
     node.start()
     for other in sim.nodes:
-        free = sim.network.free(node.name, other.name) and sim.network.free(other.name, node.name)
+        free = sim.network.reachable(node.name, other.name) and sim.network.reachable(
+            other.name, node.name
+        )
         if other is node or not (other.running and free):
             continue
-        accepted = other.welcomes(node.papers.hello())
-        if accepted and node.papers.objection(other.hello(), State()) is None:
-            node.papers.admission.peer_connected(other.name)
+        accepted = other.accepts_peer(node.identity.hello())
+        if accepted and node.identity.check_peer(other.hello(), State()) is None:
+            node.identity.admission.peer_connected(other.name)
     node.start()
-    if met and node.alive and not node.papers.admission.joins:
-        sim.checkers.found(f"{node.name} takes part, though its disk was emptied")
+    if met and node.alive and not node.identity.admission.joins:
+        sim.checker.fail(f"{node.name} takes part, though its disk was emptied")
 
 
-def disk_is_rolled_back(sim: Trouble) -> str:
-    node = candidate(sim)
+def disk_is_rolled_back(sim: FaultContext) -> str:
+    node = pick_expendable_node(sim)
     if node is None or not node.running:
         return ""
-    papers, copy = node.papers, node.disk.copy()
+    identity, copy = node.identity, node.disk.copy()
 
     def restore() -> None:
-        leader = sim.judge
-        fine = leader is not None and leader is not node and leader.running and is_whole(sim)
-        if fine and node.papers is papers and leader is not None:
+        leader = sim.ready_leader
+        possible = (
+            leader is not None and leader is not node and leader.running and is_fully_redundant(sim)
+        )
+        if possible and node.identity is identity and leader is not None:
             _restore(sim, node, copy, leader)
 
     sim.later(0.5, 10, restore)
     return f"a snapshot is taken of {node.name}'s machine"
 
 
-def _restore(sim: Trouble, node: SimNode, copy: MemoryDisk, leader: SimNode) -> None:
-    papers = node.papers
+def _restore(sim: FaultContext, node: SimNode, copy: MemoryDisk, leader: SimNode) -> None:
+    identity = node.identity
     acked = max(p.match_index for p in leader.engine.status().peers if p.name == node.name)
-    forgot = remembered(copy)[0][-1][1] < acked
+    lost_entries = read_persistent_state(copy)[0][-1][1] < acked
     node.crash(power=False)
     node.disk = copy
-    node.gone = DOUBTED
+    node.status = ROLLED_BACK
     raft_term = leader.engine.leadership().raft_term
     others = [other.name for other in sim.nodes if other not in (node, leader)]
     pairs = [pair for other in others for pair in ((node.name, other), (other, node.name))]
@@ -133,25 +146,25 @@ def _restore(sim: Trouble, node: SimNode, copy: MemoryDisk, leader: SimNode) -> 
         sim.network.block(*pair)
     node.start()
 
-    def look(left: int) -> None:
-        led = leader.engine.leadership()
-        leads = leader.alive and led.leads and led.raft_term == raft_term
+    def poll(left: int) -> None:
+        leadership = leader.engine.leadership()
+        leads = leader.alive and leadership.leads and leadership.raft_term == raft_term
         met = node.alive and node.engine.leadership().leader == leader.name
         if leads and node.alive and not met and left:
-            sim.world.after(20 * MS * sim.options.pace, lambda: look(left - 1))
+            sim.world.after(20 * MS * sim.options.time_scale, lambda: poll(left - 1))
             return
         for pair in pairs:
             sim.network.unblock(*pair)
-        if node.papers is not papers:
+        if node.identity is not identity:
             return  # Everything was lost meanwhile, and is new.
         if met and leads:
-            node.gone = -1
-            if forgot:
-                sim.checkers.found(f"{node.name} goes on with a disk that was rolled back")
+            node.status = ACTIVE
+            if lost_entries:
+                sim.checker.fail(f"{node.name} goes on with a disk that was rolled back")
         else:
             replace_node(sim, node)
 
-    look(LOOKS)
+    poll(POLLS)
 
 
-DAMAGES: dict[Fault, float] = {disk_rots: 1, disk_is_emptied: 1, disk_is_rolled_back: 1}
+DISK_FAULTS: dict[Fault, float] = {flip_disk_bit: 1, disk_is_emptied: 1, disk_is_rolled_back: 1}

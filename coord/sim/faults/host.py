@@ -7,42 +7,44 @@ from typing import TypeVar
 from coord.sim.cluster.agent import SimAgent
 from coord.sim.cluster.member import SimMember
 from coord.sim.env.clock import SECOND
-from coord.sim.faults.context import Fault, Trouble
-from coord.sim.recovery import end_twin
+from coord.sim.faults.context import Fault, FaultContext
+from coord.sim.recovery import remove_duplicate
 
 M = TypeVar("M", bound=SimMember)
 
 
-def _on(kind: type[M]) -> Callable[[Callable[[Trouble, M], str]], Fault]:
+def _on(kind: type[M]) -> Callable[[Callable[[FaultContext, M], str]], Fault]:
     """Applies a fault to a running member of this kind, more often to a primary."""
 
-    def decorate(fault: Callable[[Trouble, M], str]) -> Fault:
+    def decorate(fault: Callable[[FaultContext, M], str]) -> Fault:
         @wraps(fault)
-        def apply(sim: Trouble) -> str:
-            able = [
+        def apply(sim: FaultContext) -> str:
+            candidates = [
                 one
                 for one in sim.members
                 if isinstance(one, kind) and one.alive and not one.clock.suspended
             ]
-            if not able:
+            if not candidates:
                 return ""
-            member = sim.rng.weighted(able, [3 if one.claims() else 1 for one in able])
-            what = fault(sim, member)
-            return what and f"{member.key}: {what}"
+            member = sim.rng.weighted(
+                candidates, [3 if one.primary_terms() else 1 for one in candidates]
+            )
+            description = fault(sim, member)
+            return description and f"{member.key}: {description}"
 
         return apply
 
     return decorate
 
 
-def _set(sim: Trouble, target: object, name: str, value: object) -> None:
+def _set_temporarily(sim: FaultContext, target: object, name: str, value: object) -> None:
     """For a while; then the attribute is zero, false or empty again."""
     setattr(target, name, value)
     sim.later(0.5, 12, lambda: setattr(target, name, type(value)()))
 
 
 @_on(SimMember)
-def kill_agent(sim: Trouble, member: SimMember) -> str:
+def kill_agent(sim: FaultContext, member: SimMember) -> str:
     if member.kernel.witness is None:
         return ""
     member.kill_agent()
@@ -50,7 +52,7 @@ def kill_agent(sim: Trouble, member: SimMember) -> str:
 
 
 @_on(SimAgent)
-def freeze_agent(sim: Trouble, member: SimAgent) -> str:
+def freeze_agent(sim: FaultContext, member: SimAgent) -> str:
     if member.frozen:
         return ""
     member.freeze(machine=False)
@@ -59,26 +61,28 @@ def freeze_agent(sim: Trouble, member: SimAgent) -> str:
 
 
 @_on(SimAgent)
-def reload_with_slow_disk(sim: Trouble, member: SimAgent) -> str:
-    _set(sim, member.kernel, "disk_ms", sim.rng.between(20, 1000) * member.pace)
+def reload_with_slow_disk(sim: FaultContext, member: SimAgent) -> str:
+    _set_temporarily(sim, member.kernel, "disk_ms", sim.rng.between(20, 1000) * member.time_scale)
     member.kill_agent()
     return f"its agent is reloaded, and the state disk takes {member.kernel.disk_ms:.0f} ms"
 
 
 @_on(SimMember)
-def fill_state_disk(sim: Trouble, member: SimMember) -> str:
-    _set(sim, member.kernel, "disk_full", True)
+def fill_state_disk(sim: FaultContext, member: SimMember) -> str:
+    _set_temporarily(sim, member.kernel, "disk_full", True)
     return "its state disk is full"
 
 
 @_on(SimAgent)
-def delay_guardian_messages(sim: Trouble, member: SimAgent) -> str:
-    _set(sim, member.kernel, "link_delay_ms", sim.rng.between(5, 1500) * member.pace)
+def delay_guardian_messages(sim: FaultContext, member: SimAgent) -> str:
+    _set_temporarily(
+        sim, member.kernel, "link_delay_ms", sim.rng.between(5, 1500) * member.time_scale
+    )
     return f"its guardian reads messages {member.kernel.link_delay_ms:.0f} ms late"
 
 
 @_on(SimAgent)
-def kill_guardian(sim: Trouble, member: SimAgent) -> str:
+def kill_guardian(sim: FaultContext, member: SimAgent) -> str:
     if member.guardian is None or not member.guardian.process.alive:
         return ""
     member.guardian.process.kill()
@@ -86,7 +90,7 @@ def kill_guardian(sim: Trouble, member: SimAgent) -> str:
 
 
 @_on(SimAgent)
-def freeze_guardian(sim: Trouble, member: SimAgent) -> str:
+def freeze_guardian(sim: FaultContext, member: SimAgent) -> str:
     if member.guardian is None or not member.guardian.process.alive:
         return ""
     member.guardian.process.freeze()
@@ -95,43 +99,43 @@ def freeze_guardian(sim: Trouble, member: SimAgent) -> str:
 
 
 @_on(SimMember)
-def block_log(sim: Trouble, member: SimMember) -> str:
-    span_s = sim.rng.between(0.5, 12) * sim.options.lasting
+def block_log(sim: FaultContext, member: SimMember) -> str:
+    span_s = sim.rng.between(0.5, 12) * sim.options.fault_scale
     member.kernel.log_blocked_until_us = sim.world.now_us + int(span_s * SECOND)
     return f"its log is blocked for {span_s:.1f} s"
 
 
 @_on(SimAgent)
-def program_ignores_sigterm(sim: Trouble, member: SimAgent) -> str:
-    _set(sim, member, "ignores_sigterm", True)
+def program_ignores_sigterm(sim: FaultContext, member: SimAgent) -> str:
+    _set_temporarily(sim, member.programs, "ignores_sigterm", True)
     return "its program ignores SIGTERM"
 
 
 @_on(SimAgent)
-def program_crashes(sim: Trouble, member: SimAgent) -> str:
+def program_crashes(sim: FaultContext, member: SimAgent) -> str:
     return "its program crashes" if member.programs.crash() else ""
 
 
 @_on(SimMember)
-def process_inspection_fails(sim: Trouble, member: SimMember) -> str:
+def process_inspection_fails(sim: FaultContext, member: SimMember) -> str:
     if member.kernel.witness is None:
         return ""
-    _set(sim, member.kernel, "failing", sim.rng.one_of(["pidfd", "proc"]))
+    _set_temporarily(sim, member.kernel, "failing", sim.rng.one_of(["pidfd", "proc"]))
     return f"{member.kernel.failing} calls fail on its host"
 
 
 @_on(SimMember)
-def clone_state_directory(sim: Trouble, member: SimMember) -> str:
+def clone_state_directory(sim: FaultContext, member: SimMember) -> str:
     if member.host != member.name:
         return ""
-    clone = sim.add_member(member.name, member.group, sim.request(f"{member.name}'s clone"))
+    clone = sim.add_member(member.name, member.group, sim.request_id(f"{member.name}'s clone"))
     clone.witnessed = member.witnessed
     clone.kernel.files = dict(member.kernel.files)
     # A disk image has the same machine id. A container has the same boot id.
     shared = sim.rng.one_of(["origin", "boot"])
-    clone.kernel.place[shared] = member.kernel.place[shared]
+    clone.kernel.boot_identity[shared] = member.kernel.boot_identity[shared]
     clone.start()
-    sim.later(0.5, 10, lambda: end_twin(sim, clone))
+    sim.later(0.5, 10, lambda: remove_duplicate(sim, clone))
     return "a second host starts with a copy of its state directory"
 
 

@@ -12,313 +12,321 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from coord.sim.mutants import core as mutations
-from coord.sim.mutants import member as member_mutations
-from coord.sim.mutants import node as node_mutations
+from coord.sim.mutants import core, member, node
 from coord.sim.mutants.base import Mutant
-from coord.sim.mutants.host import HOSTS
-from coord.sim.mutants.patches import Patches
-from coord.sim.mutants.raft import RAFT
-from coord.sim.mutants.settings import SETTINGS
+from coord.sim.mutants.host import HOST_MUTANTS
+from coord.sim.mutants.raft import RAFT_MUTANTS
+from coord.sim.mutants.settings import SETTINGS_MUTANTS
+from coord.sim.patches import Patches
 from coord.sim.runner import Result, Simulation
 
 RUNS_MAX = 60
 """Seeds until a mutant counts as survivor."""
 
 MEMBERS = ("freeze_member", "isolate_member", "kill_member", "slow_network", "freeze_node")
-HANDOVERS = ("operator_moves_a_slot", "operator_drains", "member_falls_ill", "slow_network")
-RESTORED = ("all_is_lost_but_a_backup", "operator_moves_a_slot", "isolate_member")
+HANDOVERS = ("operator_moves_a_slot", "operator_drains", "member_reports_unhealthy", "slow_network")
+RESTORED = ("restore_from_backup", "operator_moves_a_slot", "isolate_member")
 
 MUTANTS = (
-    *HOSTS,
+    *HOST_MUTANTS,
     Mutant(
         name="lease-from-ack",
-        without="a lease runs from when the heartbeat was SENT",
-        change=member_mutations.from_ack,
+        safeguard="a lease runs from when the heartbeat was SENT",
+        change=member.from_ack,
         faults=("slow_network", "isolate_member", "freeze_member"),
         drift_ppm=1_000,
     ),
     Mutant(
         name="lease-from-opening",
-        without="only an acknowledged heartbeat starts a lease",
-        change=member_mutations.from_opening,
+        safeguard="only an acknowledged heartbeat starts a lease",
+        change=member.from_opening,
         faults=("freeze_member", "kill_member"),
-        pace=1,
-        lasting=1.5,
+        time_scale=1,
+        fault_scale=1.5,
         resumes=True,
     ),
     Mutant(
         name="no-drift-margins",
-        without="members stop earlier, and nodes wait longer, than the lease",
-        change=member_mutations.no_margins,
+        safeguard="members stop earlier, and nodes wait longer, than the lease",
+        change=member.no_margins,
         faults=MEMBERS,
         drift_ppm=50_000,
     ),
     Mutant(
         name="late-ack-revives",
-        without="what was held when the lease ran out is lost, even if an ack comes late",
-        change=member_mutations.late_ack_revives,
+        safeguard="what was held when the lease ran out is lost, even if an ack comes late",
+        change=member.late_ack_revives,
         faults=MEMBERS,
     ),
     Mutant(
         name="released-taken-up-again",
-        without="a term that was given up is never taken up again",
-        change=member_mutations.taken_up_again,
+        safeguard="a term that was given up is never taken up again",
+        change=member.taken_up_again,
         faults=HANDOVERS,
     ),
     Mutant(
         name="released-before-stopped",
-        without="a slot is released only when the work under it has stopped",
-        change=member_mutations.released_before_stopped,
+        safeguard="a slot is released only when the work under it has stopped",
+        change=member.released_before_stopped,
         faults=HANDOVERS,
     ),
     Mutant(
         name="old-roles-believed",
-        without="roles of an older index than the newest are ignored",
-        change=member_mutations.old_news,
+        safeguard="roles of an older index than the newest are ignored",
+        change=member.old_news,
         faults=(*HANDOVERS, "freeze_node", "isolate_node", "isolate_member"),
     ),
     Mutant(
         name="lost-link-is-death",
-        without="a witness reports processes that have ended, never those that are not heard",
-        change=member_mutations.lost_link_is_death,
+        safeguard="a witness reports processes that have ended, never those that are not heard",
+        change=member.lost_link_is_death,
         faults=("freeze_member", "isolate_member"),
     ),
     Mutant(
         name="expiry-unchecked",
-        without="an expiry does nothing if the session was renewed since it was judged",
-        change=mutations.expiry_unchecked,
+        safeguard="an expiry does nothing if the session was renewed since it was judged",
+        change=core.expiry_unchecked,
         faults=("kill_leader", "isolate_node", "slow_network", "cut_one_path"),
     ),
     Mutant(
         name="grants-unchecked",
-        without="a grant does nothing if the slot is not as it was judged",
-        change=mutations.grants_unchecked,
+        safeguard="a grant does nothing if the slot is not as it was judged",
+        change=core.grants_unchecked,
         faults=(*HANDOVERS, "isolate_node", "freeze_node", "kill_leader"),
     ),
     Mutant(
         name="asking-is-enough",
-        without="an owner that is asked to release a slot keeps it until it has",
-        change=mutations.asking_is_enough,
+        safeguard="an owner that is asked to release a slot keeps it until it has",
+        change=core.asking_is_enough,
         faults=HANDOVERS,
     ),
     Mutant(
         name="drained-are-eligible",
-        without="nothing goes to drained members, nor to drained zones",
-        change=mutations.drained_are_eligible,
+        safeguard="nothing goes to drained members, nor to drained zones",
+        change=core.drained_are_eligible,
         faults=("operator_drains", "operator_drains_a_zone", "kill_member"),
     ),
     Mutant(
         name="one-slot-an-entry",
-        without="the entry that ends a member gives all its slots to the survivors",
-        change=mutations.one_slot_an_entry,
+        safeguard="the entry that ends a member gives all its slots to the survivors",
+        change=core.one_slot_an_entry,
         faults=("kill_member", "freeze_member"),
     ),
     Mutant(
         name="all-moves-at-once",
-        without="live members are asked for no more slots at a time than the group allows",
-        change=mutations.all_at_once,
+        safeguard="live members are asked for no more slots at a time than the group allows",
+        change=core.all_at_once,
         faults=("kill_member", "member_leaves"),
     ),
     Mutant(
         name="begun-by-everybody",
-        without="what is due is begun by one leader, once",
-        change=mutations.begun_by_everybody,
-        faults=("operator_makes_an_appointment", "kill_leader", "isolate_node"),
+        safeguard="what is due is begun by one leader, once",
+        change=core.begun_by_everybody,
+        faults=("operator_schedules_an_operation", "kill_leader", "isolate_node"),
     ),
     Mutant(
         name="terms-begin-anew",
-        without="deleting a group never lowers the highest term",
-        change=mutations.terms_begin_anew,
-        faults=("operator_makes_a_group_anew", "member_leaves"),
+        safeguard="deleting a group never lowers the highest term",
+        change=core.terms_begin_anew,
+        faults=("operator_recreates_a_group", "member_leaves"),
     ),
     Mutant(
         name="no-patience-after-restart",
-        without="a node that restarts lets every lease count anew",
-        change=node_mutations.no_patience_after_restart,
-        faults=("kill_leader", "cut_power_everywhere", "kill_node"),
+        safeguard="a node that restarts lets every lease count anew",
+        change=node.no_patience_after_restart,
+        faults=("kill_leader", "cut_power_to_all_nodes", "kill_node"),
     ),
     Mutant(
         name="ack-of-what-waits",
-        without="an ack names the heartbeat that was applied",
-        change=node_mutations.ack_of_what_waits,
+        safeguard="an ack names the heartbeat that was applied",
+        change=node.ack_of_what_waits,
         faults=("slow_disk", "slow_network", "isolate_node"),
     ),
     Mutant(
         name="no-leader-means-unchanged",
-        without="a request that may be in a log times out as OutcomeUnknown",
-        change=node_mutations.no_leader_means_unchanged,
-        faults=("operator_sends_with_timeouts", "isolate_node", "deafen_node", "kill_leader"),
+        safeguard="a request that may be in a log times out as OutcomeUnknown",
+        change=node.no_leader_means_unchanged,
+        faults=(
+            "operator_sends_with_timeouts",
+            "isolate_node",
+            "isolate_node_one_way",
+            "kill_leader",
+        ),
         nodes=3,
     ),
     Mutant(
         name="retry-forgets-attempt",
-        without="the error of a retry covers earlier attempts at the same node",
-        change=node_mutations.retry_forgets_earlier_attempt,
-        faults=("operator_sends_with_timeouts", "isolate_node", "deafen_node", "kill_leader"),
+        safeguard="the error of a retry covers earlier attempts at the same node",
+        change=node.retry_forgets_earlier_attempt,
+        faults=(
+            "operator_sends_with_timeouts",
+            "isolate_node",
+            "isolate_node_one_way",
+            "kill_leader",
+        ),
         nodes=3,
     ),
     Mutant(
         name="reads-at-once",
-        without="a linearizable read waits for a barrier",
-        change=node_mutations.reads_at_once,
+        safeguard="a linearizable read waits for a barrier",
+        change=node.reads_at_once,
         faults=("slow_network", "isolate_node"),
     ),
     Mutant(
         name="lease-clock-catches-up",
-        without="a lease clock drops the time in which its node stood still",
-        change=node_mutations.catches_up,
-        faults=("everything_stands_still",),
-        gently=True,
-        alone=True,
+        safeguard="a lease clock drops the time in which its node stood still",
+        change=node.catches_up,
+        faults=("freeze_all_nodes",),
+        brief_outages=True,
+        single_node=True,
     ),
     Mutant(
         name="lease-from-grant",
-        without="a new owner's lease is its session's, whenever it hears of the slot",
-        change=member_mutations.from_grant,
+        safeguard="a new owner's lease is its session's, whenever it hears of the slot",
+        change=member.from_grant,
         faults=("isolate_member", "operator_moves_a_slot", "kill_member"),
     ),
     Mutant(
         name="forgotten-beats-count",
-        without="an ack of a heartbeat that is not remembered counts for nothing",
-        change=member_mutations.forgotten_beats_count,
+        safeguard="an ack of a heartbeat that is not remembered counts for nothing",
+        change=member.forgotten_beats_count,
         faults=("slow_network", "isolate_member", "freeze_member", "kill_member"),
         drift_ppm=1_000,
     ),
     Mutant(
         name="sequences-repeat",
-        without="no two heartbeats of a session have the same number",
-        change=member_mutations.sequences_repeat,
+        safeguard="no two heartbeats of a session have the same number",
+        change=member.sequences_repeat,
         faults=("slow_network", "isolate_member"),
         drift_ppm=1_000,
     ),
     Mutant(
         name="sleeps-with-its-machine",
-        without="a member's clock goes on while its machine is suspended",
-        change=member_mutations.sleeps_with_its_machine,
+        safeguard="a member's clock goes on while its machine is suspended",
+        change=member.sleeps_with_its_machine,
         faults=("freeze_member",),
     ),
     Mutant(
         name="any-process-will-do",
-        without="what a witness reports ends the session of that very process",
-        change=member_mutations.any_process_will_do,
+        safeguard="what a witness reports ends the session of that very process",
+        change=member.any_process_will_do,
         faults=("kill_member",),
         witnessed=True,
     ),
     Mutant(
         name="lease-changes-midlife",
-        without="a session keeps the lease that it began with",
-        change=node_mutations.lease_changes_midlife,
+        safeguard="a session keeps the lease that it began with",
+        change=node.lease_changes_midlife,
         faults=("operator_changes_a_group", "freeze_member"),
     ),
     Mutant(
         name="name-is-free-at-once",
-        without="a group's name is free when the last of its sessions has ended",
-        change=mutations.name_is_free_at_once,
-        faults=("operator_makes_a_group_anew", "isolate_member"),
+        safeguard="a group's name is free when the last of its sessions has ended",
+        change=core.name_is_free_at_once,
+        faults=("operator_recreates_a_group", "isolate_member"),
     ),
     Mutant(
         name="removed-at-once",
-        without="a member that is removed keeps its session until it has let go, or its lease ends",
-        change=mutations.removed_at_once,
+        safeguard="a member that is removed keeps its session until it has let go, or its lease ends",
+        change=core.removed_at_once,
         faults=("operator_removes_a_member", "freeze_member"),
     ),
     Mutant(
         name="terms-come-back",
-        without="whoever gets a slot back gets it under a new term",
-        change=mutations.terms_come_back,
+        safeguard="whoever gets a slot back gets it under a new term",
+        change=core.terms_come_back,
         faults=("kill_member", "isolate_member", "member_leaves"),
     ),
     Mutant(
         name="second-one-wins",
-        without="a second process with a live member's name is refused",
-        change=mutations.second_one_wins,
-        faults=("somebody_starts_a_twin", "freeze_member"),
-        pace=1,
+        safeguard="a second process with a live member's name is refused",
+        change=core.second_one_wins,
+        faults=("start_duplicate_member", "freeze_member"),
+        time_scale=1,
     ),
     Mutant(
         name="token-ends-the-old",
-        without="a resume token ends nothing by itself",
-        change=mutations.token_ends_the_old,
-        faults=("somebody_starts_a_twin", "freeze_member"),
+        safeguard="a resume token ends nothing by itself",
+        change=core.token_ends_the_old,
+        faults=("start_duplicate_member", "freeze_member"),
     ),
     Mutant(
         name="handles-come-again",
-        without="a session's short name is never given to another one",
-        change=mutations.handles_come_again,
+        safeguard="a session's short name is never given to another one",
+        change=core.handles_come_again,
         faults=MEMBERS,
     ),
     Mutant(
         name="requests-run-twice",
-        without="a request that is repeated has one effect",
-        change=mutations.requests_run_twice,
+        safeguard="a request that is repeated has one effect",
+        change=core.requests_run_twice,
         faults=("kill_leader", "slow_network", *HANDOVERS),
     ),
     Mutant(
         name="apply-reads-a-clock",
-        without="equal logs give equal states",
-        change=mutations.apply_reads_a_clock,
+        safeguard="equal logs give equal states",
+        change=core.apply_reads_a_clock,
         faults=MEMBERS,
     ),
     Mutant(
         name="old-after-a-snapshot",
-        without="a node that was sent a snapshot lets every lease count anew",
-        change=node_mutations.old_after_a_snapshot,
+        safeguard="a node that was sent a snapshot lets every lease count anew",
+        change=node.old_after_a_snapshot,
         faults=("isolate_node", "freeze_node", "kill_leader"),
-        forgetful=True,
+        short_log=True,
     ),
     Mutant(
         name="held-since-the-last-look",
-        without="a node waits from when the heartbeat was there, not from an earlier look",
-        change=node_mutations.held_since_the_last_look,
+        safeguard="a node waits from when the heartbeat was there, not from an earlier look",
+        change=node.held_since_the_last_look,
         faults=("kill_leader", "isolate_member"),
-        pace=0.5,
+        time_scale=0.5,
         drift_ppm=1_000,
     ),
     Mutant(
         name="told-before-synced",
-        without="a step is on the disk before anybody hears of it",
-        change=node_mutations.told_before_synced,
-        faults=("cut_power_everywhere",),
+        safeguard="a step is on the disk before anybody hears of it",
+        change=node.told_before_synced,
+        faults=("cut_power_to_all_nodes",),
     ),
     Mutant(
         name="whole-batch-acked",
-        without="only heartbeats that found their session alive are acknowledged",
-        change=node_mutations.whole_batch_acked,
-        faults=("operator_removes_a_member", "isolate_member", "work_hangs"),
+        safeguard="only heartbeats that found their session alive are acknowledged",
+        change=node.whole_batch_acked,
+        faults=("operator_removes_a_member", "isolate_member", "demotion_hangs"),
     ),
     Mutant(
         name="unknown-is-closed",
-        without="a node that does not know a session asks the leader",
-        change=node_mutations.unknown_is_closed,
+        safeguard="a node that does not know a session asks the leader",
+        change=node.unknown_is_closed,
         faults=("kill_node", "cut_power"),
-        gently=True,
+        brief_outages=True,
     ),
     Mutant(
         name="restored-at-once",
-        without="a restored cluster grants nothing until the lost one's leases have run out",
-        change=mutations.restored_at_once,
+        safeguard="a restored cluster grants nothing until the lost one's leases have run out",
+        change=core.restored_at_once,
         faults=RESTORED,
     ),
     Mutant(
         name="restored-terms-recur",
-        without="a restored cluster's terms are above all that the lost one had",
-        change=mutations.restored_terms_recur,
+        safeguard="a restored cluster's terms are above all that the lost one had",
+        change=core.restored_terms_recur,
         faults=RESTORED,
     ),
     Mutant(
         name="lost-cluster-joins",
-        without="a restored cluster refuses the lost one's directories",
-        change=mutations.lost_cluster_joins,
+        safeguard="a restored cluster refuses the lost one's directories",
+        change=core.lost_cluster_joins,
         faults=RESTORED,
     ),
-    *RAFT,
-    *SETTINGS,
+    *RAFT_MUTANTS,
+    *SETTINGS_MUTANTS,
 )
 
 
 @contextmanager
-def taken_out(mutant: Mutant) -> Iterator[None]:
+def apply_mutant(mutant: Mutant) -> Iterator[None]:
     patches = Patches()
     try:
         mutant.change(patches)
@@ -328,38 +336,38 @@ def taken_out(mutant: Mutant) -> Iterator[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Hunt:
+class MutantResult:
     mutant: Mutant
     runs: int
     result: Result | None
     """The run that showed it; None: it survived."""
-    intact: Result | None = None
+    baseline: Result | None = None
     """The same run with the safeguard in its place."""
 
     @property
-    def finding(self) -> str:
-        if self.intact is not None and self.intact.failed:
-            found = (self.intact.violations or self.intact.unsettled)[0]
-            return f"FOUND WITH THE SAFEGUARD, TOO: {found}"
+    def violation(self) -> str:
+        if self.baseline is not None and self.baseline.failed:
+            first = (self.baseline.violations or self.baseline.liveness_failures)[0]
+            return f"FOUND WITH THE SAFEGUARD, TOO: {first}"
         if self.result is None:
             return f"NOT FOUND in {self.runs} runs"
-        return (self.result.violations or self.result.unsettled)[0]
+        return (self.result.violations or self.result.liveness_failures)[0]
 
 
-def hunt(mutant: Mutant, seeds: Collection[str]) -> Hunt:
+def run_mutant(mutant: Mutant, seeds: Collection[str]) -> MutantResult:
     for count, seed in enumerate(seeds, 1):
         options = mutant.options(seed)
-        with taken_out(mutant):
+        with apply_mutant(mutant):
             result = Simulation(seed, options).run()
         if result.failed:
             # Proof only if nothing is found there with the safeguard in its place.
             until_s = result.virtual_s if result.violations else None
-            intact = Simulation(seed, options).run(until_s)
-            return Hunt(mutant, count, None if intact.failed else result, intact)
-    return Hunt(mutant, len(seeds), None)
+            baseline = Simulation(seed, options).run(until_s)
+            return MutantResult(mutant, count, None if baseline.failed else result, baseline)
+    return MutantResult(mutant, len(seeds), None)
 
 
-def named(names: Collection[str]) -> list[Mutant]:
+def select_mutants(names: Collection[str]) -> list[Mutant]:
     """Raises KeyError for one that does not exist."""
-    known = {mutant.name: mutant for mutant in MUTANTS}
-    return [known[name] for name in names] or list(MUTANTS)
+    by_name = {mutant.name: mutant for mutant in MUTANTS}
+    return [by_name[name] for name in names] or list(MUTANTS)

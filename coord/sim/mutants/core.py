@@ -17,19 +17,16 @@ from coord.core.commands import (
     RemoveMember,
     Transfer,
 )
-from coord.core.fsm import admin as operators
-from coord.core.fsm import machine, transfers
-from coord.core.fsm import transaction as working
+from coord.core.fsm import admin, machine, transaction, transfers
 from coord.core.ids import NOBODY
-from coord.core.planning import moves, planner
-from coord.core.planning import ranking as succession
+from coord.core.planning import moves, planner, ranking
 from coord.core.state import Cause, Group, State
 from coord.engine.storage import identity
 from coord.node import replica
-from coord.sim.cluster import identity as papers
-from coord.sim.faults import restore as restores
-from coord.sim.mutants import node as node_mutations
-from coord.sim.mutants.patches import Patches
+from coord.sim.cluster import identity as sim_identity
+from coord.sim.faults import restore
+from coord.sim.mutants import node as node_mutants
+from coord.sim.patches import Patches
 
 # ---- the rules ----
 
@@ -37,7 +34,7 @@ from coord.sim.mutants.patches import Patches
 def expiry_unchecked(patches: Patches) -> None:
     """A leader that has caught up knows every acknowledged heartbeat before it judges. The
     compare-and-set is for all others, so here leaders do not wait until they have."""
-    node_mutations.judges_at_once(patches)
+    node_mutants.judges_at_once(patches)
 
     def transfer(work: Any, command: Transfer) -> Any:
         renewed = work.state.renewed
@@ -47,7 +44,7 @@ def expiry_unchecked(patches: Patches) -> None:
         )
         return transfers.transfer(work, replace(command, endings=endings))
 
-    patches.put(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
 
 
 def grants_unchecked(patches: Patches) -> None:
@@ -63,7 +60,7 @@ def grants_unchecked(patches: Patches) -> None:
         )
         return transfers.transfer(work, replace(command, grants=grants))
 
-    patches.put(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
 
 
 def terms_begin_anew(patches: Patches) -> None:
@@ -71,7 +68,7 @@ def terms_begin_anew(patches: Patches) -> None:
         original(self, group)
         self.state.highest_term = 0
 
-    patches.around(working.Transaction, "forget_group", forget)
+    patches.wrap(transaction.Transaction, "forget_group", forget)
 
 
 def name_is_free_at_once(patches: Patches) -> None:
@@ -80,9 +77,9 @@ def name_is_free_at_once(patches: Patches) -> None:
     def delete(work: Any, command: DeleteGroup) -> Any:
         for session in [s for s in work.state.sessions.values() if s.group == command.name]:
             work.end(session, Cause.REMOVED)
-        return operators.delete_group(work, command)
+        return admin.delete_group(work, command)
 
-    patches.put(machine, "_HANDLERS", machine._HANDLERS | {DeleteGroup: delete})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {DeleteGroup: delete})
 
 
 def removed_at_once(patches: Patches) -> None:
@@ -92,25 +89,25 @@ def removed_at_once(patches: Patches) -> None:
         session = work.state.session_of(command.group, command.member)
         if session is not None:
             work.end(session, Cause.REMOVED)
-        return operators.remove_member(work, command)
+        return admin.remove_member(work, command)
 
-    patches.put(machine, "_HANDLERS", machine._HANDLERS | {RemoveMember: remove})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {RemoveMember: remove})
 
 
 def terms_come_back(patches: Patches) -> None:
     """Whoever had a slot last gets it back under the term that it had."""
 
     def grant(
-        original: Callable[..., Any], self: Any, group: Any, slot: Any, session: Any, **more: Any
+        original: Callable[..., Any], self: Any, group: Any, slot: Any, session: Any, **rest: Any
     ) -> Any:
         before = self.slot(group, slot)
-        term = original(self, group, slot, session, **more)
+        term = original(self, group, slot, session, **rest)
         if before.last_member != session.member:
             return term
         self.put_slot(group, slot, replace(self.slot(group, slot), term=before.term))
         return before.term
 
-    patches.around(working.Transaction, "grant", grant)
+    patches.wrap(transaction.Transaction, "grant", grant)
 
 
 def _last_one_wins(patches: Patches, wins: Callable[[Any, Any], bool]) -> None:
@@ -122,7 +119,7 @@ def _last_one_wins(patches: Patches, wins: Callable[[Any, Any], bool]) -> None:
             work.end(live, Cause.REMOVED)
         return transfers.open_session(work, command)
 
-    patches.put(machine, "_HANDLERS", machine._HANDLERS | {Open: open_session})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Open: open_session})
 
 
 def second_one_wins(patches: Patches) -> None:
@@ -139,7 +136,7 @@ def handles_come_again(patches: Patches) -> None:
             self.state.last_handle -= 1
         original(self, session, cause)
 
-    patches.around(working.Transaction, "end", end)
+    patches.wrap(transaction.Transaction, "end", end)
 
 
 def requests_run_twice(patches: Patches) -> None:
@@ -147,18 +144,18 @@ def requests_run_twice(patches: Patches) -> None:
         state.requests.pop(getattr(command, "request_id", ""), None)
         return original(state, index, command)
 
-    patches.around(machine, "_apply_once", once)
+    patches.wrap(machine, "_apply_once", once)
 
 
 def apply_reads_a_clock(patches: Patches) -> None:
     """Each node notes its own time."""
     readings = count(1)
 
-    def grant(original: Callable[..., Any], self: Any, *args: Any, **more: Any) -> Any:
+    def grant(original: Callable[..., Any], self: Any, *args: Any, **rest: Any) -> Any:
         self.at_ms = next(readings)
-        return original(self, *args, **more)
+        return original(self, *args, **rest)
 
-    patches.around(working.Transaction, "grant", grant)
+    patches.wrap(transaction.Transaction, "grant", grant)
 
 
 def asking_is_enough(patches: Patches) -> None:
@@ -172,23 +169,23 @@ def asking_is_enough(patches: Patches) -> None:
                 work.vacate(asked.group, asked.slot, command.cause)
         return outcome
 
-    patches.put(machine, "_HANDLERS", machine._HANDLERS | {AskRelease: ask})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {AskRelease: ask})
 
 
 def drained_are_eligible(patches: Patches) -> None:
     """Neither the leader nor the entry itself asks whether somebody is drained."""
 
-    def blind(original: Callable[..., Any], state: State, *args: Any, **named: Any) -> Any:
+    def blind(original: Callable[..., Any], state: State, *args: Any, **kwargs: Any) -> Any:
         members = {
             group: {name: replace(member, drained="") for name, member in known.items()}
             for group, known in state.members.items()
         }
         seen = state.copy()
         seen.members, seen.closed_places = dict(members), {}
-        return original(seen, *args, **named)
+        return original(seen, *args, **kwargs)
 
-    patches.around(transfers, "why_ineligible_by_state", blind)
-    patches.around(succession, "why_ineligible", blind)
+    patches.wrap(transfers, "why_ineligible_by_state", blind)
+    patches.wrap(ranking, "why_ineligible", blind)
 
 
 def begun_by_everybody(patches: Patches) -> None:
@@ -198,27 +195,27 @@ def begun_by_everybody(patches: Patches) -> None:
         known = work.state.appointments.get(command.id)
         if known is not None and not command.outcome:
             work.state.appointments[known.id] = replace(known, begun_ms=0, due_ms=command.due_ms)
-        return operators.advance_appointment(work, command)
+        return admin.advance_appointment(work, command)
 
-    patches.put(machine, "_HANDLERS", machine._HANDLERS | {KeepAppointment: keep})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {KeepAppointment: keep})
 
 
 # ---- who gets what ----
 
 
 def one_slot_an_entry(patches: Patches) -> None:
-    def choose(original: Callable[..., Any], *args: Any, **named: Any) -> Any:
-        choice = original(*args, **named)
+    def choose(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        choice = original(*args, **kwargs)
         return replace(choice, grants=choice.grants[:1])
 
-    patches.around(planner, "choose", choose)
+    patches.wrap(planner, "choose", choose)
 
 
 def all_at_once(patches: Patches) -> None:
     def rebalance(original: Callable[..., Any], view: Any, group: Group) -> Any:
         return original(view, replace(group, spec=replace(group.spec, max_moves=0)))
 
-    patches.around(moves, "_rebalance", rebalance)
+    patches.wrap(moves, "_rebalance", rebalance)
 
 
 # ---- a new cluster from a backup ----
@@ -230,7 +227,7 @@ def _restored(patches: Patches, change: Callable[[State], None]) -> None:
         change(new)
         return new
 
-    patches.around(restores, "restore_state", restored)
+    patches.wrap(restore, "restore_state", restored)
 
 
 def restored_at_once(patches: Patches) -> None:
@@ -244,10 +241,10 @@ def restored_terms_recur(patches: Patches) -> None:
 def lost_cluster_joins(patches: Patches) -> None:
     """A data directory is used whatever cluster it is of."""
 
-    def open_identity(original: Callable[..., Any], disk: Any, *args: Any, **named: Any) -> Any:
+    def open_identity(original: Callable[..., Any], disk: Any, *args: Any, **kwargs: Any) -> Any:
         if identity.NAME in disk.names():
-            named["cluster_id"] = identity._decode(disk.read(identity.NAME)).cluster_id
-        return original(disk, *args, **named)
+            kwargs["cluster_id"] = identity._decode(disk.read(identity.NAME)).cluster_id
+        return original(disk, *args, **kwargs)
 
-    patches.around(papers, "open_identity", open_identity)
-    patches.put(replica, "check_agreed", lambda *_: None)
+    patches.wrap(sim_identity, "open_identity", open_identity)
+    patches.replace(replica, "check_agreed", lambda *_: None)

@@ -12,14 +12,14 @@ from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor import Supervisor
-from coord.agent.witness import registry as wards
+from coord.agent.witness import registry
 from coord.client import driver
 from coord.client.driver import SessionDriver
 from coord.client.session import Demote
 from coord.sim.cluster.guardian import SimGuardian
-from coord.sim.env.loop import current
+from coord.sim.env.kernel import current
 from coord.sim.mutants.base import Mutant
-from coord.sim.mutants.patches import Patches
+from coord.sim.patches import Patches
 
 Original = Callable[..., Any]
 
@@ -29,13 +29,13 @@ def handoff_as_time_left(patches: Patches) -> None:
         held = await original(self)
         return held and replace(held, until_ms=held.until_ms - self._clock.member_ms())
 
-    def init(original: Original, *args: Any, **named: Any) -> None:
+    def init(original: Original, *args: Any, **kwargs: Any) -> None:
         *others, held = args
-        held = held and replace(held, until_ms=held.until_ms + named["clock"].member_ms())
-        original(*others, held, **named)
+        held = held and replace(held, until_ms=held.until_ms + kwargs["clock"].member_ms())
+        original(*others, held, **kwargs)
 
-    patches.around(GuardianClient, "open", open_)
-    patches.around(ManagedMember, "__init__", init)
+    patches.wrap(GuardianClient, "open", open_)
+    patches.wrap(ManagedMember, "__init__", init)
 
 
 def deadline_as_time_left(patches: Patches) -> None:
@@ -45,16 +45,14 @@ def deadline_as_time_left(patches: Patches) -> None:
         both = zip(message["fuse"], current().clock.steady_ns(), strict=True)
         return message | {"fuse": [at + sign * now for at, now in both]}
 
-    patches.around(
-        GuardianClient, "_send", lambda say, self, **sent: say(self, **shifted(sent, -1))
-    )
-    patches.around(Jobs, "handle", lambda handle, self, sent: handle(self, shifted(sent, 1)))
+    patches.wrap(GuardianClient, "_send", lambda say, self, **sent: say(self, **shifted(sent, -1)))
+    patches.wrap(Jobs, "handle", lambda handle, self, sent: handle(self, shifted(sent, 1)))
 
 
 def log_before_kill(patches: Patches) -> None:
     """Also removes the parent's and the agent's backstop, which would kill such a guardian."""
-    patches.put(SimGuardian, "log", lambda self, text: current().kernel.write_log())
-    patches.put(KillDeadline, "backstop", lambda self, now: KillDeadline((1 << 62, 1 << 62)))
+    patches.replace(SimGuardian, "log", lambda self, text: current().kernel.write_log())
+    patches.replace(KillDeadline, "backstop", lambda self, now: KillDeadline((1 << 62, 1 << 62)))
 
 
 def copied_state_is_death(patches: Patches) -> None:
@@ -62,11 +60,11 @@ def copied_state_is_death(patches: Patches) -> None:
         rebooted = stored["boot"] != here["boot"]
         return [replace(ward, ended=rebooted) for ward in original(stored, stored, alive)]
 
-    patches.around(wards, "trusted", trusted)
+    patches.wrap(registry, "trusted", trusted)
 
 
 def error_is_death(patches: Patches) -> None:
-    patches.around(procfs, "alive", lambda alive, *process: bool(alive(*process)))
+    patches.wrap(procfs, "alive", lambda alive, *process: bool(alive(*process)))
 
 
 def orphans_survive(patches: Patches) -> None:
@@ -74,7 +72,7 @@ def orphans_survive(patches: Patches) -> None:
         if not any(job.main and job.result for job in self._jobs.values()):
             original(self, expired=expired)
 
-    patches.around(Jobs, "_kill", kill)
+    patches.wrap(Jobs, "_kill", kill)
 
 
 def driver_does_not_wait(patches: Patches) -> None:
@@ -83,96 +81,96 @@ def driver_does_not_wait(patches: Patches) -> None:
         if isinstance(action, Demote):
             self._stopped(self._grant(action.slot, action.term))
 
-    patches.around(SessionDriver, "_execute", carry_out)
+    patches.wrap(SessionDriver, "_execute", carry_out)
 
 
 def driver_log_blocks(patches: Patches) -> None:
-    patches.put(driver, "log", logging.getLogger("coord.sim.unqueued"))
+    patches.replace(driver, "log", logging.getLogger("coord.sim.unqueued"))
 
 
 def supervisor_does_not_wait(patches: Patches) -> None:
-    patches.around(Supervisor, "demoted", lambda demoted, *args: [*demoted(*args), Stopped()])
+    patches.wrap(Supervisor, "demoted", lambda demoted, *args: [*demoted(*args), Stopped()])
 
 
 def kill_after_stop_timeout(patches: Patches) -> None:
-    patches.put(
+    patches.replace(
         Supervisor, "_kill_deadline_ms", lambda self: self._until_ms + self.rules.stop_timeout_ms
     )
 
 
-HOSTS = (
+HOST_MUTANTS = (
     Mutant(
         name="handoff-as-time-left",
-        without="the next agent gets the end of the lease as a clock reading",
+        safeguard="the next agent gets the end of the lease as a clock reading",
         change=handoff_as_time_left,
         faults=("reload_with_slow_disk", "isolate_member"),
         agents=True,
-        lasting=1.5,
+        fault_scale=1.5,
     ),
     Mutant(
         name="deadline-as-time-left",
-        without="the guardian gets the kill deadline as a clock reading",
+        safeguard="the guardian gets the kill deadline as a clock reading",
         change=deadline_as_time_left,
         faults=("delay_guardian_messages", "freeze_agent", "program_ignores_sigterm"),
         agents=True,
-        lasting=1.5,
+        fault_scale=1.5,
     ),
     Mutant(
         name="log-before-kill",
-        without="a blocked log does not delay the guardian's kill",
+        safeguard="a blocked log does not delay the guardian's kill",
         change=log_before_kill,
         faults=("block_log", "freeze_agent", "isolate_member"),
         agents=True,
-        lasting=1.5,
+        fault_scale=1.5,
     ),
     Mutant(
         name="copied-state-is-death",
-        without="a state directory from another boot proves no death",
+        safeguard="a state directory from another boot proves no death",
         change=copied_state_is_death,
         faults=("clone_state_directory",),
         agents=True,
     ),
     Mutant(
         name="inspection-error-is-death",
-        without="an error while inspecting a process proves no death",
+        safeguard="an error while inspecting a process proves no death",
         change=error_is_death,
         faults=("process_inspection_fails", "kill_agent"),
         witnessed=True,
     ),
     Mutant(
         name="orphans-survive",
-        without="a program has ended only when all that it forked has ended",
+        safeguard="a program has ended only when all that it forked has ended",
         change=orphans_survive,
         faults=("program_crashes", "operator_moves_a_slot"),
         agents=True,
     ),
     Mutant(
         name="driver-does-not-wait",
-        without="the driver releases a slot only after on_demote has returned",
+        safeguard="the driver releases a slot only after on_demote has returned",
         change=driver_does_not_wait,
         faults=("operator_moves_a_slot", "program_ignores_sigterm"),
         agents=True,
     ),
     Mutant(
         name="driver-log-blocks",
-        without="a blocked log does not delay on_demote",
+        safeguard="a blocked log does not delay on_demote",
         change=driver_log_blocks,
         faults=("block_log", "isolate_member"),
-        lasting=1.5,
+        fault_scale=1.5,
     ),
     Mutant(
         name="supervisor-does-not-wait",
-        without="the supervisor reports a stop only after the program has stopped",
+        safeguard="the supervisor reports a stop only after the program has stopped",
         change=supervisor_does_not_wait,
         faults=("operator_moves_a_slot", "program_ignores_sigterm"),
         agents=True,
     ),
     Mutant(
         name="kill-after-stop-timeout",
-        without="the lease cuts the program's stop timeout short",
+        safeguard="the lease cuts the program's stop timeout short",
         change=kill_after_stop_timeout,
         faults=("isolate_member", "freeze_agent", "program_ignores_sigterm"),
         agents=True,
-        lasting=1.5,
+        fault_scale=1.5,
     ),
 )

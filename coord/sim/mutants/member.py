@@ -4,13 +4,13 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from coord.client import session as keeper
+from coord.client import session
 from coord.client.session import LeaseTracker
 from coord.core import leases
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.witness import SimReporter
 from coord.sim.env.clock import MS, SECOND, MachineClock
-from coord.sim.mutants.patches import Patches
+from coord.sim.patches import Patches
 
 
 def from_ack(patches: Patches) -> None:
@@ -22,25 +22,25 @@ def from_ack(patches: Patches) -> None:
             self._sent[sequence] = replace(sent, at_ms=now)
         return original(self, now, session, sequence)
 
-    patches.around(LeaseTracker, "acked", acked)
+    patches.wrap(LeaseTracker, "acked", acked)
 
 
 def from_opening(patches: Patches) -> None:
     def opened(
-        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, **named: int
+        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, **kwargs: int
     ) -> Any:
-        actions = original(self, now, session, **named)
+        actions = original(self, now, session, **kwargs)
         if self.session == session and self._deadline is None:
-            self._deadline = now + named["lease_ms"]
+            self._deadline = now + kwargs["lease_ms"]
             self.authority = replace(self.authority, until_ms=self._deadline)
         return actions
 
-    patches.around(LeaseTracker, "opened", opened)
+    patches.wrap(LeaseTracker, "opened", opened)
 
 
 def no_margins(patches: Patches) -> None:
-    patches.put(keeper, "holder_deadline_ms", lambda sent_ms, ttl_ms, _: sent_ms + ttl_ms)
-    patches.put(leases, "expiry_wait_ms", lambda ttl_ms, _: ttl_ms)
+    patches.replace(session, "holder_deadline_ms", lambda sent_ms, ttl_ms, _: sent_ms + ttl_ms)
+    patches.replace(leases, "expiry_wait_ms", lambda ttl_ms, _: ttl_ms)
 
 
 def late_ack_revives(patches: Patches) -> None:
@@ -50,7 +50,7 @@ def late_ack_revives(patches: Patches) -> None:
         self.authority = replace(self.authority, until_ms=real.until_ms)
         return actions
 
-    patches.around(LeaseTracker, "_expire", settle)
+    patches.wrap(LeaseTracker, "_expire", settle)
 
 
 def taken_up_again(patches: Patches) -> None:
@@ -58,7 +58,7 @@ def taken_up_again(patches: Patches) -> None:
         self._given_up.clear()
         return original(self, *args)
 
-    patches.around(LeaseTracker, "roles", roles)
+    patches.wrap(LeaseTracker, "roles", roles)
 
 
 def released_before_stopped(patches: Patches) -> None:
@@ -75,7 +75,7 @@ def released_before_stopped(patches: Patches) -> None:
             return self._release(slot, term)
         return original(self, now, session, slot, term, *rest)
 
-    patches.around(LeaseTracker, "release_requested", asked)
+    patches.wrap(LeaseTracker, "release_requested", asked)
 
 
 def old_news(patches: Patches) -> None:
@@ -83,18 +83,18 @@ def old_news(patches: Patches) -> None:
         self._index = -1
         return original(self, *args)
 
-    patches.around(LeaseTracker, "roles", roles)
+    patches.wrap(LeaseTracker, "roles", roles)
 
 
 def lost_link_is_death(patches: Patches) -> None:
     """The witness believes whoever is not heard any more to be dead."""
 
-    def lost(original: Callable[..., Any], self: SimMember, **named: bool) -> None:
-        original(self, **named)
+    def lost(original: Callable[..., Any], self: SimMember, **kwargs: bool) -> None:
+        original(self, **kwargs)
         if self._loop.witness_id:
             self.reporter.ended(self._loop.witness_id)
 
-    patches.around(SimMember, "freeze", lost)
+    patches.wrap(SimMember, "freeze", lost)
 
 
 def from_grant(patches: Patches) -> None:
@@ -106,7 +106,7 @@ def from_grant(patches: Patches) -> None:
             self.authority = replace(self.authority, until_ms=self._deadline)
         return original(self, now, *args)
 
-    patches.around(LeaseTracker, "roles", roles)
+    patches.wrap(LeaseTracker, "roles", roles)
 
 
 def forgotten_beats_count(patches: Patches) -> None:
@@ -120,20 +120,20 @@ def forgotten_beats_count(patches: Patches) -> None:
             self.authority = replace(self.authority, until_ms=self._deadline)
         return original(self, now, session, sequence)
 
-    patches.around(LeaseTracker, "acked", acked)
+    patches.wrap(LeaseTracker, "acked", acked)
 
 
 def sequences_repeat(patches: Patches) -> None:
-    def beat(original: Callable[..., Any], self: LeaseTracker, *args: Any, **named: Any) -> Any:
+    def beat(original: Callable[..., Any], self: LeaseTracker, *args: Any, **kwargs: Any) -> Any:
         self._sequence = 0
-        return original(self, *args, **named)
+        return original(self, *args, **kwargs)
 
-    patches.around(LeaseTracker, "_send_heartbeat", beat)
+    patches.wrap(LeaseTracker, "_send_heartbeat", beat)
 
 
 def sleeps_with_its_machine(patches: Patches) -> None:
     """A member's clock stands still while its machine is suspended."""
-    patches.put(MachineClock, "member_ms", lambda self: self._raw_us() // MS)
+    patches.replace(MachineClock, "member_ms", lambda self: self._raw_us() // MS)
 
 
 def any_process_will_do(patches: Patches) -> None:
@@ -150,7 +150,7 @@ def any_process_will_do(patches: Patches) -> None:
 
     def ended(original: Callable[..., Any], self: SimReporter, process: str) -> None:
         original(self, process)
-        self._world.after(5 * SECOND, lambda: self._tell(process))
+        self._world.after(5 * SECOND, lambda: self._send(process))
 
-    patches.around(SimReporter, "_tell", tell)
-    patches.around(SimReporter, "ended", ended)
+    patches.wrap(SimReporter, "_send", tell)
+    patches.wrap(SimReporter, "ended", ended)

@@ -17,7 +17,7 @@ from coord.node.pending import Errands, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
 from coord.sim.cluster.node import SimNode
-from coord.sim.mutants.patches import Patches
+from coord.sim.patches import Patches
 
 FIRST_MS = 50
 """A lease clock begins at 0 when its node starts."""
@@ -40,8 +40,8 @@ def no_patience_after_restart(patches: Patches) -> None:
         handles, index, held_ms = args
         original(self, handles, index, long_ago(held_ms))
 
-    patches.around(LeaseClock, "opened", opened)
-    patches.around(LeaseClock, "renewed", renewed)
+    patches.wrap(LeaseClock, "opened", opened)
+    patches.wrap(LeaseClock, "renewed", renewed)
 
 
 def old_after_a_snapshot(patches: Patches) -> None:
@@ -56,7 +56,7 @@ def old_after_a_snapshot(patches: Patches) -> None:
                     handle, index, MonoMs(-(1 << 40)), session.ttl_ms, session.drift_ppm
                 )
 
-    patches.around(Replica, "_load", load)
+    patches.wrap(Replica, "_load", load)
 
 
 def held_since_the_last_look(patches: Patches) -> None:
@@ -69,7 +69,7 @@ def held_since_the_last_look(patches: Patches) -> None:
             self._held[index] = (raft_term, before_ms)
         return ready
 
-    patches.around(Replica, "step", step)
+    patches.wrap(Replica, "step", step)
 
 
 def judges_at_once(patches: Patches) -> None:
@@ -82,11 +82,11 @@ def judges_at_once(patches: Patches) -> None:
             self.planner.start(self.view(state))
         return asked
 
-    patches.around(Judge, "follow", follow)
+    patches.wrap(Judge, "follow", follow)
 
 
 def catches_up(patches: Patches) -> None:
-    patches.put(leases, "stall_step_ms", lambda _: 1 << 60)
+    patches.replace(leases, "stall_step_ms", lambda _: 1 << 60)
 
 
 def lease_changes_midlife(patches: Patches) -> None:
@@ -106,7 +106,7 @@ def lease_changes_midlife(patches: Patches) -> None:
                     )
         return events
 
-    patches.around(Replica, "_apply", applied)
+    patches.wrap(Replica, "_apply", applied)
 
 
 # ---- what nodes tell ----
@@ -127,8 +127,8 @@ def ack_of_what_waits(patches: Patches) -> None:
         )
         original(self, state, replace(renewed, sequences=sequences))
 
-    patches.around(Gathering, "add", add)
-    patches.around(Waiters, "_acknowledge", acknowledge)
+    patches.wrap(Gathering, "add", add)
+    patches.wrap(Waiters, "_acknowledge", acknowledge)
 
 
 def whole_batch_acked(patches: Patches) -> None:
@@ -146,8 +146,8 @@ def whole_batch_acked(patches: Patches) -> None:
             self, state, replace(renewed, handles=handles, sequences=sequences, not_renewed=())
         )
 
-    patches.around(Gathering, "add", add)
-    patches.around(Waiters, "_acknowledge", acknowledge)
+    patches.wrap(Gathering, "add", add)
+    patches.wrap(Waiters, "_acknowledge", acknowledge)
 
 
 def unknown_is_closed(patches: Patches) -> None:
@@ -159,7 +159,7 @@ def unknown_is_closed(patches: Patches) -> None:
         else:
             self._strangers.append(session)
 
-    patches.around(Replica, "beat", beat)
+    patches.wrap(Replica, "beat", beat)
 
 
 def told_before_synced(patches: Patches) -> None:
@@ -172,16 +172,16 @@ def told_before_synced(patches: Patches) -> None:
         ready.must_sync = False
         return ready
 
-    patches.around(Stepper, "step", step)
+    patches.wrap(Stepper, "step", step)
 
 
 def reads_at_once(patches: Patches) -> None:
     def read(_: Callable[..., Any], self: SimNode, token: int, newest: int) -> None:
         if self.running:
             self._reads[token] = newest
-            self._passed([token])
+            self._check_reads([token])
 
-    patches.around(SimNode, "read", read)
+    patches.wrap(SimNode, "read", read)
 
 
 def no_leader_means_unchanged(patches: Patches) -> None:
@@ -191,8 +191,8 @@ def no_leader_means_unchanged(patches: Patches) -> None:
         error = original(self, request_id)
         return error if self._leader else no_majority(self.name)
 
-    patches.around(Replica, "give_up", give_up)
+    patches.wrap(Replica, "give_up", give_up)
 
 
 def retry_forgets_earlier_attempt(patches: Patches) -> None:
-    patches.put(Errands, "_abandon", Errands.forget)
+    patches.replace(Errands, "_abandon", Errands.forget)

@@ -12,8 +12,7 @@ from typing import Any
 
 from coord.core.ids import NodeName
 from coord.daemon.join_guard import JoinGuard
-from coord.engine.raft import stepper
-from coord.engine.raft import validation as guard
+from coord.engine.raft import stepper, validation
 from coord.engine.raft.election import Elections, Rounds
 from coord.engine.raft.membership import Electorate
 from coord.engine.raft.replication import Replicator
@@ -24,16 +23,16 @@ from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import Frame
 from coord.sim.env.disk import MemoryDisk
 from coord.sim.mutants.base import Mutant
-from coord.sim.mutants.patches import Patches
+from coord.sim.patches import Patches
 from coord.store.v1 import peer_pb2
 
-POWER = ("cut_power_everywhere", "cut_power", "kill_leader", "isolate_node")
+POWER = ("cut_power_to_all_nodes", "cut_power", "kill_leader", "isolate_node")
 ELECTIONS = ("kill_leader", "isolate_node", "cut_one_path", "freeze_node")
 CHANGES = ("operator_replaces_a_node", "operator_removes_a_node", "operator_adds_a_node")
 
 
 def nothing_synced(patches: Patches) -> None:
-    patches.put(MemoryDisk, "sync", lambda self, name: None)
+    patches.replace(MemoryDisk, "sync", lambda self, name: None)
 
 
 def errors_shrugged_off(patches: Patches) -> None:
@@ -45,7 +44,7 @@ def errors_shrugged_off(patches: Patches) -> None:
         except OSError:
             self._pending.clear()
 
-    patches.around(Journal, "_write", write)
+    patches.wrap(Journal, "_write", write)
 
 
 def damage_unnoticed(patches: Patches) -> None:
@@ -60,16 +59,16 @@ def damage_unnoticed(patches: Patches) -> None:
     def decode(original: Callable[..., Any], data: bytes) -> Any:
         return original(data[:-32] + sha256(data[:-32]).digest())
 
-    patches.around(journal, "frame_at", frame_at)
-    patches.around(segments, "frame_at", frame_at)
-    patches.around(snapshot, "_decode", decode)
+    patches.wrap(journal, "frame_at", frame_at)
+    patches.wrap(segments, "frame_at", frame_at)
+    patches.wrap(snapshot, "_decode", decode)
 
 
 def votes_forgotten(patches: Patches) -> None:
     def set_term(_: Callable[..., Any], self: Journal, term: int, vote: str | None) -> None:
         self._term, self._vote = term, vote
 
-    patches.around(Journal, "setCurrentTerm", set_term)
+    patches.wrap(Journal, "setCurrentTerm", set_term)
 
 
 def suffix_dropped(patches: Patches) -> None:
@@ -78,22 +77,22 @@ def suffix_dropped(patches: Patches) -> None:
     def reconcile(original: Callable[..., Any], log: Journal, found: Any) -> None:
         original(log, found)
         if found is not None:
-            guard.begin_at(log, found)
+            validation.begin_at(log, found)
 
-    patches.around(stepper, "reconcile", reconcile)
+    patches.wrap(stepper, "reconcile", reconcile)
 
 
 def appends_as_they_come(patches: Patches) -> None:
     def admit(original: Callable[..., Any], log: Any, commit_index: int, append: Any) -> Any:
         found = original(log, commit_index, append)
-        previous = guard.entry_at(log, append.previous_index)
+        previous = validation.entry_at(log, append.previous_index)
         if previous is None or not isinstance(found, Fitting):
             return found
         entries = [(entry.command, entry.index, entry.raft_term) for entry in append.entries]
         end = entries[-1][1] if entries else log[-1][1]
         return Fitting(previous, entries, append.commit_index, end)
 
-    patches.around(guard, "admit", admit)
+    patches.wrap(validation, "admit", admit)
 
 
 def old_answers_count(patches: Patches) -> None:
@@ -111,12 +110,12 @@ def old_answers_count(patches: Patches) -> None:
             raft_term = self.core.term()
         original(self, peer, raft_term, reply)
 
-    patches.around(Replicator, "_on_append_reply", acked)
-    patches.around(Elections, "on_reply", voted)
+    patches.wrap(Replicator, "_on_append_reply", acked)
+    patches.wrap(Elections, "on_reply", voted)
 
 
 def anybody_stands(patches: Patches) -> None:
-    patches.put(Elections, "_is_protected", lambda self: False)
+    patches.replace(Elections, "_is_protected", lambda self: False)
 
 
 def emptied_disks_take_part(patches: Patches) -> None:
@@ -124,11 +123,11 @@ def emptied_disks_take_part(patches: Patches) -> None:
         reason: str | None = original(self, peer, hello)
         return None if reason and "another data directory" in reason else reason
 
-    patches.around(JoinGuard, "check_peer", judge)
+    patches.wrap(JoinGuard, "check_peer", judge)
 
 
 def rolled_back_believed(patches: Patches) -> None:
-    patches.put(guard, "check_memory", lambda *_: None)
+    patches.replace(validation, "check_memory", lambda *_: None)
 
 
 def successors_count(patches: Patches) -> None:
@@ -136,7 +135,7 @@ def successors_count(patches: Patches) -> None:
     that, and each is enough for all that was ever simulated: links go to known directories only,
     and answers name their sender. Here both are out."""
     emptied_disks_take_part(patches)
-    patches.put(Electorate, "counts", lambda self, peer, since: peer in self.others)
+    patches.replace(Electorate, "counts", lambda self, peer, since: peer in self.others)
 
 
 def leaders_commit_believed(patches: Patches) -> None:
@@ -147,16 +146,16 @@ def leaders_commit_believed(patches: Patches) -> None:
         message = {"type": "append_entries", "term": term, "commit_index": 1 << 60}
         self._SyncObj__onMessageReceived(self.peers[leader], message)
 
-    patches.around(SyncObj, "follow", follow)
+    patches.wrap(SyncObj, "follow", follow)
 
 
 def late_snapshots_count(patches: Patches) -> None:
-    patches.put(guard, "is_news", lambda *_: True)
+    patches.replace(validation, "is_news", lambda *_: True)
 
 
 def changes_pile_up(patches: Patches) -> None:
     """The next list of nodes need not wait for the last one, nor a new node for the log."""
-    patches.put(Electorate, "objection", lambda self, roster, **_: None)
+    patches.replace(Electorate, "objection", lambda self, roster, **_: None)
 
 
 def everybody_votes(patches: Patches) -> None:
@@ -164,7 +163,7 @@ def everybody_votes(patches: Patches) -> None:
         original(self)
         self.voters, self.votes = self.others, True
 
-    patches.around(Electorate, "_look", look)
+    patches.wrap(Electorate, "_look", look)
 
 
 def votes_counted_twice(patches: Patches) -> None:
@@ -176,8 +175,8 @@ def votes_counted_twice(patches: Patches) -> None:
         self._yes.add(NodeName(f"{voter}, answer {len(self._yes)}"))
         return len(self._yes) == self.needed
 
-    patches.put(Rounds, "count", count)
-    patches.put(Elections, "_count_vote", lambda self, peer: self.core.voted_for(peer))
+    patches.replace(Rounds, "count", count)
+    patches.replace(Elections, "_count_vote", lambda self, peer: self.core.voted_for(peer))
 
 
 def commit_index_kept(patches: Patches) -> None:
@@ -187,125 +186,125 @@ def commit_index_kept(patches: Patches) -> None:
         original(self, found)
         self._SyncObj__raftCommitIndex = self._replicator.journal[-1][1]
 
-    patches.put(Journal, "getRaftCommitIndex", lambda self: max(1, self._next - 1))
-    patches.around(SyncObj, "loaded", loaded)
+    patches.replace(Journal, "getRaftCommitIndex", lambda self: max(1, self._next - 1))
+    patches.wrap(SyncObj, "loaded", loaded)
 
 
-RAFT = (
+RAFT_MUTANTS = (
     Mutant(
         name="nothing-synced",
-        without="what is on the disk survives a power loss (D1)",
+        safeguard="what is on the disk survives a power loss (D1)",
         change=nothing_synced,
         faults=POWER,
     ),
     Mutant(
         name="disk-errors-ignored",
-        without="the first error of its disk stops a node (D1)",
+        safeguard="the first error of its disk stops a node (D1)",
         change=errors_shrugged_off,
         faults=("failing_disk", "kill_node", "kill_leader"),
     ),
     Mutant(
         name="damage-unnoticed",
-        without="damaged files are refused, not read (D1, D3)",
+        safeguard="damaged files are refused, not read (D1, D3)",
         change=damage_unnoticed,
-        faults=("disk_rots",),
+        faults=("flip_disk_bit",),
     ),
     Mutant(
         name="votes-forgotten",
-        without="term and vote are on disk before a vote is told (D2)",
+        safeguard="term and vote are on disk before a vote is told (D2)",
         change=votes_forgotten,
         faults=("kill_node", "kill_leader", "cut_one_path"),
-        hectic=True,
+        rapid_faults=True,
     ),
     Mutant(
         name="suffix-dropped",
-        without="entries behind a snapshot survive a crash (D4)",
+        safeguard="entries behind a snapshot survive a crash (D4)",
         change=suffix_dropped,
         faults=POWER,
     ),
     Mutant(
         name="appends-as-they-come",
-        without="a repeated append takes nothing back, and only what was compared counts (D5)",
+        safeguard="a repeated append takes nothing back, and only what was compared counts (D5)",
         change=appends_as_they_come,
         faults=ELECTIONS,
-        unruly=0.2,
+        reorder_rate=0.2,
     ),
     Mutant(
         name="old-answers-count",
-        without="answers count in the term that they answer (D6)",
+        safeguard="answers count in the term that they answer (D6)",
         change=old_answers_count,
-        faults=("cut_one_path", "deafen_node", "isolate_node", "kill_leader"),
+        faults=("cut_one_path", "isolate_node_one_way", "isolate_node", "kill_leader"),
         nodes=3,
-        pace=1,
-        echoes=True,
+        time_scale=1,
+        stale_replies=True,
     ),
     Mutant(
         name="anybody-stands",
-        without="nobody is elected while there is a leader who works (D9)",
+        safeguard="nobody is elected while there is a leader who works (D9)",
         change=anybody_stands,
         faults=("cut_one_path",),
-        gently=True,
+        brief_outages=True,
     ),
     Mutant(
         name="emptied-disks-take-part",
-        without="a node with another disk than before is let in by nobody (D12)",
+        safeguard="a node with another disk than before is let in by nobody (D12)",
         change=emptied_disks_take_part,
         faults=("disk_is_emptied",),
     ),
     Mutant(
         name="rolled-back-believed",
-        without="a node that forgot what it had acknowledged stops (D12)",
+        safeguard="a node that forgot what it had acknowledged stops (D12)",
         change=rolled_back_believed,
         faults=("disk_is_rolled_back",),
     ),
     Mutant(
         name="successors-count",
-        without="a node that was replaced answers for itself only (D12, D16)",
+        safeguard="a node that was replaced answers for itself only (D12, D16)",
         change=successors_count,
         faults=("operator_replaces_a_node", "isolate_node", "kill_leader"),
         nodes=3,
     ),
     Mutant(
         name="leaders-commit-believed",
-        without="what was not compared is not committed (D14)",
+        safeguard="what was not compared is not committed (D14)",
         change=leaders_commit_believed,
         faults=("kill_leader", "isolate_node", "freeze_node"),
-        hectic=True,
+        rapid_faults=True,
     ),
     Mutant(
         name="late-snapshots-count",
-        without="a snapshot that comes late takes nothing back (D15)",
+        safeguard="a snapshot that comes late takes nothing back (D15)",
         change=late_snapshots_count,
         faults=("isolate_node", "freeze_node", "kill_node"),
-        forgetful=True,
-        unruly=0.3,
+        short_log=True,
+        reorder_rate=0.3,
     ),
     Mutant(
         name="node-changes-pile-up",
-        without="one change of nodes is known to all before the next one begins (D16)",
+        safeguard="one change of nodes is known to all before the next one begins (D16)",
         change=changes_pile_up,
         faults=(*CHANGES, *ELECTIONS),
     ),
     Mutant(
         name="everybody-votes",
-        without="learners and observers make no majority (D16)",
+        safeguard="learners and observers make no majority (D16)",
         change=everybody_votes,
         faults=(*CHANGES, *ELECTIONS),
     ),
     Mutant(
         name="votes-counted-twice",
-        without="a voter who answers twice is one voter (D17)",
+        safeguard="a voter who answers twice is one voter (D17)",
         change=votes_counted_twice,
         faults=(*ELECTIONS, "split_network"),
-        hectic=True,
+        rapid_faults=True,
         nodes=5,
-        unruly=0.5,
+        reorder_rate=0.5,
     ),
     Mutant(
         name="commit-index-kept",
-        without="after a restart nothing is committed before a leader says so (D18)",
+        safeguard="after a restart nothing is committed before a leader says so (D18)",
         change=commit_index_kept,
         faults=("kill_leader", "isolate_node"),
-        hectic=True,
+        rapid_faults=True,
     ),
 )

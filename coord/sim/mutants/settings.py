@@ -4,99 +4,96 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from coord.core.fsm import restore as restoring
-from coord.core.fsm import transfers
+from coord.core.fsm import restore, transfers
 from coord.core.ids import GroupName
-from coord.core.planning import assignment as choice
-from coord.core.planning import moves, planner
-from coord.core.planning import ranking as succession
+from coord.core.planning import assignment, moves, planner, ranking
 from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
 from coord.core.state import Failback, FailoverMode, Group, GroupSpec, Session, State
 from coord.sim.mutants.base import Mutant
-from coord.sim.mutants.patches import Patches
-from coord.sim.options import GroupPlan
+from coord.sim.options import GroupOptions
+from coord.sim.patches import Patches
 
 Original = Callable[..., Any]
 DEATHS = ("kill_member", "isolate_member", "kill_primary_and_leader")
 
 
-def _group(*, synchronous: bool = False, **settings: Any) -> GroupPlan:
+def _group(*, synchronous: bool = False, **settings: Any) -> GroupOptions:
     spec = GroupSpec(lease_ms=1000, release_timeout_ms=2000, **settings)
-    return GroupPlan(name=GroupName("a"), spec=spec, members=3, synchronous=synchronous)
+    return GroupOptions(name=GroupName("a"), spec=spec, members=3, synchronous=synchronous)
 
 
 def _ignoring(module: object, name: str, **settings: Any) -> Callable[[Patches], None]:
     """The function sees these settings instead of the group's."""
 
-    def call(original: Original, *arguments: Any, **named: Any) -> Any:
+    def call(original: Original, *arguments: Any, **kwargs: Any) -> Any:
         changed = [
             replace(one, spec=replace(one.spec, **settings)) if isinstance(one, Group) else one
             for one in arguments
         ]
-        return original(*changed, **named)
+        return original(*changed, **kwargs)
 
-    return lambda patches: patches.around(module, name, call)
+    return lambda patches: patches.wrap(module, name, call)
 
 
 def _forget_dead_primary(patches: Patches) -> None:
     def furthest(view: View, group: Group) -> int:
         return max((one.report.progress for one in view.candidates(group)), default=-1)
 
-    patches.put(View, "max_progress", furthest)
+    patches.replace(View, "max_progress", furthest)
 
 
 def _do_not_replicate_progress(patches: Patches) -> None:
-    patches.around(OwnerProgress, "take", lambda original, *arguments: original(*arguments)[:0])
+    patches.wrap(OwnerProgress, "take", lambda original, *arguments: original(*arguments)[:0])
 
 
 def _ignore_capacity(patches: Patches) -> None:
     """Spreading and rebalancing still respect it; named targets do not."""
-    for module in (choice, transfers):
-        patches.put(module, "at_capacity", lambda *_: False)
+    for module in (assignment, transfers):
+        patches.replace(module, "at_capacity", lambda *_: False)
 
 
 def _demote_for_lagging_standby(patches: Patches) -> None:
     _ignoring(moves, "_standbys", max_lag=0)(patches)
-    patches.put(moves, "_backoff_ms", lambda *_: 0)
+    patches.replace(moves, "_backoff_ms", lambda *_: 0)
 
 
 def _trust_restored_heirs(patches: Patches) -> None:
     def objection(original: Original, view: View, group: Group) -> Any:
         return original(view, replace(group, heirs=(), data=""))
 
-    patches.put(restoring, "_drop_stale_data", lambda group: group)
-    patches.around(choice, "why_blocked_by_restore", objection)
+    patches.replace(restore, "_drop_stale_data", lambda group: group)
+    patches.wrap(assignment, "why_blocked_by_restore", objection)
 
 
 def _ignore_nofailover(patches: Patches) -> None:
-    def objection(original: Original, state: State, to: Session, *more: Any, **named: Any) -> Any:
-        return original(state, replace(to, nofailover=False), *more, **named)
+    def objection(original: Original, state: State, to: Session, *rest: Any, **kwargs: Any) -> Any:
+        return original(state, replace(to, nofailover=False), *rest, **kwargs)
 
-    for module in (succession, transfers):
-        patches.around(module, "why_ineligible_by_state", objection)
+    for module in (ranking, transfers):
+        patches.wrap(module, "why_ineligible_by_state", objection)
 
 
 def _mutant(
     name: str,
-    without: str,
+    safeguard: str,
     change: Callable[[Patches], None],
-    group: GroupPlan,
+    group: GroupOptions,
     faults: tuple[str, ...] = DEATHS,
-    lasting: float = 0.5,
+    fault_scale: float = 0.5,
 ) -> Mutant:
     return Mutant(
         name=name,
-        without=without,
+        safeguard=safeguard,
         change=change,
         group=group,
         faults=faults,
-        pace=1,
-        lasting=lasting,
+        time_scale=1,
+        fault_scale=fault_scale,
     )
 
 
-SETTINGS = (
+SETTINGS_MUTANTS = (
     _mutant(
         "max-lag-forgotten",
         "max_lag is measured against the primary, also after its death",
@@ -121,15 +118,15 @@ SETTINGS = (
         "no primary is demoted for a successor that will be refused",
         _demote_for_lagging_standby,
         _group(max_lag=10),
-        ("member_falls_ill",),
+        ("member_reports_unhealthy",),
     ),
     _mutant(
         "restored-heirs-trusted",
         "a backup's list of promotable standbys is not trusted",
         _trust_restored_heirs,
         _group(synchronous=True),
-        ("all_is_lost_but_a_backup", "operator_moves_a_slot"),
-        lasting=3,
+        ("restore_from_backup", "operator_moves_a_slot"),
+        fault_scale=3,
     ),
     _mutant(
         "hold-ignored",
@@ -146,19 +143,19 @@ SETTINGS = (
     _mutant(
         "manual-ignored",
         "only an operator fails a manual group over",
-        _ignoring(choice, "why_blocked", failover=FailoverMode.AUTOMATIC),
+        _ignoring(assignment, "why_blocked", failover=FailoverMode.AUTOMATIC),
         _group(failover=FailoverMode.MANUAL),
     ),
     _mutant(
         "max-failovers-ignored",
         "automatic failovers stop at max_failovers",
-        _ignoring(choice, "why_blocked", max_failovers=0),
+        _ignoring(assignment, "why_blocked", max_failovers=0),
         _group(max_failovers=1),
     ),
     _mutant(
         "pause-ignored",
         "a paused group does not fail over",
-        lambda patches: patches.put(choice, "is_paused", lambda *_: False),
+        lambda patches: patches.replace(assignment, "is_paused", lambda *_: False),
         _group(),
         ("operator_pauses", "member_leaves"),
     ),
@@ -171,7 +168,7 @@ SETTINGS = (
     _mutant(
         "by-progress-ignored",
         "the standby with the most progress comes first",
-        _ignoring(choice, "rank", by_progress=False),
+        _ignoring(assignment, "rank", by_progress=False),
         _group(by_progress=True),
     ),
 )

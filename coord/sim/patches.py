@@ -8,17 +8,17 @@ class Patches:
     """Attributes that are other than written, until `undo`."""
 
     def __init__(self) -> None:
-        self._before: list[tuple[Any, str, Any]] = []
+        self._originals: list[tuple[Any, str, Any]] = []
 
-    def put(self, owner: Any, name: str, new: Any) -> None:
-        self._before.append((owner, name, owner.__dict__[name]))
+    def replace(self, owner: Any, name: str, new: Any) -> None:
+        self._originals.append((owner, name, owner.__dict__[name]))
         setattr(owner, name, new)
 
-    def around(self, owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
+    def wrap(self, owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
         """`wrapper(original, *arguments)` takes the place of a function or method."""
         original = owner.__dict__[name]
-        self.put(owner, name, lambda *args, **named: wrapper(original, *args, **named))
+        self.replace(owner, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
 
     def undo(self) -> None:
-        for owner, name, old in reversed(self._before):
+        for owner, name, old in reversed(self._originals):
             setattr(owner, name, old)

@@ -1,0 +1,95 @@
+"""Faults."""
+
+from dataclasses import replace
+
+from coord.core.planning.ranking import Report
+from coord.sim.env.kernel import TOKEN
+from coord.sim.faults.context import FaultContext, pick_member
+from coord.sim.faults.node import kill_leader
+from coord.sim.recovery import STOP_MS, remove_duplicate
+
+FOREVER_MS = 1e12
+
+
+def kill_member(sim: FaultContext) -> str:
+    member = pick_member(sim)
+    if not member.alive:
+        return ""
+    member.crash()
+    sim.later(0.01, 8, member.start)
+    return f"{member.key} is killed"
+
+
+def kill_primary_and_leader(sim: FaultContext) -> str:
+    primaries = [member for member in sim.members if member.primary_terms()]
+    if primaries:
+        member = sim.rng.one_of(primaries)
+        member.crash()
+        sim.later(0.5, 8, member.start)
+        return f"{member.key}, a primary, is killed; {kill_leader(sim)}"
+    return kill_leader(sim)
+
+
+def freeze_member(sim: FaultContext) -> str:
+    member, machine = pick_member(sim), sim.rng.happens(0.5)
+    if not member.alive:
+        return ""
+    member.freeze(machine=machine)
+    sim.later(0.1, 12, member.thaw)
+    return f"{member.key} stands still"
+
+
+def member_leaves(sim: FaultContext) -> str:
+    member = pick_member(sim)
+    if not member.alive:
+        return ""
+    member.leave()
+
+    def rejoin() -> None:
+        if member.left:
+            member.crash()
+            member.start()
+
+    sim.later(0.5, 8, rejoin)
+    return f"{member.key} leaves"
+
+
+def member_reports_unhealthy(sim: FaultContext) -> str:
+    member = pick_member(sim)
+    member.report = replace(member.report, health=sim.rng.integer(1, 2), detail="ill")
+    sim.later(0.5, 8, lambda: setattr(member, "report", Report(progress=member.report.progress)))
+    return f"{member.key} reports itself ill"
+
+
+def demotion_hangs(sim: FaultContext) -> str:
+    """Whatever it is asked to give up, its work does not stop, until somebody restarts it."""
+    member = pick_member(sim)
+    member.stop_ms = FOREVER_MS
+
+    def restart() -> None:
+        member.stop_ms = STOP_MS
+        member.crash()
+        member.start()
+
+    sim.later(2, 12, restart)
+    return f"{member.key}'s work does not stop any more"
+
+
+def start_duplicate_member(sim: FaultContext) -> str:
+    """A machine was cloned, or somebody believed it dead: the first one lives, or stands still."""
+    living = [member for member in sim.members if member.alive and member.host == member.name]
+    if not living:
+        return ""
+    member = sim.rng.one_of(living)
+    duplicate = sim.add_member(member.name, member.group, sim.request_id(f"{member.name}'s twin"))
+    duplicate.kernel.files[TOKEN] = member.kernel.files.get(TOKEN)
+    duplicate.start()
+    sim.later(0.5, 10, lambda: remove_duplicate(sim, duplicate))
+    return f"somebody starts {member.key} a second time, elsewhere"
+
+
+def step_wall_clock(sim: FaultContext) -> str:
+    name = sim.rng.one_of(sorted(sim.machines))
+    clock = sim.machines[name]
+    clock.wall_offset_ms += sim.rng.integer(-3_600_000, 3_600_000)
+    return f"somebody sets the clock of {name}"

@@ -1,0 +1,80 @@
+"""Faults."""
+
+from collections.abc import Sequence
+
+from coord.sim.faults.context import FaultContext, pick_member, pick_node
+
+
+def _block(
+    sim: FaultContext, pairs: Sequence[tuple[str, str]], low_s: float, high_s: float
+) -> None:
+    for pair in pairs:
+        sim.network.block(*pair)
+
+    def unblock() -> None:
+        for pair in pairs:
+            sim.network.unblock(*pair)
+
+    sim.later(low_s, high_s, unblock)
+
+
+def isolate_node(sim: FaultContext) -> str:
+    node = pick_node(sim)
+    others = [name for name in sim.machines if name != node.name]
+    pairs = [pair for other in others for pair in ((node.name, other), (other, node.name))]
+    _block(sim, pairs, 0.2, 12)
+    return f"{node.name} is cut off from everybody"
+
+
+def cut_one_path(sim: FaultContext) -> str:
+    first = sim.rng.one_of(sim.nodes)
+    second = sim.rng.one_of([node for node in sim.nodes if node is not first])
+    one_way = sim.rng.happens(0.5)
+    pairs: list[tuple[str, str]] = [(first.name, second.name)]
+    if not one_way:
+        pairs.append((second.name, first.name))
+    _block(sim, pairs, 0.2, 12)
+    return f"the path from {first.name} to {second.name} is cut{' one way' if one_way else ''}"
+
+
+def isolate_node_one_way(sim: FaultContext) -> str:
+    """One direction only: it is heard and does not hear, or the other way round."""
+    node = pick_node(sim)
+    inbound_blocked = sim.rng.happens(0.5)
+    others = [name for name in sim.machines if name != node.name]
+    _block(
+        sim,
+        [(other, node.name) if inbound_blocked else (node.name, other) for other in others],
+        0.2,
+        12,
+    )
+    return f"{node.name} {'hears nobody' if inbound_blocked else 'is heard by nobody'}"
+
+
+def split_network(sim: FaultContext) -> str:
+    """Two halves, each with some nodes and some members."""
+    side = {name for name in sorted(sim.machines) if sim.rng.happens(0.5)}
+    pairs = [(a, b) for a in sim.machines for b in sim.machines if (a in side) != (b in side)]
+    _block(sim, pairs, 0.2, 12)
+    return f"{', '.join(sorted(side)) or 'nobody'} is cut off from the rest"
+
+
+def isolate_member(sim: FaultContext) -> str:
+    member = pick_member(sim)
+    lost = [node.name for node in sim.nodes if sim.rng.happens(0.7)] or [sim.nodes[0].name]
+    pairs: list[tuple[str, str]] = [(member.host, node) for node in lost]
+    if inbound_blocked := sim.rng.happens(0.7):
+        pairs += [(node, member.host) for node in lost]
+    _block(sim, pairs, 0.2, 12)
+    return f"{member.key} cannot reach {', '.join(lost)}{'' if inbound_blocked else ', but hears them'}"
+
+
+def slow_network(sim: FaultContext) -> str:
+    sim.network.delay_ms = sim.rng.between(5, 80) * sim.options.time_scale
+    sim.network.jitter_ms = sim.rng.between(0, 200) * sim.options.time_scale
+
+    def recover() -> None:
+        sim.network.delay_ms, sim.network.jitter_ms = sim.options.delay_ms, sim.options.jitter_ms
+
+    sim.later(0.5, 6, recover)
+    return f"messages take {sim.network.delay_ms:.0f} ms and more"
