@@ -161,7 +161,7 @@ class GuardianClient:
 
     def set_exit_report(self, exit_report: dict[str, Any] | None) -> None:
         """What the coordinator is told when all has ended and no agent is there to say so."""
-        self._hold("epitaph", exit_report=exit_report)
+        self._hold("epitaph", epitaph=exit_report)
 
     def close(self) -> None:
         """The guardian ends whatever runs, then itself. It is not waited for."""
