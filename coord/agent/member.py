@@ -261,7 +261,7 @@ class ManagedMember:
             self._database.keeper = keeper
         return member_of(self._settings, self._company, keeper, self._promoted, self._demoted)
 
-    def _promoted(self, granted: records.Tenure) -> None:
+    def _promoted(self, granted: records.Grant) -> None:
         grant, own = Grant(granted.slot, granted.term), self._accepted
         if own is not None and own != grant and self._member.term(own.slot) == own.term:
             log.warning("releasing slot %d: the program serves slot %d", grant.slot, own.slot)
@@ -272,7 +272,7 @@ class ManagedMember:
         self._do(self._supervisor.promoted(self._now(), grant))
         self._news()
 
-    async def _demoted(self, granted: records.Tenure) -> None:
+    async def _demoted(self, granted: records.Grant) -> None:
         """Returns when the work has ended: then the slot moves."""
         grant = Grant(granted.slot, granted.term)
         if grant in self._declined:
