@@ -49,7 +49,7 @@ def find_program(name):
 @cache
 def _why_missing(name):
     if name == "namespaces":
-        script = "ip link add a type veth peer name b && mount -t tmpfs none /tmp"
+        script = "ip link add name v0 type veth peer name v1 && mount -t tmpfs none /tmp"
         error = _error_in_namespaces(script)
         return error and f"needs network and mount namespaces: {error}"
     if name == "fuse":

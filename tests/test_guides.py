@@ -153,7 +153,7 @@ def test_nodes_come_and_go_as_told(running: Reader) -> None:
 
 def test_nodes_are_upgraded_as_told(running: Reader) -> None:
     first = running.type('cat "$ROOT/n1.pid"')
-    told = running.follow("nodes.md", since="## Upgrade all", until="## When")
+    told = running.follow("nodes.md", since="## Upgrade", until="## When")
     assert "Same state on 3 nodes: n1, n2 and n3" in told
     assert running.type('cat "$ROOT/n1.pid"') != first
 

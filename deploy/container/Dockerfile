@@ -1,4 +1,4 @@
-# One image for every node, the agent and coordctl. From the repository's folder:
+# One image for nodes, the agent and coordctl. Build it from the repository's root:
 #   docker build -f deploy/container/Dockerfile -t coord .
 FROM python:3.13-slim AS build
 WORKDIR /source
@@ -9,11 +9,11 @@ RUN python -m venv /opt/coord && /opt/coord/bin/pip install --no-cache-dir .
 FROM python:3.13-slim
 COPY --from=build /opt/coord /opt/coord
 ENV PATH=/opt/coord/bin:$PATH
-# The data is the node's memory of what it promised: it must outlive the container.
+# The node's Raft log and votes must outlive the container.
 RUN useradd --system --uid 900 coord && install -d -o coord -m 0700 /var/lib/coord
 VOLUME /var/lib/coord
 USER coord
-# SIGTERM makes a node hand over what it leads before it goes.
+# On SIGTERM a node transfers leadership before it exits.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["coordd"]
 CMD ["--help"]

@@ -1,7 +1,7 @@
 # Three nodes on one machine, each with a volume of its own:
 #   docker compose -f deploy/container/compose.yaml up --build
 #   docker compose -f deploy/container/compose.yaml exec n1 coordctl status
-# One machine is one failure: for real use, run one node on each of three machines.
+# They all fail with that machine. In production, run one node on each of three machines.
 name: coord
 
 x-node: &node

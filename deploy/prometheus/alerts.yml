@@ -6,8 +6,8 @@
 #       static_configs: [{targets: ["10.0.0.1:7201", "10.0.0.2:7201", "10.0.0.3:7201"]}]
 #   rule_files: [alerts.yml]
 #
-# All nodes tell of the same groups, so the rules take the `max` over them; and only of nodes that
-# have a majority, since one that is cut off tells the past.
+# All nodes report the same groups, so the rules take the `max` over them. They use only nodes that
+# have a majority, because the state of a node that is cut off is stale.
 groups:
   - name: coord
     rules:
@@ -17,23 +17,23 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.group }} has no primary"
-          description: "Nobody serves {{ $value }} of its slots. Why: coordctl explain {{ $labels.group }}"
+          description: "Slots without an owner: {{ $value }}. For the cause, run: coordctl explain {{ $labels.group }}"
 
       - alert: CoordNoMajority
         expr: max by (job) (coord_quorum) == 0 or max by (job) (up{job="coord"}) == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "No majority of coord's nodes"
-          description: "Nothing can be granted, and leases run out: primaries stop working. Start the missing nodes or mend the network between them."
+          summary: "coord has no majority of nodes"
+          description: "No lease can be granted or renewed, so primaries step down. Start the missing nodes or repair the network between them."
 
       - alert: CoordNodeUnreachable
         expr: max by (job, node) (coord_node_silent_seconds and on (job, instance) coord_quorum == 1) > 10
         for: 20s
         labels: {severity: warning}
         annotations:
-          summary: "coord node {{ $labels.node }} is not heard"
-          description: "The cluster works, but survives fewer failures. Look at the node's log."
+          summary: "coord node {{ $labels.node }} is unreachable"
+          description: "The cluster works, but survives fewer failures. Check the node's log."
 
       - alert: CoordStandbyUnfit
         expr: max by (job, group) (coord_standbys_unfit and on (job, instance) coord_quorum == 1) > 0
@@ -49,7 +49,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.group }} has no standby"
-          description: "If its primary fails, nobody takes over. Who could, and why not: coordctl explain {{ $labels.group }}"
+          description: "If its primary fails, no member can take over. For the cause, run: coordctl explain {{ $labels.group }}"
 
       - alert: CoordFailoverTooSlow
         expr: >-
@@ -57,15 +57,15 @@ groups:
           and max by (job, group) (increase(coord_transitions_total{cause="expired"}[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.group }} took {{ $value | humanizeDuration }} to fail over, longer than promised"
-          description: "Where the time went: coordctl history {{ $labels.group }}"
+          summary: "{{ $labels.group }} took {{ $value | humanizeDuration }} to fail over, longer than its objective"
+          description: "For the time of each phase, run: coordctl history {{ $labels.group }}"
 
       - alert: CoordFlapping
         expr: max by (job, group) (increase(coord_transitions_total{cause="expired"}[15m])) > 2.5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.group }} fails over again and again"
-          description: "Its primaries keep losing their leases: overloaded, paused, or badly connected machines. Stop it with: coordctl pause {{ $labels.group }}"
+          summary: "{{ $labels.group }} fails over repeatedly"
+          description: "Its primaries keep losing their leases. Their machines may be overloaded, paused or badly connected. To stop failovers, run: coordctl pause {{ $labels.group }}"
 
       - alert: CoordLeaseNearlyLost
         expr: min_over_time((coord_lease_margin_seconds / coord_lease_seconds)[5m:]) < 0.34
@@ -82,7 +82,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Heartbeats wait {{ $value | humanizeDuration }} for their acknowledgement"
-          description: "A third of the shortest lease is gone before a primary may go on. The nodes are overloaded, or the lease is too short for them: coordctl status"
+          description: "That is over a third of the shortest lease. The nodes are overloaded, or the lease is too short. Run: coordctl status"
 
       - alert: CoordNodeBehind
         expr: max by (job) (coord_applied_index) - on (job) group_right coord_applied_index > 1000
@@ -90,7 +90,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} log entries behind"
-          description: "Its disk or its connection is too slow, and it answers with the past."
+          description: "Its disk or its connection is too slow, and its local reads are stale."
 
       - alert: CoordSlowDisk
         expr: avg_over_time(coord_fsync_seconds[5m]) > 0.05
@@ -98,7 +98,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to write to its disk"
-          description: "Every failover waits for that. Put the journal on a disk that other programs leave alone."
+          description: "This delays every failover. Put the journal on a dedicated disk."
 
       - alert: CoordDiskNearlyFull
         expr: coord_disk_free_bytes < 1e9
@@ -119,8 +119,8 @@ groups:
         expr: coord_stalls > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps standing still"
-          description: "Its machine is overloaded, or a virtual machine that is paused. Failovers it has to judge come later."
+          summary: "{{ $labels.instance }} stalls repeatedly"
+          description: "Its machine is overloaded or is being paused. Failovers are delayed while it is the leader."
 
       - alert: CoordPausedForLong
         expr: max by (job, group) (coord_paused) == 1
@@ -128,4 +128,4 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.group }} has been paused for a day"
-          description: "It will not fail over by itself until: coordctl resume {{ $labels.group }}"
+          description: "It does not fail over automatically until you run: coordctl resume {{ $labels.group }}"

@@ -1,4 +1,4 @@
-# What the alerts do in a few short stories: promtool test rules alerts_test.yml
+# Unit tests of the alerts: promtool test rules alerts_test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 5s
 
@@ -19,7 +19,7 @@ tests:
           - exp_labels: {severity: critical, job: coord, group: payments}
             exp_annotations:
               summary: payments has no primary
-              description: "Nobody serves 1 of its slots. Why: coordctl explain payments"
+              description: "Slots without an owner: 1. For the cause, run: coordctl explain payments"
       - {eval_time: 60s, alertname: CoordNoMajority}
 
   - name: the majority is lost, then the last node too
@@ -34,11 +34,11 @@ tests:
         exp_alerts: &lost
           - exp_labels: {severity: critical, job: coord}
             exp_annotations:
-              summary: No majority of coord's nodes
-              description: "Nothing can be granted, and leases run out: primaries stop working. Start the missing nodes or mend the network between them."
+              summary: coord has no majority of nodes
+              description: "No lease can be granted or renewed, so primaries step down. Start the missing nodes or repair the network between them."
       - {eval_time: 110s, alertname: CoordNoMajority, exp_alerts: *lost}
 
-  - name: a failover that took longer than promised is told for an hour
+  - name: a failover that took longer than its objective is told for an hour
     interval: 1m
     input_series:
       - {series: 'coord_objective_seconds{job="coord", instance="n1", group="payments"}', values: "5x200"}
@@ -51,8 +51,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coord, group: payments}
             exp_annotations:
-              summary: payments took 8s to fail over, longer than promised
-              description: "Where the time went: coordctl history payments"
+              summary: payments took 8s to fail over, longer than its objective
+              description: "For the time of each phase, run: coordctl history payments"
       - {eval_time: 120m, alertname: CoordFailoverTooSlow}
 
   - name: a standby is missed only where one primary serves all
@@ -70,7 +70,7 @@ tests:
           - exp_labels: {severity: warning, job: coord, group: payments}
             exp_annotations:
               summary: payments has no standby
-              description: "If its primary fails, nobody takes over. Who could, and why not: coordctl explain payments"
+              description: "If its primary fails, no member can take over. For the cause, run: coordctl explain payments"
 
   - name: a slow follower is behind
     interval: 10s
@@ -84,7 +84,7 @@ tests:
           - exp_labels: {severity: warning, job: coord, instance: n2}
             exp_annotations:
               summary: n2 is 6000 log entries behind
-              description: Its disk or its connection is too slow, and it answers with the past.
+              description: Its disk or its connection is too slow, and its local reads are stale.
 
   - name: heartbeats that wait too long for their lease are told
     interval: 15s
@@ -100,7 +100,7 @@ tests:
           - exp_labels: {severity: warning, job: coord}
             exp_annotations:
               summary: Heartbeats wait 995ms for their acknowledgement
-              description: "A third of the shortest lease is gone before a primary may go on. The nodes are overloaded, or the lease is too short for them: coordctl status"
+              description: "That is over a third of the shortest lease. The nodes are overloaded, or the lease is too short. Run: coordctl status"
 
   - name: a standby that stays unfit raises an alert, one that recovers does not
     interval: 1m
