@@ -5,7 +5,7 @@ import tomllib
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from coord.config.load_access import accesses, client_of
 from coord.config.locations import locate
@@ -21,9 +21,9 @@ from coord.config.schema import (
 )
 from coord.config.tables import Notes, Table, format_duration
 from coord.config.timing import analyze_timing, describe_violation
-from coord.core.fsm.admin import LEASE_MIN_MS, validate_spec
+from coord.core.fsm.admin import validate_spec
 from coord.core.ids import GroupName, NodeName
-from coord.core.state import GroupSpec
+from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, GroupSpec, Setting, SettingKind
 from coord.errors import ConfigError, Finding
 
 BYTES_MAX: Final = 1 << 20
@@ -248,30 +248,25 @@ def _security(table: Table, folder: Path, nodes: list[NodeConfig]) -> Security:
 
 
 def _group(table: Table) -> tuple[GroupName, GroupSpec]:
-    default = GroupSpec()
     name = GroupName(table.identifier("name"))
-    spec = GroupSpec(
-        slots=table.integer("slots", default.slots),
-        lease_ms=table.duration("lease", default.lease_ms),
-        failover=table.choice("failover", default.failover),
-        failback=table.choice("failback", default.failback),
-        failback_hold_ms=table.duration("failback_hold", default.failback_hold_ms),
-        by_progress=table.flag("by_progress", default.by_progress),
-        max_lag=table.integer("max_lag", default.max_lag),
-        zone_preference=table.choice("zone_preference", default.zone_preference),
-        max_failovers=table.integer("max_failovers", default.max_failovers),
-        flap_window_ms=table.duration("flap_window", default.flap_window_ms),
-        start_grace_ms=table.duration("start_grace", default.start_grace_ms),
-        hold_ms=table.duration("hold", default.hold_ms),
-        release_timeout_ms=table.duration("release_timeout", default.release_timeout_ms),
-        max_moves=table.integer("max_moves", default.max_moves),
-        objective_ms=table.duration("objective", default.objective_ms),
-        drill_every_ms=table.duration("drill_every", default.drill_every_ms),
-        resume=table.flag("resume", default.resume),
-        probe=table.text("probe", default.probe),
-    )
+    spec = GroupSpec(**{one.attribute: _group_setting(table, one) for one in GROUP_SETTINGS})
     table.finish()
     return name, spec
+
+
+def _group_setting(table: Table, setting: Setting) -> Any:
+    name, default = setting.name, setting.default
+    match setting.kind:
+        case SettingKind.INTEGER:
+            return table.integer(name, default, least=setting.minimum, most=setting.maximum)
+        case SettingKind.DURATION:
+            return table.duration(name, default)
+        case SettingKind.FLAG:
+            return table.flag(name, default)
+        case SettingKind.CHOICE:
+            return table.choice(name, default)
+        case SettingKind.TEXT:
+            return table.text(name, default)
 
 
 def _check_nodes(top: Table, nodes: list[tuple[Table, NodeConfig]]) -> None:

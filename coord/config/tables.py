@@ -12,13 +12,13 @@ from typing import Any, Final, TypeVar
 
 from coord.config.locations import Path, line_of
 from coord.core.ids import NAME, NAME_RULE
+from coord.core.spec import LONGEST_MS
 from coord.errors import Finding
 
 Choice = TypeVar("Choice", bound=IntEnum)
 Raw = TypeVar("Raw")
 Read = TypeVar("Read")
 
-LONGEST_MS: Final = 10 * 365 * 24 * 3600 * 1000
 TEXT_MAX: Final = 200
 COMMAND_MAX: Final = 4000
 WHOLE_MAX: Final = 2**63 - 1

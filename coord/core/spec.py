@@ -1,73 +1,209 @@
-"""What an operator asks of a group."""
+"""Group settings. Each one is declared once, as a field of `GroupSpec`.
+
+`GROUP_SETTINGS` lists the declarations. The API conversion (`coord.wire.api`), the `[[group]]`
+tables of the configuration file and `coordctl group create|set|show` are derived from it.
+
+To add a setting:
+
+1. Add a field to `GroupSpec`. Its default must keep the present behaviour and be 0, False or empty,
+   because records written by earlier versions decode to that.
+2. Add it to both `GroupSpec` messages, in proto/coord/api/v1/types.proto and
+   proto/coord/store/v1/record.proto, and run `scripts/gen_protos`. tests/wire/test_group_spec.py
+   checks that they match.
+3. Write the rule that uses it. A rule in `coord.core.fsm` needs a new feature level.
+"""
 
 import re
-from dataclasses import dataclass
-from enum import IntEnum
+from dataclasses import Field, dataclass, field, fields
+from enum import Enum, IntEnum
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+SLOTS_MAX = 20_000
+"""Per group. All slots of a group are in one record, which is copied whenever one of them moves."""
+LEASE_MIN_MS = 200
+"""With a shorter lease, one slow fsync or scheduling delay demotes a healthy primary. Only the
+cluster's default may be shorter, because its timing is checked before a node starts."""
+LONGEST_MS: Final = 10 * 365 * 24 * 3600 * 1000
+"""Ten years: the longest duration that a caller may specify."""
+UINT32_MAX: Final = (1 << 32) - 1
+INT64_MAX: Final = (1 << 63) - 1
+
+PROBES = re.compile(r"|ping|tcp|grpc|http:/[!-~]{0,199}")
+"""Valid values of `GroupSpec.probe`, for `fullmatch`."""
 
 
 class FailoverMode(IntEnum):
-    """Who moves a slot whose owner is gone."""
+    """Whether coord replaces a failed owner by itself."""
 
     AUTOMATIC = 0
     MANUAL = 1
-    """coord only proposes; an operator acts."""
+    """coord proposes a successor, and an operator starts the failover."""
 
 
 class Failback(IntEnum):
-    """What happens when a better member than the present primary is fit again."""
+    """Whether a member with a higher priority than the primary takes over once it is healthy."""
 
     NEVER = 0
     WHEN_HEALTHY = 1
 
 
 class ZonePreference(IntEnum):
-    """Which zone the next primary should be in, seen from the last one's."""
+    """The preferred zone of the next primary, relative to the zone of the previous one."""
 
     NONE = 0
     SAME = 1
     OTHER = 2
 
 
+def _setting(default: T, help: str, *, minimum: int = 0, maximum: int = UINT32_MAX) -> T:
+    """Declares a field of `GroupSpec`. `maximum` applies to integers; see `Setting`."""
+    return field(default=default, metadata={"help": help, "minimum": minimum, "maximum": maximum})
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupSpec:
-    """What an operator asks of a group. Times in ms; 0 means "no such bound" unless said."""
+    """The settings of one group. Fields that end in `_ms` are durations."""
 
-    slots: int = 1
-    """1: active-passive. More: active-active, shared out over all members by weight."""
-    lease_ms: int = 0
-    """0: the cluster's default. Counts for sessions opened after a change."""
-    failover: FailoverMode = FailoverMode.AUTOMATIC
-    failback: Failback = Failback.NEVER
-    failback_hold_ms: int = 30_000
-    """How long the better member must have been fit before the slot goes back to it."""
-    by_progress: bool = False
-    """Choose the member with the highest progress (for example the WAL position) first."""
-    max_lag: int = 0
-    """A candidate further behind than this (in units of progress) is not eligible; 0: any lag."""
-    zone_preference: ZonePreference = ZonePreference.NONE
-    max_failovers: int = 0
-    """After so many automatic failovers within flap_window_ms the group waits for an operator."""
-    flap_window_ms: int = 600_000
-    start_grace_ms: int = 0
-    """A session younger than this is taken only if there is no older one."""
-    hold_ms: int = 0
-    """Extra wait between an owner's end by expiry and the next grant, for resources that cannot
-    check terms."""
-    release_timeout_ms: int = 10_000
-    """An owner that was asked to release and did not within this time is refused renewals."""
-    max_moves: int = 0
-    """Active-active: at most so many slots are being moved between LIVE members at a time."""
-    objective_ms: int = 0
-    """The failover delay that the group's users were promised."""
-    drill_every_ms: int = 0
-    """Warn when no drill has passed for this long."""
-    resume: bool = False
-    """A member that comes back while its old session still lives takes its slots back, at new
-    terms, in the entry that ends the old session."""
-    probe: str = ""
-    """How the leader looks at a member's address by itself: "ping", "tcp", "http:/PATH" or "grpc".
-    Shown, and told with a transition; never a reason to take anything from a live member."""
+    slots: int = _setting(
+        1,
+        "Sets the number of slots. With one slot the group is active-passive; with more it is "
+        "active-active, and the slots are distributed over the members by weight.",
+        minimum=1,
+        maximum=SLOTS_MAX,
+    )
+    lease_ms: int = _setting(
+        0,
+        "A session expires after this long without a heartbeat. 0 selects the cluster's default. "
+        "A change applies only to sessions that are opened later.",
+        minimum=LEASE_MIN_MS,
+    )
+    failover: FailoverMode = _setting(
+        FailoverMode.AUTOMATIC,
+        "In automatic mode coord replaces a failed primary. In manual mode it only proposes a "
+        "successor, and an operator starts the failover.",
+    )
+    failback: Failback = _setting(
+        Failback.NEVER,
+        "With when_healthy, a member with a higher priority than the primary takes over once it "
+        "is healthy. With never, the primary stays.",
+    )
+    failback_hold_ms: int = _setting(
+        30_000, "A member must have been healthy for this long before the group fails back to it."
+    )
+    by_progress: bool = _setting(
+        False,
+        "Prefers the candidate that reports the highest progress, such as its WAL position.",
+    )
+    max_lag: int = _setting(
+        0,
+        "A candidate that lags by more than this many units of progress is not eligible. 0 allows "
+        "any lag.",
+        maximum=INT64_MAX,
+    )
+    zone_preference: ZonePreference = _setting(
+        ZonePreference.NONE,
+        "Prefers a successor in the same zone as the previous primary, or in another zone.",
+    )
+    max_failovers: int = _setting(
+        0,
+        "Automatic failover stops after this many failovers within the flap window, and the group "
+        "waits for an operator. 0 means no limit.",
+    )
+    flap_window_ms: int = _setting(
+        600_000, "Failovers within this period count towards the limit on automatic failovers."
+    )
+    start_grace_ms: int = _setting(
+        0, "A member whose session is younger than this ranks below members with older sessions."
+    )
+    hold_ms: int = _setting(
+        0,
+        "After an owner's lease expires, coord waits this much longer before it grants the slot "
+        "again. This protects resources that cannot check terms.",
+    )
+    release_timeout_ms: int = _setting(
+        10_000,
+        "An owner that is asked to release a slot loses its session unless it does so within this "
+        "time.",
+        minimum=1,
+    )
+    max_moves: int = _setting(
+        0,
+        "In an active-active group, at most this many slots move between live members at a time. "
+        "0 sets no limit for the group.",
+    )
+    objective_ms: int = _setting(
+        0,
+        "Failovers and drills are measured against this target for the failover time. It must be "
+        "at least the lease. 0 means no objective.",
+    )
+    drill_every_ms: int = _setting(
+        0, "coord warns when no drill has passed for this long. 0 disables the warning."
+    )
+    resume: bool = _setting(
+        False,
+        "A member that reconnects before its old session has ended gets its slots back, with new "
+        "terms, when that session ends.",
+    )
+    probe: str = _setting(
+        "",
+        'The leader probes each member\'s address with "ping", "tcp", "http:/PATH" or "grpc". '
+        "Results are shown and recorded with transitions, but never cause a failover. An empty "
+        "value disables probes.",
+    )
 
 
-PROBES = re.compile(r"|ping|tcp|grpc|http:/[!-~]{0,199}")
-"""What `GroupSpec.probe` may say, in full."""
+class SettingKind(Enum):
+    INTEGER = "integer"
+    DURATION = "duration"
+    FLAG = "boolean"
+    CHOICE = "choice"
+    TEXT = "string"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setting:
+    """The declaration of one field of `GroupSpec`."""
+
+    name: str
+    """The public name: TOML key, API field and, with dashes, `coordctl` option."""
+    attribute: str
+    """The name in `GroupSpec` and in stored records. For a duration it is `name` plus `_ms`."""
+    kind: SettingKind
+    default: Any
+    help: str
+    minimum: int
+    """For integers and durations (in ms). Checked by `fsm.admin.validate_spec`. The default is
+    valid even if it is lower."""
+    maximum: int
+    """For integers and durations (in ms). Checked when a request or a file is read."""
+
+    @property
+    def choices(self) -> dict[str, IntEnum]:
+        """The values of a CHOICE by their public names, such as "when_healthy"."""
+        return {value.name.lower(): value for value in type(self.default)}
+
+
+def _describe(declared: Field[Any]) -> Setting:
+    default = declared.default
+    if declared.name.endswith("_ms"):
+        kind = SettingKind.DURATION
+    elif isinstance(default, IntEnum):
+        kind = SettingKind.CHOICE
+    else:
+        kinds = {int: SettingKind.INTEGER, bool: SettingKind.FLAG, str: SettingKind.TEXT}
+        kind = kinds[type(default)]
+    return Setting(
+        name=declared.name.removesuffix("_ms"),
+        attribute=declared.name,
+        kind=kind,
+        default=default,
+        help=declared.metadata["help"],
+        minimum=declared.metadata["minimum"],
+        maximum=LONGEST_MS if kind is SettingKind.DURATION else declared.metadata["maximum"],
+    )
+
+
+GROUP_SETTINGS: Final = tuple(_describe(declared) for declared in fields(GroupSpec))
+"""Every group setting, in the order in which they are displayed."""

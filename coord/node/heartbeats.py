@@ -12,10 +12,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
 from coord.core.commands import Renew, Taken
-from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.ids import Handle, LogIndex, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Report
+from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument, TooMuch
 from coord.store.v1 import peer_pb2
 from coord.wire.api import NUMBER_MAX

@@ -22,11 +22,10 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.slo import summarize_delays
+from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import (
     Audit,
     Cause,
-    Failback,
-    FailoverMode,
     Group,
     GroupSpec,
     Member,
@@ -37,7 +36,6 @@ from coord.core.state import (
     State,
     Transition,
     Verdict,
-    ZonePreference,
 )
 from coord.errors import InvalidArgument
 
@@ -46,7 +44,6 @@ TEXT_MAX: Final = 200
 LABELS_MAX: Final = 32
 WEIGHT_MAX: Final = 10_000
 """A hundred times the default: more only means that the others should have none."""
-LONGEST_MS: Final = 10 * 365 * 24 * 3600 * 1000
 LATEST_MS: Final = 253_402_128_000_000
 """9999-12-30: in every time zone it has a date that JSON and `datetime` can show."""
 DURATION_MAX_MS: Final = 315_576_000_000_000
@@ -54,24 +51,6 @@ DURATION_MAX_MS: Final = 315_576_000_000_000
 NUMBER_MAX: Final = (1 << 63) - 1
 """The largest number that the stored formats hold."""
 SESSION_ID_BYTES: Final = 16
-
-_DURATIONS: Final = {
-    "lease": "lease_ms",
-    "failback_hold": "failback_hold_ms",
-    "flap_window": "flap_window_ms",
-    "start_grace": "start_grace_ms",
-    "hold": "hold_ms",
-    "release_timeout": "release_timeout_ms",
-    "objective": "objective_ms",
-    "drill_every": "drill_every_ms",
-}
-_PLAIN: Final = ("by_progress", "max_lag", "max_failovers", "max_moves", "resume", "probe")
-_CHOICES: Final = {
-    "failover": FailoverMode,
-    "failback": Failback,
-    "zone_preference": ZonePreference,
-}
-"""The public enums start with UNSPECIFIED: each of their values is one above the record's."""
 
 
 # ---- times ----
@@ -150,40 +129,42 @@ def opening_from_proto(wish: member_pb2.Open, session: SessionId) -> Opening:
     )
 
 
-def spec_from_proto(told: types_pb2.GroupSpec) -> GroupSpec:
-    """What is left out takes the record's default.
+def spec_from_proto(message: types_pb2.GroupSpec) -> GroupSpec:
+    """Converts group settings. Unset fields get their defaults.
 
-    Whether the whole can hold (a lease above the cluster's longest, an objective below the lease)
-    is judged by `core.operators.problems`, which knows the cluster's settings.
+    Checks each value's maximum. `core.fsm.admin.validate_spec` checks the rest, because some rules
+    depend on the cluster's settings, such as the longest lease.
     """
-    values: dict[str, Any] = {name: getattr(told, name) for name in _PLAIN}
-    values["slots"] = told.slots or 1
-    if told.max_lag >= 1 << 63:
-        raise InvalidArgument("max_lag: below 2^63, or 0 for any", field="max_lag")
-    for public, private in _DURATIONS.items():
-        if told.HasField(public):
-            values[private] = _length_asked(public, getattr(told, public))
-    for name, kind in _CHOICES.items():
-        number = getattr(told, name)
-        if number:
-            values[name] = _choice_asked(name, kind, number - 1)
+    values = {
+        setting.attribute: _setting_from_proto(setting, message) for setting in GROUP_SETTINGS
+    }
     return GroupSpec(**values)
 
 
-def _length_asked(name: str, told: Duration) -> int:
-    ms = duration_from_proto(told)
-    if not 0 <= ms <= LONGEST_MS:
-        raise InvalidArgument(f"{name}: 0 to {LONGEST_MS} ms, not {ms}", field=name)
-    return ms
-
-
-def _choice_asked(name: str, kind: Any, number: int) -> Any:
-    try:
-        return kind(number)
-    except ValueError:
-        raise InvalidArgument(
-            f"{name} {number + 1} means nothing to this node; is the client newer?", field=name
-        ) from None
+def _setting_from_proto(setting: Setting, message: types_pb2.GroupSpec) -> Any:
+    name, value = setting.name, getattr(message, setting.name)
+    if not (message.HasField(name) if setting.kind is SettingKind.DURATION else value):
+        return setting.default
+    match setting.kind:
+        case SettingKind.DURATION:
+            value = duration_from_proto(value)
+            if not 0 <= value <= setting.maximum:
+                raise InvalidArgument(
+                    f"{name} must be 0 to {setting.maximum} ms, not {value} ms", field=name
+                )
+        case SettingKind.INTEGER if value > setting.maximum:
+            raise InvalidArgument(
+                f"{name} must be {setting.minimum} to {setting.maximum}, not {value}", field=name
+            )
+        case SettingKind.CHOICE:
+            # Public enums start with UNSPECIFIED, so each value is one above the record's.
+            if value - 1 not in setting.choices.values():
+                raise InvalidArgument(
+                    f"{name} has the unknown value {value}; is the client newer than this node?",
+                    field=name,
+                )
+            value = type(setting.default)(value - 1)
+    return value
 
 
 # ---- what is shown ----
@@ -195,15 +176,18 @@ def cause_to_proto(cause: Cause) -> str:
 
 
 def spec_to_proto(spec: GroupSpec) -> types_pb2.GroupSpec:
-    """Every field explicitly, so that `spec_from_proto` gives the same record back."""
-    told = types_pb2.GroupSpec(slots=spec.slots)
-    for name in _PLAIN:
-        setattr(told, name, getattr(spec, name))
-    for public, private in _DURATIONS.items():
-        getattr(told, public).CopyFrom(duration_to_proto(getattr(spec, private)))
-    for name in _CHOICES:
-        setattr(told, name, int(getattr(spec, name)) + 1)
-    return told
+    """Sets every field, so that `spec_from_proto` returns an equal record."""
+    values: dict[str, Any] = {}
+    for setting in GROUP_SETTINGS:
+        value = getattr(spec, setting.attribute)
+        if setting.kind is SettingKind.DURATION:
+            value = duration_to_proto(value)
+        elif setting.kind is SettingKind.CHOICE:
+            value = int(value) + 1
+        elif setting.kind is SettingKind.INTEGER:
+            value = min(value, setting.maximum)  # Earlier versions accepted more from a file.
+        values[setting.name] = value
+    return types_pb2.GroupSpec(**values)
 
 
 def slot_to_proto(place: int, slot: Slot, owner: Session | None) -> types_pb2.Slot:

@@ -7,16 +7,11 @@ from typing import Final
 from coord.api.v1 import types_pb2
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
 from coord.core.schedule import APPOINTMENTS_MAX, Appointment, ScheduledAction, due_at_ms
+from coord.core.spec import LONGEST_MS
 from coord.core.state import State
 from coord.core.time_windows import DAY_MS, STEPS_MAX
 from coord.errors import InvalidArgument
-from coord.wire.api import (
-    LONGEST_MS,
-    check_text,
-    duration_from_proto,
-    duration_to_proto,
-    timestamp_to_proto,
-)
+from coord.wire.api import check_text, duration_from_proto, duration_to_proto, timestamp_to_proto
 
 LOOKUPS_MAX: Final = 4_000
 """Calendar steps times entries of `within` and `blocked`, to find a new appointment's time."""

@@ -1,15 +1,20 @@
 """A group's settings: each can be set here, and setting one leaves the others alone."""
 
 from coord.api.v1 import types_pb2
-from coord.cli.commands.group import HELP
 from coord.cli.output.render import milliseconds
+from coord.core.spec import GROUP_SETTINGS
 
 
 def test_every_setting_of_the_api_has_an_option_with_help(coordctl) -> None:
-    fields = {field.name for field in types_pb2.GroupSpec.DESCRIPTOR.fields}
-    assert HELP.keys() == fields
-    told = coordctl("group", "create", "--help").stdout
-    assert all(f"--{name.replace('_', '-')}" in told for name in fields)
+    output = "".join(coordctl("group", "create", "--help").stdout.split())
+    for setting in GROUP_SETTINGS:
+        assert f"--{setting.name.replace('_', '-')}" in output
+        assert "".join(setting.help.split()) in output
+
+
+def test_a_number_that_the_api_cannot_hold_is_a_usage_error(coordctl) -> None:
+    result = coordctl("group", "create", "db", "--max-moves", "5000000000")
+    assert "--max-moves: must be 0 to 4294967295" in result.stderr
 
 
 def test_a_new_group_gets_what_was_asked_for(coordctl, node) -> None:

@@ -5,7 +5,7 @@ import pytest
 import coord
 from coord.api.v1 import member_pb2
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker, Promote, SendBeat, SendReleased
-from coord.core.fsm.admin import SLOTS_MAX
+from coord.core.spec import SLOTS_MAX
 from tests.client.cluster import Cluster
 
 MESSAGE_MAX = 256 << 10

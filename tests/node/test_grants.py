@@ -21,10 +21,10 @@ from coord.core.commands import (
     SetPause,
     Transfer,
 )
-from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.planning import requests as wishes
 from coord.core.planning.explain import explain
 from coord.core.planning.ranking import DEGRADED, FAILED, Report
+from coord.core.spec import SLOTS_MAX
 from coord.core.state import Cause, Failback, FailoverMode, GroupSpec, Opening, ZonePreference
 from coord.errors import Conflict
 from tests.node.conftest import Replicas

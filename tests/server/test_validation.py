@@ -10,8 +10,8 @@ from google.protobuf.descriptor import FieldDescriptor as Field
 
 from coord.api.v1 import member_pb2
 from coord.core.commands import PutAppointment, SetPause
-from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.schedule import Appointment, due_at_ms
+from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument, Unavailable
 from coord.node.heartbeats import Gathering
 from coord.node.taken import check_taken

@@ -1,14 +1,14 @@
 """`coordctl group ...`: services that need a primary, and how each is run.
 
-The options of `create` and `set` are made from the public GroupSpec, so that a new field there can
-be set here without a line of code; a test asks for its help.
+The options of `create` and `set`, and the settings that `show` prints, are derived from
+`coord.core.spec.GROUP_SETTINGS`.
 """
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import click
-from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import lines as agenda
@@ -19,87 +19,68 @@ from coord.cli.options import Change, Noun, Settings, changes, duration
 from coord.cli.output.changes import present
 from coord.cli.output.render import WARN, count, milliseconds, moment, paint, span, table, wrapped
 from coord.cli.rpc.endpoints import connect
-
-HELP = {
-    "slots": "1: active-passive. More: active-active, shared out over all members.",
-    "lease": "How long a primary may go unheard. Counts for sessions opened later.",
-    "failover": "manual: coord only proposes, you act.",
-    "failback": "What happens when a better member is fit again.",
-    "failback_hold": "How long it must have been fit before it takes over again.",
-    "by_progress": "Choose the member with the highest progress first.",
-    "max_lag": "Members further behind are not eligible; 0: any lag.",
-    "zone_preference": "Where the next primary should be, seen from the last one.",
-    "max_failovers": "After so many within --flap-window wait for an operator; 0: never.",
-    "flap_window": "See --max-failovers.",
-    "start_grace": "Take members younger than this only if there is no older one.",
-    "hold": "Extra wait after an expiry, for resources that cannot check terms.",
-    "release_timeout": "An owner that does not release in this time loses its session.",
-    "max_moves": "Active-active: slots moved between live members at a time; 0: any number.",
-    "objective": "The failover delay that you promised to the group's users.",
-    "drill_every": "Warn when no drill passed for this long.",
-    "probe": 'Look at members\' addresses: "ping", "tcp", "http:/PATH", "grpc". Only to tell.',
-    "resume": "A member that comes back before its old session ends takes its slots back.",
-}
+from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 
 
-def settings_of_a_group(verb: Callable[..., Any]) -> Callable[..., Any]:
-    """One option for each field of GroupSpec; None: not given."""
-    for field in reversed(types_pb2.GroupSpec.DESCRIPTOR.fields):
-        verb = _option(field)(verb)
-    return verb
+def setting_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds one option for each group setting. An option that is not given has the value None."""
+    for setting in reversed(GROUP_SETTINGS):
+        command = _make_option(setting)(command)
+    return command
 
 
-def _option(field: Any) -> Callable[..., Any]:
-    name = field.name.replace("_", "-")
-    help = HELP.get(field.name, "")
-    if field.type == field.TYPE_BOOL:
-        return click.option(f"--{name}/--no-{name}", field.name, default=None, help=help)
-    if field.type == field.TYPE_ENUM:
-        choice = click.Choice(list(_choices(field)))
-        return click.option(f"--{name}", field.name, type=choice, help=help)
-    if field.type == field.TYPE_MESSAGE:
-        return click.option(f"--{name}", field.name, type=duration, metavar="DURATION", help=help)
-    if field.type == field.TYPE_STRING:
-        return click.option(f"--{name}", field.name, metavar="TEXT", help=help)
-    return click.option(f"--{name}", field.name, type=click.IntRange(0), metavar="N", help=help)
+def _make_option(setting: Setting) -> Callable[..., Any]:
+    flag = setting.name.replace("_", "-")
+    option = partial(click.option, help=setting.help)
+    match setting.kind:
+        case SettingKind.FLAG:
+            return option(f"--{flag}/--no-{flag}", setting.name, default=None)
+        case SettingKind.CHOICE:
+            return option(f"--{flag}", setting.name, type=click.Choice(list(setting.choices)))
+        case SettingKind.DURATION:
+            return option(f"--{flag}", setting.name, type=duration, metavar="DURATION")
+        case SettingKind.TEXT:
+            return option(f"--{flag}", setting.name, metavar="TEXT")
+        case SettingKind.INTEGER:
+            return option(f"--{flag}", setting.name, type=click.IntRange(0), metavar="N")
 
 
-def _choices(field: Any) -> dict[str, int]:
-    """ "when_healthy" -> FAILBACK_WHEN_HEALTHY; the unspecified one is no choice."""
-    values = field.enum_type.values
-    prefix = len(values[0].name.removesuffix("UNSPECIFIED"))
-    return {value.name[prefix:].lower(): value.number for value in values if value.number}
+def apply_options(spec: types_pb2.GroupSpec, options: dict[str, Any]) -> bool:
+    """Writes the options that were given into `spec`. Returns False if there were none."""
+    given = [setting for setting in GROUP_SETTINGS if options[setting.name] is not None]
+    for setting in given:
+        value = options[setting.name]
+        if setting.kind is SettingKind.DURATION:
+            getattr(spec, setting.name).FromMilliseconds(value)
+            continue
+        if setting.kind is SettingKind.CHOICE:
+            value = setting.choices[value] + 1  # Public enums start with UNSPECIFIED.
+        try:
+            setattr(spec, setting.name, value)
+        except ValueError:  # It does not fit the protobuf field.
+            valid = f"{setting.minimum} to {setting.maximum}"
+            if setting.kind is SettingKind.TEXT:
+                valid = "UTF-8 text"
+            flag = "--" + setting.name.replace("_", "-")
+            raise click.BadParameter(f"must be {valid}", param_hint=flag) from None
+    return bool(given)
 
 
-def fill(spec: types_pb2.GroupSpec, given: dict[str, Any]) -> bool:
-    """Puts the options that were given into the spec. False: there were none."""
-    chosen = {name: value for name, value in given.items() if value is not None}
-    for name, value in chosen.items():
-        field = spec.DESCRIPTOR.fields_by_name[name]
-        if field.type == field.TYPE_MESSAGE:
-            getattr(spec, name).CopyFrom(Duration())
-            getattr(spec, name).FromMilliseconds(value)
-        elif field.type == field.TYPE_ENUM:
-            setattr(spec, name, _choices(field)[value])
-        else:
-            setattr(spec, name, value)
-    return bool(chosen)
-
-
-def told(spec: types_pb2.GroupSpec) -> Iterator[tuple[str, str]]:
-    """Name and value of every setting, as `set` takes them; what is off is left out."""
-    for field in spec.DESCRIPTOR.fields:
-        value = getattr(spec, field.name)
-        if field.type == field.TYPE_MESSAGE:
-            text = span(value) if milliseconds(value) else ""
-        elif field.type == field.TYPE_ENUM:
-            text = next((name for name, number in _choices(field).items() if number == value), "")
-        elif field.type == field.TYPE_BOOL:
-            text = "yes" if value else ""
-        else:
-            text = str(value or "")
+def format_settings(spec: types_pb2.GroupSpec) -> Iterator[tuple[str, str]]:
+    """The name and value of each setting, omitting those that are off or zero."""
+    for setting in GROUP_SETTINGS:
+        value = getattr(spec, setting.name)
+        match setting.kind:
+            case SettingKind.DURATION:
+                text = span(value) if milliseconds(value) else ""
+            case SettingKind.CHOICE:
+                text = next((name for name, one in setting.choices.items() if one + 1 == value), "")
+            case SettingKind.FLAG:
+                text = "yes" if value else ""
+            case _:
+                text = str(value or "")
         if text:
-            yield field.name, text
+            yield setting.name, text
 
 
 @click.group(cls=Noun)
@@ -158,7 +139,7 @@ def lines(answer: admin_pb2.GetGroupResponse) -> Iterator[str]:
         yield ""
         yield from kept(group)
     yield ""
-    yield from table([f"SETTING ({group.generation})", "VALUE"], told(group.spec))
+    yield from table([f"SETTING ({group.generation})", "VALUE"], format_settings(group.spec))
 
 
 def kept(group: types_pb2.Group) -> Iterator[str]:
@@ -173,7 +154,7 @@ def kept(group: types_pb2.Group) -> Iterator[str]:
 
 @group.command()
 @click.argument("group")
-@settings_of_a_group
+@setting_options
 @changes
 @click.pass_obj
 def create(settings: Settings, /, group: str, change: Change, **given: Any) -> None:
@@ -187,7 +168,7 @@ def create(settings: Settings, /, group: str, change: Change, **given: Any) -> N
       coordctl group create orders-db --by-progress --max-lag 1048576
     """
     request = admin_pb2.CreateGroupRequest(name=group, **change.fields)
-    fill(request.spec, given)
+    apply_options(request.spec, given)
     settings.show(
         connect(settings).ask(request, admin_pb2.CreateGroupResponse),
         lambda _: change.told(f"{group} is created; its first member will be primary."),
@@ -196,7 +177,7 @@ def create(settings: Settings, /, group: str, change: Change, **given: Any) -> N
 
 @group.command("set")
 @click.argument("group", shell_complete=GROUP)
-@settings_of_a_group
+@setting_options
 @changes
 @click.pass_obj
 def set_group(settings: Settings, /, group: str, change: Change, **given: Any) -> None:
@@ -209,14 +190,14 @@ def set_group(settings: Settings, /, group: str, change: Change, **given: Any) -
       coordctl group set payments --failover manual
       coordctl group set payments --objective 5s --drill-every 30d --dry-run
     """
-    if not fill(types_pb2.GroupSpec(), given):
+    if not apply_options(types_pb2.GroupSpec(), given):
         raise click.UsageError("Name at least one setting, for example --lease 3s.")
     cluster = connect(settings)
     present = cluster.ask(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse).group
     request = admin_pb2.UpdateGroupRequest(
         name=group, spec=present.spec, generation=present.generation, **change.fields
     )
-    fill(request.spec, given)
+    apply_options(request.spec, given)
     settings.show(
         cluster.ask(request, admin_pb2.UpdateGroupResponse),
         lambda answer: change.told(

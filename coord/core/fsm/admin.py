@@ -19,7 +19,7 @@ from coord.core.commands import (
 from coord.core.events import NodesChanged
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NOBODY, GroupName, WallMs
-from coord.core.spec import PROBES
+from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, PROBES, SLOTS_MAX, SettingKind
 from coord.core.state import (
     DRILL,
     DRILLS_KEPT,
@@ -32,11 +32,6 @@ from coord.core.state import (
 )
 
 GROUPS_MAX = 10_000
-SLOTS_MAX = 20_000
-"""Per group: its slots are one record, copied whenever one of them moves."""
-LEASE_MIN_MS = 200
-"""Below this, one slow fsync or one scheduling hiccup costs a healthy primary its role. Only the
-cluster's default may be shorter: that one is checked against the machines before a node starts."""
 
 
 def bootstrap(txn: Transaction, command: Found) -> Outcome:
@@ -72,19 +67,19 @@ def validate_spec(spec: GroupSpec, settings: Settings) -> list[str]:
             f'probe must be "ping", "tcp", "grpc" or "http:/PATH", not {spec.probe[:60]!r}',
         ),
     ]
-    bounds = (
-        "failback_hold_ms",
-        "max_lag",
-        "max_failovers",
-        "flap_window_ms",
-        "start_grace_ms",
-        "hold_ms",
-        "max_moves",
-        "objective_ms",
-        "drill_every_ms",
-    )
-    negative = [f"{name} must not be negative" for name in bounds if getattr(spec, name) < 0]
-    return [message for fine, message in checks if not fine] + negative
+    problems = [message for valid, message in checks if not valid]
+    for setting in GROUP_SETTINGS:
+        numeric = setting.kind in (SettingKind.INTEGER, SettingKind.DURATION)
+        if not numeric or setting.name in ("slots", "lease", "release_timeout"):  # Checked above.
+            continue
+        value = getattr(spec, setting.attribute)
+        if value < setting.minimum and value != setting.default:
+            problems.append(
+                f"{setting.name} must be at least {setting.minimum}, not {value}"
+                if setting.minimum
+                else f"{setting.attribute} must not be negative"
+            )
+    return problems
 
 
 def put_group(txn: Transaction, command: PutGroup) -> Outcome:

@@ -15,8 +15,8 @@ from coord.core.commands import (
     SetDrain,
     SetPause,
 )
-from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.ids import NOBODY, GroupName, LogIndex, MemberId, NodeName, SlotIndex, WallMs
+from coord.core.spec import SLOTS_MAX
 from coord.core.state import Transition
 from coord.errors import Conflict, InvalidArgument, NotFound
 from coord.node.port import Coordinator

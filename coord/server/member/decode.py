@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.core.fsm.admin import SLOTS_MAX
 from coord.core.ids import SlotIndex, Term
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.replication import shorten
+from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument
 from coord.wire.replication import decode_replication
 

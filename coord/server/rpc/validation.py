@@ -12,7 +12,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from coord.core.fsm.admin import SLOTS_MAX
+from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument
 from coord.wire.api import LABELS_MAX, LATEST_MS, NUMBER_MAX, TEXT_MAX
 
