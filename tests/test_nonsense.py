@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config import parse
-from coord.engine.transport.connection import GREETING_BYTES, Link
+from coord.engine.transport.connection import HELLO_BYTES, Link
 from coord.errors import ConfigError
 from coord.server.serve import start_server
 from coord.store.v1 import peer_pb2
@@ -128,7 +128,7 @@ def test_a_stranger_s_bytes_reach_nobody_and_fill_no_memory(said: list[bytes], p
         for start in range(0, len(stream), part):
             if not wire.cut:
                 link.data_received(stream[start : start + part])
-            assert len(link._received) <= GREETING_BYTES + 4
+            assert len(link._received) <= HELLO_BYTES + 4
         assert node.heard == []
         assert not link.ready
 

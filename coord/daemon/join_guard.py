@@ -27,7 +27,7 @@ from hashlib import sha256
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Node, Roster
 from coord.core.state import State
-from coord.engine.bootstrap import origin
+from coord.engine.bootstrap import read_origin
 from coord.errors import StorageError
 from coord.ports import Disk
 from coord.store.v1 import peer_pb2
@@ -45,7 +45,7 @@ class JoinGuard:
         """`others`: as configured. `first_start`: an operator vouches that this node is new, and
         waits for nobody. `joins`: it is new to a cluster that runs."""
         self._disk = disk
-        self._origin = origin(disk)
+        self._origin = read_origin(disk)
         self._known: dict[str, str] = {}
         self._met: set[NodeName] = set()
         self.joins = joins

@@ -13,7 +13,7 @@ from coord.core.nodes import FEATURE_LEVEL, Node, Roster
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
 from coord.engine.transport.peers import PeerLinks
-from coord.node.founding import check_level
+from coord.node.replica import check_feature_level
 from coord.server.rpc.auth import Authorizer
 from coord.store.v1 import peer_pb2
 
@@ -108,9 +108,9 @@ class Neighbours:
             self._take_up(self._admission.roster)
 
     def _take_up(self, roster: Roster) -> None:
-        check_level(roster.level)
+        check_feature_level(roster.level)
         self.hello.epoch = roster.epoch
         self.hello.config_digest = b""
         self._authorizer.set_nodes(node.name for node in roster.nodes)
         configured = {node.name: node.peer for node in self._config.nodes}
-        self.links.revise(Addresses(roster, configured), roster.removed)
+        self.links.update_peers(Addresses(roster, configured), roster.removed)

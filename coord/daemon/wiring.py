@@ -119,7 +119,7 @@ async def start_node(
             if admission.joins:
                 engine.join()
             with gc_disabled():
-                replica.begin()
+                replica.start()
             neighbours.set_roster_from_log(*engine.roster)
             neighbours.update_roster(replica.state)
             coordinator.subscribe(lambda events: neighbours.update_roster(replica.state))
@@ -325,6 +325,6 @@ async def _connect(
         on_removed=unwanted,
         tls=papers.links(),
     )
-    papers.on_links = links.real.renew
+    papers.on_links = links.real.reload_tls
     await links.real.start()
     parts.push_async_callback(links.real.close)

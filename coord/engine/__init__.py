@@ -20,7 +20,7 @@ Nothing leaves a node before what it says is on its disk.
     D3  goes on empty after a damaged snapshot           snapshot.py, transfer.py: whole, or refused
     D4  a crash while compacting drops newer entries     guard.reconcile
     D5  a repeated message cuts off what followed it;    guard.admit
-        acknowledges entries that were never compared    SyncObj.acknowledged
+        acknowledges entries that were never compared    SyncObj.handle_ack
     D6  counts answers to an earlier leadership          answers carry the term and what they answer
     D7  puts large entries together wrongly              a batch is larger than the largest command
     D8  an error while applying applies twice, or never  entries are handed out, nobody is called;
@@ -31,7 +31,7 @@ Nothing leaves a node before what it says is on its disk.
     D12 a wiped or restored disk votes again             identity.py; guard.check_memory
     D13 keeps two entries behind a snapshot: every slow  Stepper.compact keeps thousands
         node needs one, and everything waits for it
-    D14 takes its own entries for committed because a    SyncObj.follow
+    D14 takes its own entries for committed because a    SyncObj.handle_append
         leader whose log it never compared is that far
     D15 a late snapshot takes the node back              guard.is_news
     D16 changes of members can split majorities          not used: electorate.py reads from the log
@@ -48,8 +48,8 @@ Nothing leaves a node before what it says is on its disk.
 D-numbers in comments and tests refer to this table. tests/engine takes each safeguard out and shows
 that its test then fails.
 
-Read next: `port.py`, then `replicator.py` for the way of a message, `guard.py` for the judgements,
-`electorate.py` for how nodes come and go, `backoff.py` for elections on slow nodes.
+Read next: `port.py`, then `replicator.py` for the way of a message, `validation.py` for the judgements,
+`membership.py` for how nodes come and go, `backoff.py` for elections on slow nodes.
 """
 
 import sys

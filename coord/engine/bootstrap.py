@@ -8,7 +8,7 @@ what it began with, and new nodes compare that before they take part.
 from hashlib import sha256
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.raft.validation import begin_at
+from coord.engine.raft.validation import reset_to_snapshot
 from coord.engine.storage.identity import Identity, write_identity
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
@@ -44,14 +44,14 @@ def seed(
         journal = Journal(disk)
         journal.open()
         journal.setCurrentTerm(FIRST_TERM, None)
-        begin_at(journal, snapshot)
+        reset_to_snapshot(journal, snapshot)
         journal.sync()
         write_identity(disk, Identity(cluster_id, node, rng.token(16)))
     except OSError as error:
         raise StorageError(f"the data directory cannot be written: {error}", node=node) from error
 
 
-def origin(disk: Disk) -> bytes:
+def read_origin(disk: Disk) -> bytes:
     """What the directory began with: a state's digest, or 32 zeros for an empty log."""
     if ORIGIN not in disk.names():
         return bytes(32)

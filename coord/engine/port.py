@@ -36,7 +36,7 @@ class Entry:
 
 
 @dataclass(frozen=True, slots=True)
-class Image:
+class StateSnapshot:
     """A snapshot of the node's state after entry `index`, as bytes that the node made."""
 
     index: LogIndex
@@ -55,9 +55,9 @@ class Ready:
     """(proposal number, index, raft term): where this node's proposals stand in its log."""
     dropped: list[int] = field(default_factory=list)
     """Proposals that certainly never entered a log (this node does not lead)."""
-    held: list[tuple[LogIndex, int]] = field(default_factory=list)
+    appended: list[tuple[LogIndex, int]] = field(default_factory=list)
     """(index, raft term) of entries that reached this node's log in this step."""
-    install: Image | None = None
+    install: StateSnapshot | None = None
     """The leader sent a snapshot: replace the state by it, then apply `committed`."""
     committed: list[Entry] = field(default_factory=list)
     """In order, without gaps: each index exactly once in a process's life."""
@@ -82,8 +82,8 @@ class Leadership(NamedTuple):
     """This node does."""
     leader: NodeName | None
     raft_term: int
-    led_index: LogIndex
-    """See `EngineStatus.led_index`."""
+    noop_index: LogIndex
+    """See `EngineStatus.noop_index`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class EngineStatus:
     commit_index: LogIndex
     first_index: LogIndex
     """Oldest entry still in the log."""
-    led_index: LogIndex = LogIndex(0)
+    noop_index: LogIndex = LogIndex(0)
     """While leading: index of this leadership's own no-op. Once it is applied, everything that was
     committed before this leadership has been applied too."""
     quorum: bool = False
@@ -114,7 +114,7 @@ class EngineStatus:
 class Engine(Protocol):
     """A replicated log. Not thread-safe, except that `sync` may run in one other thread."""
 
-    def start(self) -> Image | None:
+    def start(self) -> StateSnapshot | None:
         """Reads the disk. Returns the newest snapshot, which the node must load before the first
         step; the entries behind it come as `committed` once the cluster confirms them."""
         ...
@@ -131,7 +131,7 @@ class Engine(Protocol):
         ...
 
     @property
-    def waits(self) -> bool:
+    def has_input(self) -> bool:
         """Something was noted, and asks for a step."""
         ...
 
@@ -163,7 +163,7 @@ class Engine(Protocol):
         False: nobody can take it."""
         ...
 
-    def save(self, image: Image) -> None:
+    def save(self, image: StateSnapshot) -> None:
         """Writes a snapshot, durably. May run in another thread than `step` and `sync`."""
         ...
 

@@ -18,19 +18,16 @@ from coord.core.nodes import Roster
 from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, State
-from coord.engine.port import Engine, EngineStatus, Image, RaftRole
+from coord.engine.port import Engine, EngineStatus, RaftRole, StateSnapshot
 from coord.errors import CoordError, NotLeader, Unavailable
-from coord.node.alarm import Alarm
-from coord.node.effects import Capture, Effects
 from coord.node.fitness import Fitness
-from coord.node.forwarding import Calls, Handler
+from coord.node.forwarding import Forwarder, Handler
 from coord.node.leader import Phase
 from coord.node.pending import no_majority, outcome_unknown
 from coord.node.port import Header, MemberFacts, MemberStream
-from coord.node.replica import CHECKPOINT_TOKEN, Replica
+from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
 from coord.node.state_check import StateCheck
 from coord.node.status import Reports, described
-from coord.node.steering import Steering
 from coord.node.taken import check_taken
 from coord.node.waiters import Waiters
 from coord.ports import RandomSource
@@ -59,13 +56,37 @@ BARRIER_BIT = 1 << 62
 Listener = Callable[[Sequence[Event]], None]
 
 
+class Alarm(asyncio.Event):
+    def __init__(self) -> None:
+        super().__init__()
+        self._timer: asyncio.TimerHandle | None = None
+        """While somebody sleeps."""
+
+    async def sleep(self, due_ms: int) -> None:
+        """Returns when the alarm is set, or after `due_ms`."""
+        self._arm(due_ms)
+        await self.wait()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def hasten(self, due_ms: int) -> None:
+        """Whoever sleeps does so for `due_ms` from now."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._arm(due_ms)
+
+    def _arm(self, due_ms: int) -> None:
+        self._timer = asyncio.get_running_loop().call_later(due_ms / 1000, self.set)
+
+
 class Links(Protocol):
     """What the coordinator needs of `engine.peers.PeerLinks`."""
 
     def send(self, peer: NodeName, envelope: peer_pb2.Envelope) -> bool: ...
 
 
-class Coordinator(Steering):
+class Coordinator:
     """Implements `coord.node.port.Coordinator`."""
 
     def __init__(
@@ -90,8 +111,8 @@ class Coordinator(Steering):
         self._listeners: list[Listener] = []
         self._reports = Reports(lambda: [node.name for node in self.roster.nodes])
         self._report_due = asyncio.Event()
-        self._fitness = Fitness(replica.judge)
-        self._calls = Calls(self._send, lambda: self.leading)
+        self._fitness = Fitness(replica.leader)
+        self._forwarder = Forwarder(self._send, lambda: self.leading)
         self._saving: set[asyncio.Task[None]] = set()
         self._wake = Alarm()
         # One thread for the journal, one for snapshots: neither waits for the other.
@@ -112,7 +133,7 @@ class Coordinator(Steering):
         answer = self._replica.receive(peer, envelope)
         if answer is not None:
             self._links.send(peer, answer)
-        if self._replica.waits:
+        if self._replica.has_input:
             self._wake.set()
         elif envelope.HasField("talk"):
             self._wake.hasten(self._replica.due_in_ms())
@@ -127,7 +148,7 @@ class Coordinator(Steering):
     def disconnected(self, peer: NodeName) -> None:
         log.warning("lost the connection to node", extra={"peer": peer})
         self._replica.disconnected(peer)
-        self._calls.lost(peer)
+        self._forwarder.lost(peer)
         self._wake.set()
 
     # ---- the loop ----
@@ -161,47 +182,49 @@ class Coordinator(Steering):
     def _use(self, effects: Effects) -> None:
         for peer, envelope in effects.outbox:
             self._links.send(peer, envelope)
-        for sentence in effects.sentences:
+        for sentence in effects.decisions:
             log.info("decided", extra={"decision": sentence})
         state = self._replica.state
         if effects.installed:
-            self._waiters.replaced(state)
+            self._waiters.on_snapshot(state)
         if effects.events:
-            self._waiters.tell(state, effects.events)
+            self._waiters.notify(state, effects.events)
         for request_id, error in effects.failed:
-            self._waiters.failed(request_id, error)
-        if effects.strangers:
-            self._waiters.strangers(effects.strangers)
-        for peer, talk in effects.talk:
+            self._waiters.fail(request_id, error)
+        if effects.unknown_sessions:
+            self._waiters.close_unknown(effects.unknown_sessions)
+        for peer, talk in effects.peer_messages:
             self._hear(peer, talk)
         if effects.events or effects.installed:
             for listener in tuple(self._listeners):
                 listener(effects.events)
-        if self._replica.judge.fitness_changed:
-            self._replica.judge.fitness_changed = False
+        if self._replica.leader.fitness_changed:
+            self._replica.leader.fitness_changed = False
             self._report_due.set()
         if effects.checkpoint is not None:
             self._state_check.submit(effects.checkpoint)
-        if effects.capture is not None:
-            task = asyncio.get_running_loop().create_task(self._save(effects.capture))
+        if effects.snapshot_job is not None:
+            task = asyncio.get_running_loop().create_task(self._save(effects.snapshot_job))
             self._saving.add(task)
             task.add_done_callback(self._saving.discard)
 
-    async def _save(self, capture: Capture) -> None:
+    async def _save(self, capture: SnapshotJob) -> None:
         """Writes a snapshot beside the running node. If that fails the journal only grows on, and
         the next one is tried again."""
 
         def write() -> None:
-            self._engine.save(Image(capture.index, capture.raft_term, encode_state(capture.state)))
+            self._engine.save(
+                StateSnapshot(capture.index, capture.raft_term, encode_state(capture.state))
+            )
             trim_memory()
 
         try:
             await asyncio.get_running_loop().run_in_executor(self._snapshot_thread, write)
         except CoordError as error:
             log.error("a snapshot could not be written", extra={"why": error.message})
-            self._replica.not_saved()
+            self._replica.snapshot_failed()
         else:
-            self._replica.saved(capture.index)
+            self._replica.snapshot_saved(capture.index)
 
     # ---- what every node tells ----
 
@@ -233,7 +256,7 @@ class Coordinator(Steering):
         self._state_check.request()
 
     def _add_checkpoint(self) -> None:
-        self._replica.confirm(CHECKPOINT_TOKEN)
+        self._replica.read_barrier(CHECKPOINT_TOKEN)
         self._wake.set()
 
     def _hear(self, peer: NodeName, talk: peer_pb2.Talk) -> None:
@@ -242,9 +265,9 @@ class Coordinator(Steering):
                 self._reports.heard(peer, talk.node_report)
                 self._fitness.receive(talk.node_report)
             case "call":
-                self._calls.heard(peer, talk.call)
+                self._forwarder.heard(peer, talk.call)
             case "answered":
-                self._calls.answered(talk.answered)
+                self._forwarder.answered(talk.answered)
             case "drill":
                 drill = talk.drill
                 self._drill(Handle(drill.handle), drill.kind, drill.duration_ms, drill.drill_id)
@@ -252,15 +275,15 @@ class Coordinator(Steering):
     # ---- calls to the leader ----
 
     def serve_calls(self, handler: Handler) -> None:
-        self._calls.handler = handler
+        self._forwarder.handler = handler
 
     async def call_leader(self, method: str, request: bytes, *, actor: str = "") -> bytes:
         leader = self.status().leader
         if leader is None or (leader == self.name and not self.leading):
             raise Unavailable("no leader is known now; the cluster has no majority, or is electing")
         if leader == self.name:
-            return await self._calls.serve(method, request, actor)
-        return await self._calls.ask(leader, self._token(), method, request, actor)
+            return await self._forwarder.serve(method, request, actor)
+        return await self._forwarder.ask(leader, self._token(), method, request, actor)
 
     def _send(self, peer: NodeName, talk: peer_pb2.Talk) -> bool:
         return self._links.send(peer, peer_pb2.Envelope(talk=talk))
@@ -289,7 +312,7 @@ class Coordinator(Steering):
     @property
     def leading(self) -> bool:
         status = self.status()
-        return status.role is RaftRole.LEADER and self._replica.judge.phase is Phase.JUDGING
+        return status.role is RaftRole.LEADER and self._replica.leader.phase is Phase.ACTIVE
 
     def status(self) -> EngineStatus:
         return self._engine.status() if self._begun else NOT_BEGUN
@@ -311,13 +334,13 @@ class Coordinator(Steering):
         return self._reports.silent_ms()
 
     def facts(self, session: Handle) -> MemberFacts | None:
-        return self._replica.judge.facts(session)
+        return self._replica.leader.facts(session)
 
     def is_unfit(self, session: Handle) -> bool:
         return self._fitness.is_unfit(self.state, session)
 
-    def note_probe(self, session: Handle, probe: Probe) -> None:
-        self._replica.judge.note_probe(self.state, session, probe)
+    def record_probe(self, session: Handle, probe: Probe) -> None:
+        self._replica.leader.record_probe(self.state, session, probe)
 
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
         request_id: str = getattr(command, "request_id", "")
@@ -351,11 +374,11 @@ class Coordinator(Steering):
         if not waiter.done():
             waiter.set_exception(error)
 
-    async def confirm(self, *, timeout_ms: int = 5_000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
         token = self._token()
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters.barriers[token] = waiter
-        self._replica.confirm(token)
+        self._replica.read_barrier(token)
         self._wake.set()
         try:
             async with asyncio.timeout(timeout_ms / 1000):
@@ -364,7 +387,7 @@ class Coordinator(Steering):
             raise no_majority(self.name) from None
         finally:
             self._waiters.barriers.pop(token, None)
-            self._replica.abandon(token)
+            self._replica.cancel_barrier(token)
 
     def attach(self, session: SessionId, stream: MemberStream, identity: str = "") -> None:
         self._waiters.attach(self.state, session, stream, identity)
@@ -372,7 +395,7 @@ class Coordinator(Steering):
     def detach(self, stream: MemberStream) -> None:
         self._waiters.detach(stream)
 
-    def beat(
+    def heartbeat(
         self,
         session: SessionId,
         sequence: int,
@@ -381,9 +404,9 @@ class Coordinator(Steering):
     ) -> None:
         """Wakes nobody: the first of a window only sets the alarm."""
         if taken:
-            taken = check_taken(self.state, session, taken, self._replica.taken_room)
+            taken = check_taken(self.state, session, taken, self._replica.taken_capacity)
         identity = self._waiters.unverified.get(session, "")
-        if self._replica.beat(session, sequence, report, taken, identity):
+        if self._replica.heartbeat(session, sequence, report, taken, identity):
             self._wake.hasten(self._replica.due_in_ms())
 
     def subscribe(self, listener: Listener) -> Callable[[], None]:
@@ -397,12 +420,12 @@ class Coordinator(Steering):
 
     # ---- what needs a leader's judgement ----
 
-    def _view(self) -> View:
+    def leader_view(self) -> View:
         if not self.leading:
             raise NotLeader("this node does not lead the cluster (any more)")
-        return self._replica.judge.view(self.state)
+        return self._replica.leader.view(self.state)
 
-    def ask_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
+    def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
         if session not in self.state.sessions:
             return False
         if self._drill(session, kind, duration_ms, drill_id):
@@ -416,7 +439,7 @@ class Coordinator(Steering):
         session = self.state.sessions.get(handle)
         if stream is None or session is None or not session.drillable:
             return False
-        stream.drill_asked(session, kind, duration_ms, drill_id)
+        stream.drill_requested(session, kind, duration_ms, drill_id)
         return True
 
     def transfer_leadership(self, to: NodeName | None) -> bool:
@@ -438,7 +461,7 @@ class Coordinator(Steering):
 
     def close(self) -> None:
         """After `run` has ended: stops the threads."""
-        self._calls.close()
+        self._forwarder.close()
         for task in self._saving:
             task.cancel()
         self._journal_thread.shutdown(wait=True)

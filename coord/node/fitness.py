@@ -8,13 +8,13 @@ from coord.core.ids import Handle
 from coord.core.planning.ranking import NO_REPORT, why_unfit
 from coord.core.state import State
 from coord.engine.port import RaftRole
-from coord.node.leader import Judge
+from coord.node.leader import Leader
 from coord.store.v1 import peer_pb2
 
 
 class Fitness:
-    def __init__(self, judge: Judge) -> None:
-        self._judge = judge
+    def __init__(self, leader: Leader) -> None:
+        self._leader = leader
         self._unfit: frozenset[Handle] = frozenset()
         self._raft_term = 0
 
@@ -23,14 +23,14 @@ class Fitness:
         session = state.sessions.get(handle)
         if session is None:
             return False
-        if not self._judge.has_report(handle):
+        if not self._leader.has_report(handle):
             return handle in self._unfit
-        report = self._judge.reports.get(handle, NO_REPORT)
+        report = self._leader.reports.get(handle, NO_REPORT)
         return bool(why_unfit(state.groups[session.group], report))
 
     def publish(self, state: State, report: peer_pb2.NodeReport) -> None:
         """Adds the conclusion to the leader's own report."""
-        reports = self._judge.reports.items()
+        reports = self._leader.reports.items()
         doubtful = self._unfit.union(h for h, one in reports if one.health or one.replication)
         report.unfit.extend(h for h in doubtful if self.is_unfit(state, h))
         self.receive(report)

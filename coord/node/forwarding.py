@@ -25,7 +25,7 @@ Handler = Callable[[str, bytes, str], Awaitable[bytes]]
 """(method, request, actor) -> response."""
 
 
-class Calls:
+class Forwarder:
     def __init__(
         self, send: Callable[[NodeName, peer_pb2.Talk], bool], leading: Callable[[], bool]
     ) -> None:

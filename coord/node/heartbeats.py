@@ -35,12 +35,12 @@ REMINDERS_AT_ONCE = 250
 thousand at once would keep him silent until he is deposed, and then the next one."""
 
 
-class Gathering:
+class HeartbeatBuffer:
     """The heartbeats that reached this node and are not yet in an applied entry."""
 
     def __init__(self) -> None:
         self.pending: dict[Handle, int] = {}
-        self.strange: dict[SessionId, tuple[int, str]] = {}
+        self.unknown: dict[SessionId, tuple[int, str]] = {}
         """Sessions that this node does not know: the leader may. Sequence and sender's identity."""
         self.taken: list[tuple[Handle, SlotIndex, Term]] = []
         self.since_ms = 0
@@ -62,7 +62,7 @@ class Gathering:
 
     @property
     def waiting(self) -> bool:
-        return bool(self.pending or self.strange or self.taken or self._news or self._reminders)
+        return bool(self.pending or self.unknown or self.taken or self._news or self._reminders)
 
     def due_ms(self, leases: LeaseClock, *, local: bool = False) -> int:
         """When they must be on their way. `local`: this node leads."""
@@ -100,15 +100,15 @@ class Gathering:
         if taken:
             self.taken += [(handle, slot, term) for slot, term in taken]
 
-    def add_strange(self, session: SessionId, sequence: int, identity: str = "") -> None:
+    def add_unknown(self, session: SessionId, sequence: int, identity: str = "") -> None:
         """Raises as `add`."""
         self._check(sequence)
-        self.strange[session] = (sequence, identity)
+        self.unknown[session] = (sequence, identity)
 
     def _check(self, sequence: int) -> None:
         if sequence > NUMBER_MAX:
             raise _too_large()
-        if len(self.pending) + len(self.strange) >= WAITING_MAX:
+        if len(self.pending) + len(self.unknown) >= WAITING_MAX:
             raise TooMuch(f"{WAITING_MAX} heartbeats wait for a leader")
 
     def take(self, now_ms: int) -> peer_pb2.Beats:
@@ -118,7 +118,7 @@ class Gathering:
             sequences=self.pending.values(),
             waited_ms=max(0, now_ms - self.since_ms),
         )
-        for session, (sequence, identity) in self.strange.items():
+        for session, (sequence, identity) in self.unknown.items():
             beats.strange.add(session_id=session, sequence=sequence, identity=identity)
         if self._reminders:
             self._news |= dict.fromkeys(self._reminders[-REMINDERS_AT_ONCE:])
@@ -143,12 +143,12 @@ class Gathering:
             self._flight[handle] = (sequence, now_ms)
         self._unconfirmed |= self._news.keys() & self.pending.keys()
         self.pending = {}
-        self.strange = {}
+        self.unknown = {}
         self.taken = []
         self._news = {}
         return beats
 
-    def written(self, at_ms: int, *sessions: Iterable[Handle]) -> None:
+    def on_applied(self, at_ms: int, *sessions: Iterable[Handle]) -> None:
         """There was an entry with heartbeats. It renewed these sessions, or never will."""
         self._entry_ms = at_ms
         flight = self._flight
@@ -158,7 +158,7 @@ class Gathering:
                     del flight[handle]
                     self._unconfirmed.discard(handle)
 
-    def ended(self, handle: Handle) -> None:
+    def remove(self, handle: Handle) -> None:
         self._flight.pop(handle, None)
         self._heard.pop(handle, None)
         self._reports.pop(handle, None)
@@ -166,7 +166,7 @@ class Gathering:
         self._unconfirmed.discard(handle)
         self.pending.pop(handle, None)
 
-    def recall(
+    def requeue(
         self, now_ms: int, young_ms: int, renewed: Mapping[Handle, tuple[LogIndex, int]]
     ) -> None:
         """The leader changed: what the last one may have lost waits again, and the new one must
@@ -186,7 +186,7 @@ class Gathering:
         self.since_ms = now_ms
 
 
-class Pool:
+class RenewalBatch:
     """Leader: the heartbeats of all nodes for the next entry."""
 
     def __init__(self) -> None:

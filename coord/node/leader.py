@@ -33,7 +33,7 @@ from coord.core.progress import OwnerProgress
 from coord.core.state import Group, Settings, State
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
-from coord.node.heartbeats import Pool, report_of, window_ms
+from coord.node.heartbeats import RenewalBatch, report_of, window_ms
 from coord.node.pending import REQUESTS_MAX, not_leading
 from coord.node.port import MemberFacts
 from coord.store.v1 import peer_pb2
@@ -58,14 +58,14 @@ class Phase(IntEnum):
     FOLLOWING = 0
     CATCHING_UP = 1
     """Elected; entries of earlier leaders may not be applied yet."""
-    ASKING = 2
+    COLLECTING = 2
     """Waiting for the heartbeats that other nodes hold."""
-    SETTLING = 3
+    COMMITTING = 3
     """Those are proposed, not yet applied."""
-    JUDGING = 4
+    ACTIVE = 4
 
 
-class Judge:
+class Leader:
     """A leadership, from election to judgement. Idle on followers."""
 
     def __init__(
@@ -84,10 +84,10 @@ class Judge:
         self._probes: dict[Handle, Probe] = {}
         self._progress = OwnerProgress()
         self._led_index = LogIndex(0)
-        self.sentences: list[str] = []
+        self.decisions: list[str] = []
         """What was decided, for the log."""
         self.declined: list[tuple[Origin, str, CoordError]] = []
-        self.strangers: dict[Origin, list[SessionId]] = {}
+        self.unknown_sessions: dict[Origin, list[SessionId]] = {}
         self.peer_levels: dict[NodeName, int] = {}
         """The feature level that each connected peer supports."""
         self._raise_level_ms = 0
@@ -98,7 +98,7 @@ class Judge:
         self._groups = groups
         self._wall_ms = wall_ms
         self._raft_term = 0
-        self._pool = Pool()
+        self._batch = RenewalBatch()
         self._early: deque[tuple[Origin, peer_pb2.Beats]] = deque(maxlen=EARLY_MAX)
         """Came before this leader's state could tell whom they are from."""
         self._requests: deque[tuple[Origin, str, bytes]] = deque()
@@ -119,7 +119,7 @@ class Judge:
 
     # ---- leadership ----
 
-    def follow(self, found: Leadership, state: State, now_ms: int) -> list[NodeName]:
+    def update_phase(self, found: Leadership, state: State, now_ms: int) -> list[NodeName]:
         """Looks whether this node (still) leads, and how far it is. Returns the peers to be asked
         for the heartbeats that they hold."""
         if not found.leads:
@@ -132,26 +132,26 @@ class Judge:
             self.phase = Phase.CATCHING_UP
             self._answered = set()
             return [peer.name for peer in self._engine.status().peers if peer.connected]
-        if self.phase is Phase.CATCHING_UP and state.applied >= found.led_index > 0:
+        if self.phase is Phase.CATCHING_UP and state.applied >= found.noop_index > 0:
             if self._found_cluster(state, now_ms):
                 return []
-            self.phase = Phase.ASKING
-            self._led_index = LogIndex(found.led_index)
+            self.phase = Phase.COLLECTING
+            self._led_index = LogIndex(found.noop_index)
             self._deadline_ms = now_ms + ASK_MS
             while self._early:
                 origin, beats = self._early.popleft()
-                self.merge(origin, beats, state, now_ms)
+                self.add_heartbeats(origin, beats, state, now_ms)
             self._silent = {
                 peer.name
                 for peer in self._engine.status().peers
-                if peer.connected and peer.match_index >= found.led_index
+                if peer.connected and peer.match_index >= found.noop_index
             } - self._answered
         return []
 
     def _step_down(self) -> None:
         """Everything a leadership knew is void; nodes send again what was not applied."""
         self.phase = Phase.FOLLOWING
-        self._pool = Pool()
+        self._batch = RenewalBatch()
         for origin, request_id, _ in self._requests:
             self.declined.append((origin, request_id, not_leading()))
         self._early.clear()
@@ -177,20 +177,22 @@ class Judge:
 
     # ---- inputs ----
 
-    def gather(self, beats: peer_pb2.Beats, now_ms: int) -> bool:
+    def try_add_heartbeats(self, beats: peer_pb2.Beats, now_ms: int) -> bool:
         """Takes heartbeats for the next entry. False: there is more to them; `merge` them."""
-        if self.phase is not Phase.JUDGING or beats.strange or beats.reports or beats.taken:
+        if self.phase is not Phase.ACTIVE or beats.strange or beats.reports or beats.taken:
             return False
-        self._pool.add(beats.handles, beats.sequences, now_ms - beats.waited_ms)
+        self._batch.add(beats.handles, beats.sequences, now_ms - beats.waited_ms)
         return True
 
-    def merge(self, origin: Origin, beats: peer_pb2.Beats, state: State, now_ms: int) -> None:
+    def add_heartbeats(
+        self, origin: Origin, beats: peer_pb2.Beats, state: State, now_ms: int
+    ) -> None:
         """Heartbeats that a node gathered."""
         if self.phase is Phase.FOLLOWING:
             return  # They are sent again when a leader is known.
         # Whether these members still have their sessions is decided in the log.
         since_ms = now_ms - beats.waited_ms
-        self._pool.add(beats.handles, beats.sequences, since_ms)
+        self._batch.add(beats.handles, beats.sequences, since_ms)
         if self.phase is Phase.CATCHING_UP:
             if beats.strange or beats.reports or beats.taken:
                 beats.ClearField("handles")
@@ -201,9 +203,9 @@ class Judge:
             handle = state.handles.get(SessionId(beat.session_id))
             if handle is not None:
                 if beat.identity in ("", state.sessions[handle].identity):
-                    self._pool.add((handle,), (beat.sequence,), since_ms)
-            elif self.phase is Phase.JUDGING:
-                self.strangers.setdefault(origin, []).append(SessionId(beat.session_id))
+                    self._batch.add((handle,), (beat.sequence,), since_ms)
+            elif self.phase is Phase.ACTIVE:
+                self.unknown_sessions.setdefault(origin, []).append(SessionId(beat.session_id))
         for reported in beats.reports:
             self._note_report(state, Handle(reported.handle), reported.report)
         for taken in beats.taken:
@@ -233,8 +235,8 @@ class Judge:
         """Whether this node has received one since it became leader."""
         return session in self._report_sequence
 
-    def note_probe(self, state: State, session: Handle, probe: Probe) -> None:
-        if self.phase is Phase.JUDGING and session in state.sessions:
+    def record_probe(self, state: State, session: Handle, probe: Probe) -> None:
+        if self.phase is Phase.ACTIVE and session in state.sessions:
             self._probes[session] = probe
 
     def facts(self, session: Handle) -> MemberFacts | None:
@@ -257,20 +259,20 @@ class Judge:
         slot, term = SlotIndex(taken.slot), Term(taken.term)
         since_ms = self._granted_ms.pop((session.group, slot, term), None)
         if since_ms is not None:
-            if not self._pool:
-                self._pool.since_ms = now_ms
+            if not self._batch:
+                self._batch.since_ms = now_ms
             delay_ms = max(1, now_ms - since_ms)
-            self._pool.taken.append(
+            self._batch.taken.append(
                 Taken(handle=session.handle, slot=slot, term=term, delay_ms=delay_ms)
             )
 
-    def held(self, peer: NodeName, held: peer_pb2.Held, state: State, now_ms: int) -> None:
+    def handle_held(self, peer: NodeName, held: peer_pb2.Held, state: State, now_ms: int) -> None:
         if held.round == self._raft_term:
             self._answered.add(peer)
             self._silent.discard(peer)
-            self.merge(peer, held.beats, state, now_ms)
+            self.add_heartbeats(peer, held.beats, state, now_ms)
 
-    def request(self, origin: Origin, request_id: str, command: bytes) -> None:
+    def add_request(self, origin: Origin, request_id: str, command: bytes) -> None:
         """A command to complete and propose."""
         if self.phase is Phase.FOLLOWING:
             self.declined.append((origin, request_id, not_leading()))
@@ -280,7 +282,7 @@ class Judge:
         else:
             self._requests.append((origin, request_id, command))
 
-    def barriers(self, tokens: Iterable[int]) -> None:
+    def add_barriers(self, tokens: Iterable[int]) -> None:
         if self.phase is not Phase.FOLLOWING:
             self._barriers.extend(tokens)
 
@@ -289,7 +291,7 @@ class Judge:
         for event in events:
             match event:
                 case Opened(session) if group := state.groups.get(session.group):
-                    if group.spec.start_grace_ms and self.phase is Phase.JUDGING:
+                    if group.spec.start_grace_ms and self.phase is Phase.ACTIVE:
                         self._opened_ms[session.handle] = self._leases.now_ms
                 case Ended(session, _, _):
                     self.reports.pop(session.handle, None)
@@ -311,15 +313,15 @@ class Judge:
                     for move in transition.moves:
                         if move.new:
                             self._granted_ms[transition.group, move.slot, move.term] = since_ms
-                case Passed(tokens) if self.phase is Phase.SETTLING and self._raft_term in tokens:
-                    self.phase = Phase.JUDGING
-                    self.sentences.append(f"this node leads, in raft term {self._raft_term}")
+                case Passed(tokens) if self.phase is Phase.COMMITTING and self._raft_term in tokens:
+                    self.phase = Phase.ACTIVE
+                    self.decisions.append(f"this node leads, in raft term {self._raft_term}")
                     self.planner.start(self.view(state))
                 case _:
                     pass
         while len(self._granted_ms) > REQUESTS_MAX:
             del self._granted_ms[next(iter(self._granted_ms))]
-        if self.phase is Phase.JUDGING:
+        if self.phase is Phase.ACTIVE:
             self.planner.observe(self.view(state), events)
 
     # ---- one step ----
@@ -333,12 +335,12 @@ class Judge:
             owner_progress=self._progress.latest,
             reported=self._report_sequence,
             vacant_ms=self.planner.vacant_ms,
-            led_index=self._led_index,
+            noop_index=self._led_index,
             opened_ms=self._opened_ms,
             wall_ms=WallMs(self._wall_ms()),
         )
 
-    def act(self, state: State, now_ms: int) -> None:
+    def propose_due(self, state: State, now_ms: int) -> None:
         """Proposes whatever is due. The heartbeats first: then nobody is judged over one that is
         here already."""
         if self.phase is Phase.FOLLOWING:
@@ -348,16 +350,16 @@ class Judge:
             self._propose(Barrier(tokens=tokens))
         if self.phase is not Phase.CATCHING_UP and state.feature_level < FEATURE_LEVEL:
             self._raise_level(now_ms)
-        asking = self.phase is Phase.ASKING
+        asking = self.phase is Phase.COLLECTING
         if asking and (not self._silent or now_ms >= self._deadline_ms):
             self._renew(state)
-            self.phase = Phase.SETTLING
+            self.phase = Phase.COMMITTING
             self._repeat_ms = 0
-        if self.phase is Phase.SETTLING:
+        if self.phase is Phase.COMMITTING:
             self._insist(Barrier(tokens=(self._raft_term,)), now_ms)
-        if self._pool and (now_ms >= self._pool_due_ms or self._leases.due()):
+        if self._batch and (now_ms >= self._batch_due_ms or self._leases.due()):
             self._renew(state)
-        if self.phase is not Phase.JUDGING:
+        if self.phase is not Phase.ACTIVE:
             return
         # A request or an expiry may end an owner: its last progress must be in the log before.
         if self._progress.pending and (self._requests or self._leases.due()):
@@ -366,7 +368,7 @@ class Judge:
         self._looked_ms = self._leases.now_ms
         self._complete_requests(view, now_ms)
         for decision in self.planner.plan(view):
-            self.sentences.append(decision.message)
+            self.decisions.append(decision.message)
             self._note_decision(decision.command, now_ms)
             for part in _entries(decision.command):
                 self._propose(part)
@@ -385,7 +387,7 @@ class Judge:
             self._propose(Renew(progress=progress))
 
     def _renew(self, state: State) -> None:
-        renew = self._pool.command()
+        renew = self._batch.command()
         for start in range(0, max(1, len(renew.handles)), RENEW_MAX):
             end = start + RENEW_MAX
             taken = renew.taken if start == 0 else ()
@@ -432,24 +434,24 @@ class Judge:
         try:
             self._engine.propose(encode_command(command))
         except TooMuch as error:
-            self.sentences.append(f"a {type(command).__name__} could not be proposed: {error}")
+            self.decisions.append(f"a {type(command).__name__} could not be proposed: {error}")
 
     # ---- time ----
 
     @property
-    def _pool_due_ms(self) -> int:
+    def _batch_due_ms(self) -> int:
         if self.phase is Phase.CATCHING_UP:
-            return self._pool.since_ms  # Members have waited for a leader for long enough.
-        return self._pool.since_ms + window_ms(self._leases.shortest_wait_ms())
+            return self._batch.since_ms  # Members have waited for a leader for long enough.
+        return self._batch.since_ms + window_ms(self._leases.shortest_wait_ms())
 
     def due_in_ms(self, now_ms: int) -> int | None:
         """In how many ms `act` has something to do, if nothing comes in; None: not by itself."""
-        found = [self._pool_due_ms - now_ms] if self._pool else []
-        if self.phase is Phase.ASKING:
+        found = [self._batch_due_ms - now_ms] if self._batch else []
+        if self.phase is Phase.COLLECTING:
             found.append(self._deadline_ms - now_ms if self._silent else 0)
-        elif self.phase is not Phase.JUDGING and self._repeat_ms:
+        elif self.phase is not Phase.ACTIVE and self._repeat_ms:
             found.append(self._repeat_ms - now_ms)
-        if self.phase is not Phase.JUDGING:
+        if self.phase is not Phase.ACTIVE:
             return max(0, min(found)) if found else None
         if self._requests or self._barriers:
             return 0

@@ -39,7 +39,7 @@ class _Request:
     """How long to wait if this node declines (once more)."""
 
 
-class Errands:
+class PendingRequests:
     def __init__(self) -> None:
         self._requests: dict[str, _Request] = {}
         self._in_doubt: dict[str, int] = {}
@@ -82,18 +82,18 @@ class Errands:
                 del self._in_doubt[next(iter(self._in_doubt))]
         return request_id in self._in_doubt
 
-    def confirm(self, token: int) -> None:
+    def add_barrier(self, token: int) -> None:
         self._barriers[token] = (None, 0)
 
-    def passed(self, tokens: Iterable[int]) -> None:
+    def remove_barriers(self, tokens: Iterable[int]) -> None:
         for token in tokens:
             self._barriers.pop(token, None)
 
     @property
-    def open(self) -> list[str]:
+    def request_ids(self) -> list[str]:
         return list(self._requests)
 
-    def declined(self, request_id: str, error: CoordError, now_ms: int) -> CoordError | None:
+    def on_declined(self, request_id: str, error: CoordError, now_ms: int) -> CoordError | None:
         """A node declined one copy. Returns the error for the caller; None: it is sent again."""
         request = self._requests.get(request_id)
         if request is None:

@@ -10,10 +10,11 @@ from typing import Protocol
 
 from coord.core.commands import Command
 from coord.core.events import Event
-from coord.core.ids import GroupName, Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
+from coord.core.ids import Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as Report
+from coord.core.planning.view import View
 from coord.core.state import Outcome, Session, State
 from coord.engine.port import EngineStatus
 from coord.store.v1 import peer_pb2
@@ -62,7 +63,7 @@ class MemberStream(Protocol):
         """What the session owns, or (small groups) who owns the other slots, is new."""
         ...
 
-    def release_asked(
+    def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None: ...
 
@@ -71,7 +72,9 @@ class MemberStream(Protocol):
         renewals are refused (cause "refused")."""
         ...
 
-    def drill_asked(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None: ...
+    def drill_requested(
+        self, session: Session, kind: str, duration_ms: int, drill_id: str
+    ) -> None: ...
 
     def redirected(self, endpoints: Sequence[str]) -> None:
         """This node is leaving."""
@@ -137,7 +140,7 @@ class Coordinator(Protocol):
         """
         ...
 
-    async def confirm(self, *, timeout_ms: int = 5_000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
         """Returns once `state` has everything that was committed anywhere before this call.
         Raises Unavailable."""
         ...
@@ -163,7 +166,7 @@ class Coordinator(Protocol):
         """The connection is gone. No session ends by that."""
         ...
 
-    def beat(
+    def heartbeat(
         self,
         session: SessionId,
         sequence: int,
@@ -179,62 +182,20 @@ class Coordinator(Protocol):
         """Calls `listener` with the events of each applied batch. Returns how to stop that."""
         ...
 
-    # What needs the planner's judgement; each raises Unavailable when this node is not `leading`.
+    def leader_view(self) -> View:
+        """The planner's input: the state plus the leases and reports that only the leader has.
 
-    async def switchover(
-        self,
-        group: GroupName,
-        slot: SlotIndex,
-        to: str,
-        *,
-        reason: str,
-        actor: str,
-        request_id: str,
-        timeout_ms: int = 30_000,
-        dry_run: bool = False,
-    ) -> LogIndex:
-        """Hands a slot over as planned; returns the transition's log index (0 for a dry run)."""
+        Valid until the next await. Raises NotLeader unless this node is `leading`.
+        """
         ...
 
-    async def failover(
-        self,
-        group: GroupName,
-        slot: SlotIndex,
-        to: str,
-        *,
-        now: bool,
-        reason: str,
-        actor: str,
-        request_id: str,
-        timeout_ms: int = 60_000,
-        dry_run: bool = False,
-    ) -> tuple[LogIndex, list[str]]:
-        """Makes `to` primary; returns the transition's index and what may be lost."""
-        ...
-
-    def explain(self, group: GroupName, what_if: str = "", member: str = "") -> "Explanation":
-        """Of the group; or, if named, of this member's role in it."""
-        ...
-
-    def note_probe(self, session: Handle, probe: Probe) -> None:
+    def record_probe(self, session: Handle, probe: Probe) -> None:
         """What was seen at a member's address: to be told, never acted on. Forgotten with the
         session, and by a node that does not lead."""
         ...
 
-    def ask_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
+    def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
         """Asks a member that agreed to it to crash or freeze. False: its stream is not at hand."""
         ...
 
     def transfer_leadership(self, to: NodeName | None) -> bool: ...
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Explanation:
-    """Why a group is as it is, in sentences."""
-
-    summary: tuple[str, ...] = ()
-    verdicts: tuple[tuple[str, bool, str], ...] = ()
-    """(member, accepted, reason), best first."""
-    successor: str = ""
-    proposal: str = ""
-    worst_delay_ms: int = 0

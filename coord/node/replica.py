@@ -9,26 +9,27 @@ exception from any of the three means that the process must stop.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from math import ceil
 
 from coord.core.events import Answered, Ended, Event, Opened, Passed, Renewed
 from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import LogIndex, MonoMs, NodeName, SessionId, SlotIndex, Term
 from coord.core.leases import LeaseClock
+from coord.core.nodes import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
 from coord.core.state import Group, Outcome, Settings, State
-from coord.engine.port import Engine, Entry, Image, Ready
+from coord.engine.port import Engine, Entry, Ready, StateSnapshot
 from coord.errors import (
     BrokenInvariant,
+    ConfigError,
     CoordError,
     StorageError,
     error_from_name,
 )
-from coord.node.effects import Capture, Effects
-from coord.node.founding import check_agreed, check_level
-from coord.node.heartbeats import TAKEN_MAX, Gathering
-from coord.node.leader import Judge, Phase
-from coord.node.pending import Errands
+from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
+from coord.node.leader import Leader, Phase
+from coord.node.pending import PendingRequests
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command
@@ -48,6 +49,36 @@ INBOX_MAX = 50_000
 """Peer messages that wait while the disk blocks a step. More are dropped, as a link may."""
 
 
+@dataclass(frozen=True, slots=True)
+class SnapshotJob:
+    """A picture of the state to be saved, by another thread if one likes."""
+
+    index: LogIndex
+    raft_term: int
+    state: State
+
+
+@dataclass(slots=True)
+class Effects:
+    """What one step led to. Use it in this order."""
+
+    outbox: list[tuple[NodeName, peer_pb2.Envelope]] = field(default_factory=list)
+    installed: bool = False
+    """The state was replaced by a leader's snapshot: what happened in between is not in
+    `events`."""
+    events: list[Event] = field(default_factory=list)
+    failed: list[tuple[str, CoordError]] = field(default_factory=list)
+    """Requests that certainly changed nothing."""
+    unknown_sessions: list[SessionId] = field(default_factory=list)
+    """Sessions of this node's streams that the cluster does not know."""
+    peer_messages: list[tuple[NodeName, peer_pb2.Talk]] = field(default_factory=list)
+    """Messages between nodes that are not the replica's business."""
+    snapshot_job: SnapshotJob | None = None
+    checkpoint: State | None = None
+    """A copy of the state at a checkpoint, to be compared with the other nodes'."""
+    decisions: list[str] = field(default_factory=list)
+
+
 class Replica:
     decode = staticmethod(decode_command)
 
@@ -64,7 +95,7 @@ class Replica:
         self.name = name
         self.state = State()
         self.leases = LeaseClock(clock.node_ms())
-        self.judge = Judge(engine, self.leases, settings, tuple(groups), clock.wall_ms)
+        self.leader = Leader(engine, self.leases, settings, tuple(groups), clock.wall_ms)
         self._engine = engine
         self._clock = clock
         self._settings = settings
@@ -73,27 +104,27 @@ class Replica:
         self._saving = False
         self._applied_bytes = 0
         """Of the log, since the last snapshot."""
-        self._held: dict[LogIndex, tuple[int, MonoMs]] = {}
+        self._appended: dict[LogIndex, tuple[int, MonoMs]] = {}
         """When this node first held each entry that is not applied yet, and of which raft term."""
-        self._gathering = Gathering()
-        self._errands = Errands()
-        self._leader: NodeName | None = None
+        self._heartbeats = HeartbeatBuffer()
+        self._pending = PendingRequests()
+        self._leader_name: NodeName | None = None
         self._inbox: list[tuple[NodeName, peer_pb2.Talk]] = []
         self._outbox: list[tuple[NodeName, peer_pb2.Envelope]] = []
         self._failed: list[tuple[str, CoordError]] = []
-        self._strangers: list[SessionId] = []
+        self._unknown_sessions: list[SessionId] = []
         self._talk: list[tuple[NodeName, peer_pb2.Talk]] = []
 
     # ---- life ----
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Loads what the disk has. Every lease counts anew: nobody knows how long this node was
         away."""
         image = self._engine.start()
         if image is not None:
             self._load(image)
 
-    def _load(self, image: Image) -> None:
+    def _load(self, image: StateSnapshot) -> None:
         try:
             self.state = decode_state(image.payload)
         except ValueError as error:
@@ -102,14 +133,16 @@ class Replica:
                 f"well, empty this node's data directory and let it join anew"
             ) from error
         self.snapshot_index = image.index
-        self._held = {index: held for index, held in self._held.items() if index > image.index}
+        self._appended = {
+            index: held for index, held in self._appended.items() if index > image.index
+        }
         now_ms = self.leases.read(self._clock.node_ms())
         self.leases.clear()
         for handle, session in self.state.sessions.items():
             index, _ = self.state.renewed[handle]
             self.leases.opened(handle, index, now_ms, session.ttl_ms, session.drift_ppm)
-        check_agreed(self.state.settings, self._settings)
-        check_level(self.state.feature_level)
+        check_cluster_settings(self.state.settings, self._settings)
+        check_feature_level(self.state.feature_level)
 
     # ---- inputs: only noted, until the next step ----
 
@@ -121,29 +154,31 @@ class Replica:
             return None if answer is None else peer_pb2.Envelope(raft=answer)
         talk = envelope.talk
         if talk.HasField("node_report"):
-            self.judge.peer_levels[peer] = talk.node_report.feature_level
-        gathered = talk.HasField("beats") and self.judge.gather(talk.beats, self._now_ms())
+            self.leader.peer_levels[peer] = talk.node_report.feature_level
+        gathered = talk.HasField("beats") and self.leader.try_add_heartbeats(
+            talk.beats, self._now_ms()
+        )
         if not gathered and len(self._inbox) < INBOX_MAX:
             self._inbox.append((peer, talk))
         return None
 
     @property
-    def waits(self) -> bool:
-        return bool(self._inbox) or self._engine.waits
+    def has_input(self) -> bool:
+        return bool(self._inbox) or self._engine.has_input
 
     def connected(self, peer: NodeName) -> None:
         self._engine.connected(peer)
 
     def disconnected(self, peer: NodeName) -> None:
-        self.judge.peer_levels.pop(peer, None)  # It may come back as another version.
+        self.leader.peer_levels.pop(peer, None)  # It may come back as another version.
         self._engine.disconnected(peer)
 
     @property
-    def taken_room(self) -> int:
+    def taken_capacity(self) -> int:
         """How many more slots may be reported as taken over before the next batch leaves."""
-        return TAKEN_MAX - len(self._gathering.taken)
+        return TAKEN_MAX - len(self._heartbeats.taken)
 
-    def beat(
+    def heartbeat(
         self,
         session: SessionId,
         sequence: int,
@@ -154,33 +189,33 @@ class Replica:
         """A member's heartbeat. Acknowledge it when `Renewed` names its sequence, never before.
         True: it is the first that waits, and `due_in_ms` may be sooner than it was.
         `identity`: who must have opened the session, where only the leader can check that."""
-        first = not (self._gathering.pending or self._gathering.waiting)
+        first = not (self._heartbeats.pending or self._heartbeats.waiting)
         if first:
-            self._gathering.since_ms = self._now_ms()
+            self._heartbeats.since_ms = self._now_ms()
         handle = self.state.handles.get(session)
         if handle is None:
-            self._gathering.add_strange(session, sequence, identity)
+            self._heartbeats.add_unknown(session, sequence, identity)
         else:
-            self._gathering.add(handle, sequence, report, taken)
+            self._heartbeats.add(handle, sequence, report, taken)
         return first
 
     def submit(self, request_id: str, command: bytes) -> None:
         """Asks the leader for a command, again and again, until it is answered or given up."""
-        self._errands.submit(request_id, command, applied=request_id in self.state.requests)
+        self._pending.submit(request_id, command, applied=request_id in self.state.requests)
 
     def give_up(self, request_id: str) -> CoordError:
         """Stops sending a request that timed out. Returns the error for its caller."""
         # A decline that `finish` has not delivered yet must not become the answer to a retry.
         self._failed = [failed for failed in self._failed if failed[0] != request_id]
-        return self._errands.give_up(request_id, self.name)
+        return self._pending.give_up(request_id, self.name)
 
-    def confirm(self, token: int) -> None:
+    def read_barrier(self, token: int) -> None:
         """Asks for a barrier: once `Passed` names the token, the state has all that was committed
         before this call."""
-        self._errands.confirm(token)
+        self._pending.add_barrier(token)
 
-    def abandon(self, token: int) -> None:
-        self._errands.passed((token,))
+    def cancel_barrier(self, token: int) -> None:
+        self._pending.remove_barriers((token,))
 
     # ---- one step ----
 
@@ -191,29 +226,29 @@ class Replica:
         now_ms = self._now_ms()
         self.leases.read(self._clock.node_ms())
         found = self._engine.leadership()
-        if found.leader != self._leader:
-            self._leader = found.leader
+        if found.leader != self._leader_name:
+            self._leader_name = found.leader
             self._recall(now_ms)
-        for peer in self.judge.follow(found, self.state, now_ms):
+        for peer in self.leader.update_phase(found, self.state, now_ms):
             self._say(peer, peer_pb2.Talk(ask_held=peer_pb2.AskHeld(round=found.raft_term)))
         talk = self._read_inbox(now_ms) if self._inbox else []
-        if self._gathering.waiting or self._errands:
+        if self._heartbeats.waiting or self._pending:
             self._forward(now_ms)
-        self.judge.act(self.state, now_ms)
+        self.leader.propose_due(self.state, now_ms)
         self._engine.fit_backoff(self.leases.shortest_wait_ms())
         ready = self._engine.step()
         # Read anew: an entry's time must not lie before the moment at which it was here.
-        if ready.held or ready.committed:
+        if ready.appended or ready.committed:
             held_ms = self.leases.read(self._clock.node_ms())
-            for index, raft_term in ready.held:
-                self._held[index] = (raft_term, held_ms)
+            for index, raft_term in ready.appended:
+                self._appended[index] = (raft_term, held_ms)
         self._talk = talk
         return ready
 
     def _recall(self, now_ms: int) -> None:
         """What an earlier leader may have lost waits again, unless newer heartbeats are due."""
         young_ms = (self.leases.shortest_wait_ms() or 3000) // 3
-        self._gathering.recall(now_ms, young_ms, self.state.renewed)
+        self._heartbeats.requeue(now_ms, young_ms, self.state.renewed)
 
     def _read_inbox(self, now_ms: int) -> list[tuple[NodeName, peer_pb2.Talk]]:
         inbox, self._inbox = self._inbox, []
@@ -221,54 +256,54 @@ class Replica:
         for peer, talk in inbox:
             match talk.WhichOneof("kind"):
                 case "beats":
-                    self.judge.merge(peer, talk.beats, self.state, now_ms)
+                    self.leader.add_heartbeats(peer, talk.beats, self.state, now_ms)
                 case "forward":
                     if talk.forward.request_id:
-                        self.judge.request(peer, talk.forward.request_id, talk.forward.command)
-                    self.judge.barriers(talk.forward.barriers)
+                        self.leader.add_request(peer, talk.forward.request_id, talk.forward.command)
+                    self.leader.add_barriers(talk.forward.barriers)
                 case "declined":
                     self._was_declined(
                         talk.declined.request_id,
                         error_from_name(talk.declined.error, talk.declined.message),
                     )
                 case "strangers":
-                    self._strangers += [SessionId(id_) for id_ in talk.strangers.session_ids]
+                    self._unknown_sessions += [SessionId(id_) for id_ in talk.strangers.session_ids]
                 case "ask_held":
                     self._recall(now_ms)
-                    beats = self._gathering.take(now_ms)
+                    beats = self._heartbeats.take(now_ms)
                     held = peer_pb2.Held(round=talk.ask_held.round, beats=beats)
                     self._say(peer, peer_pb2.Talk(held=held))
                 case "held":
-                    self.judge.held(peer, talk.held, self.state, now_ms)
+                    self.leader.handle_held(peer, talk.held, self.state, now_ms)
                 case _:
                     others.append((peer, talk))
         return others
 
     def _was_declined(self, request_id: str, error: CoordError) -> None:
-        if answer := self._errands.declined(request_id, error, self._now_ms()):
+        if answer := self._pending.on_declined(request_id, error, self._now_ms()):
             self._failed.append((request_id, answer))
 
     def _forward(self, now_ms: int) -> None:
         """Sends heartbeats, requests and barriers to the leader, which may be this node."""
-        leader = self._leader
+        leader = self._leader_name
         if leader is None:
             return
         local = leader == self.name
-        if self._gathering.waiting and (local or now_ms >= self._gathering.due_ms(self.leases)):
-            beats = self._gathering.take(now_ms)
+        if self._heartbeats.waiting and (local or now_ms >= self._heartbeats.due_ms(self.leases)):
+            beats = self._heartbeats.take(now_ms)
             if local:
-                self.judge.merge(None, beats, self.state, now_ms)
+                self.leader.add_heartbeats(None, beats, self.state, now_ms)
             else:
                 self._say(leader, peer_pb2.Talk(beats=beats))
-        for request_id, command in self._errands.requests_due(leader, now_ms):
+        for request_id, command in self._pending.requests_due(leader, now_ms):
             if local:
-                self.judge.request(None, request_id, command)
+                self.leader.add_request(None, request_id, command)
             else:
                 forward = peer_pb2.Forward(request_id=request_id, command=command)
                 self._say(leader, peer_pb2.Talk(forward=forward))
-        tokens = self._errands.barriers_due(leader, now_ms)
+        tokens = self._pending.barriers_due(leader, now_ms)
         if tokens and local:
-            self.judge.barriers(tokens)
+            self.leader.add_barriers(tokens)
         elif tokens:
             self._say(leader, peer_pb2.Talk(forward=peer_pb2.Forward(barriers=tokens)))
 
@@ -277,7 +312,7 @@ class Replica:
 
     def finish(self, ready: Ready) -> Effects:
         """Call it only when everything of `ready` is on disk."""
-        effects = Effects(talk=self._talk)
+        effects = Effects(peer_messages=self._talk)
         if ready.install is not None:
             self._load(ready.install)
             effects.installed = True
@@ -287,16 +322,16 @@ class Replica:
             effects.events += events
             if self._is_recent_checkpoint(events):
                 effects.checkpoint = self.state.copy()
-        if self.judge.declined or self.judge.strangers:
+        if self.leader.declined or self.leader.unknown_sessions:
             self._tell_judgements()
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
         effects.outbox += self._outbox
         self._outbox = []
         effects.failed, self._failed = self._failed, []
-        effects.strangers, self._strangers = self._strangers, []
-        effects.sentences, self.judge.sentences = self.judge.sentences, []
+        effects.unknown_sessions, self._unknown_sessions = self._unknown_sessions, []
+        effects.decisions, self.leader.decisions = self.leader.decisions, []
         if ready.committed and not self._saving:
-            effects.capture = self._capture(ready.committed[-1])
+            effects.snapshot_job = self._capture(ready.committed[-1])
         return effects
 
     def _is_recent_checkpoint(self, events: list[Event]) -> bool:
@@ -307,7 +342,7 @@ class Replica:
 
     def _tell_judgements(self) -> None:
         """Answers of this node's judge, to whoever asked."""
-        declined, self.judge.declined = self.judge.declined, []
+        declined, self.leader.declined = self.leader.declined, []
         for origin, request_id, error in declined:
             if origin is None:
                 self._was_declined(request_id, error)
@@ -316,15 +351,15 @@ class Replica:
                     request_id=request_id, error=type(error).__name__, message=error.message
                 )
                 self._say(origin, peer_pb2.Talk(declined=refusal))
-        strangers, self.judge.strangers = self.judge.strangers, {}
+        strangers, self.leader.unknown_sessions = self.leader.unknown_sessions, {}
         for origin, sessions in strangers.items():
             if origin is None:
-                self._strangers += sessions
+                self._unknown_sessions += sessions
             else:
                 self._say(origin, peer_pb2.Talk(strangers=peer_pb2.Strangers(session_ids=sessions)))
 
     def _apply(self, entry: Entry) -> list[Event]:
-        held = self._held.pop(entry.index, None)
+        held = self._appended.pop(entry.index, None)
         held_ms = self.leases.now_ms
         if held is not None and held[0] == entry.raft_term:
             held_ms = held[1]
@@ -347,10 +382,10 @@ class Replica:
         events = apply(self.state, entry.index, command)
         update_digest(self.state, entry.command, events)
         if not founded:
-            check_agreed(self.state.settings, self._settings)
-        check_level(self.state.feature_level)
+            check_cluster_settings(self.state.settings, self._settings)
+        check_feature_level(self.state.feature_level)
         self._note(events, held_ms)
-        self.judge.observe(self.state, events, self._now_ms())
+        self.leader.observe(self.state, events, self._now_ms())
         return events
 
     def _note(self, events: list[Event], held_ms: MonoMs) -> None:
@@ -360,7 +395,7 @@ class Replica:
                 case Renewed(index, handles, _, not_renewed):
                     self.leases.renewed(handles, index, held_ms)
                     at_ms = self._now_ms() - (self.leases.now_ms - held_ms)
-                    self._gathering.written(at_ms, handles, not_renewed)
+                    self._heartbeats.on_applied(at_ms, handles, not_renewed)
                 case Opened(session):
                     self.leases.opened(
                         session.handle,
@@ -371,38 +406,38 @@ class Replica:
                     )
                 case Ended(session, _, _):
                     self.leases.ended(session.handle)
-                    self._gathering.ended(session.handle)
+                    self._heartbeats.remove(session.handle)
                 case Answered(request_id, _):
-                    self._errands.forget(request_id)
+                    self._pending.forget(request_id)
                 case Passed(tokens):
-                    self._errands.passed(tokens)
+                    self._pending.remove_barriers(tokens)
                 case _:
                     pass
 
     def _answer_known(self, events: list[Event]) -> None:
         """After a snapshot: requests that were answered in entries which this node never saw."""
-        for request_id in self._errands.open:
+        for request_id in self._pending.request_ids:
             outcome: Outcome | None = self.state.requests.get(request_id)
             if outcome is not None:
-                self._errands.forget(request_id)
+                self._pending.forget(request_id)
                 events.append(Answered(request_id, outcome))
 
     # ---- snapshots ----
 
-    def _capture(self, last: Entry) -> Capture | None:
+    def _capture(self, last: Entry) -> SnapshotJob | None:
         many = last.index - self.snapshot_index >= self.snapshot_every
         if not many and self._applied_bytes < SNAPSHOT_BYTES:
             return None
         self._saving, self._applied_bytes = True, 0
-        return Capture(last.index, last.raft_term, self.state.copy())
+        return SnapshotJob(last.index, last.raft_term, self.state.copy())
 
-    def saved(self, index: LogIndex) -> None:
+    def snapshot_saved(self, index: LogIndex) -> None:
         """The captured state is on disk: the log before it may go."""
         self._saving = False
         self.snapshot_index = index
         self._engine.compact(index)
 
-    def not_saved(self) -> None:
+    def snapshot_failed(self) -> None:
         """The captured state could not be written; a later one will be."""
         self._saving = False
 
@@ -416,16 +451,46 @@ class Replica:
         waits = [idle_ms, ceil((self._engine.due_s() - self._clock.engine_s()) * 1000)]
         if self._outbox or self._inbox or self._failed:
             return 0
-        if self._leader is not None:
-            if self._gathering.waiting:
-                local = self._leader == self.name
-                waits.append(self._gathering.due_ms(self.leases, local=local) - now_ms)
-            if self._errands:
-                waits.append(max(AGAIN_MS, self._errands.due_in_ms(self._leader, now_ms)))
-        judge_ms = self.judge.due_in_ms(now_ms)
+        if self._leader_name is not None:
+            if self._heartbeats.waiting:
+                local = self._leader_name == self.name
+                waits.append(self._heartbeats.due_ms(self.leases, local=local) - now_ms)
+            if self._pending:
+                waits.append(max(AGAIN_MS, self._pending.due_in_ms(self._leader_name, now_ms)))
+        judge_ms = self.leader.due_in_ms(now_ms)
         if judge_ms is not None:
             waits.append(judge_ms)
         found = self._engine.leadership()
-        if (found.leader, found.leads) != (self._leader, self.judge.phase is not Phase.FOLLOWING):
+        if (found.leader, found.leads) != (
+            self._leader_name,
+            self.leader.phase is not Phase.FOLLOWING,
+        ):
             return 0  # The next step sees the engine's new role.
         return max(0, min(waits))
+
+
+def check_feature_level(level: int) -> None:
+    """Raises ConfigError if the cluster uses a feature level that this version lacks."""
+    if level > FEATURE_LEVEL:
+        raise ConfigError(
+            f"the cluster uses features of level {level}, and this version of coord "
+            f"knows {FEATURE_LEVEL}: upgrade this node"
+        )
+
+
+def check_cluster_settings(agreed: Settings, own: Settings) -> None:
+    """Raises ConfigError if this node was configured for another cluster, or would judge members by
+    another measure. A cluster that is not founded yet has agreed on nothing."""
+    if not agreed.cluster_id:
+        return
+    if agreed.cluster_id != own.cluster_id:
+        raise ConfigError(
+            f"the data belongs to cluster '{agreed.cluster_id}', the configuration names "
+            f"'{own.cluster_id}': use the right data directory, or an empty one"
+        )
+    if agreed.drift_ppm != own.drift_ppm:
+        raise ConfigError(
+            f"max_clock_drift is {agreed.drift_ppm / 1e4:g} % in this cluster, but "
+            f"{own.drift_ppm / 1e4:g} % in this node's configuration: members would be judged by "
+            f"the wrong measure; set it to the cluster's"
+        )

@@ -117,11 +117,11 @@ class Waiters:
         if stream is not None:
             self._sessions_of.get(stream, {}).pop(session, None)
 
-    def failed(self, request_id: str, error: CoordError) -> None:
+    def fail(self, request_id: str, error: CoordError) -> None:
         for waiter in self.outcomes.pop(request_id, ()):
             _settle(waiter, error=error)
 
-    def strangers(self, sessions: Iterable[SessionId]) -> None:
+    def close_unknown(self, sessions: Iterable[SessionId]) -> None:
         """The leader does not know them: they ended long ago, or in another cluster."""
         for session in sessions:
             stream = self._streams.get(session)
@@ -129,7 +129,7 @@ class Waiters:
             if stream is not None:
                 stream.closed(session, "unknown", "the cluster does not know this session")
 
-    def replaced(self, state: State) -> None:
+    def on_snapshot(self, state: State) -> None:
         """The state jumped ahead: whoever is attached hears how things stand now."""
         for handle, known in list(self._known.items()):
             if handle in state.sessions:
@@ -146,7 +146,7 @@ class Waiters:
         self._drop(known.id)
         known.stream.closed(known.id, cause, reason)
 
-    def tell(self, state: State, events: Sequence[Event]) -> None:
+    def notify(self, state: State, events: Sequence[Event]) -> None:
         """Passes applied events on. New roles first: they are what somebody is waiting for."""
         changed: dict[Handle, None] = {}
         for event in events:
@@ -179,7 +179,7 @@ class Waiters:
             case Renewed():
                 self._acknowledge(state, event)
             case Answered(request_id, outcome) if outcome.error:
-                self.failed(request_id, rejected_at(outcome.index, outcome.error, outcome.message))
+                self.fail(request_id, rejected_at(outcome.index, outcome.error, outcome.message))
             case Answered(request_id, outcome):
                 for waiter in self.outcomes.pop(request_id, ()):
                     _settle(waiter, outcome)
@@ -198,7 +198,7 @@ class Waiters:
                 known = self._known.get(owner)
                 if known is not None and owner in state.sessions:
                     session = state.sessions[owner]
-                    known.stream.release_asked(session, slot, term, timeout_ms, reason)
+                    known.stream.release_requested(session, slot, term, timeout_ms, reason)
             case _:
                 pass
 

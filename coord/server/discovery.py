@@ -93,7 +93,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
     async def _confirm(self, consistency: int, context: Context) -> None:
         """Unless the caller is content with what this node knows: asks a majority first."""
         if consistency != discovery_pb2.CONSISTENCY_LOCAL:
-            await self._coordinator.confirm(timeout_ms=handler_timeout_ms(context, CONFIRM_MS))
+            await self._coordinator.read_barrier(timeout_ms=handler_timeout_ms(context, CONFIRM_MS))
 
 
 def check_slot(group: Group, slot: int) -> None:

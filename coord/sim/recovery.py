@@ -113,7 +113,7 @@ def fill_vacant_slots(sim: FaultContext) -> None:
     leader = sim.ready_leader
     if leader is None:
         return
-    view = leader.replica.judge.view(leader.replica.state)
+    view = leader.replica.leader.view(leader.replica.state)
     for group in view.state.groups.values():
         eligible = [m.name for m in sim.members if m.group == group.name and not m.nofailover]
         if not _needs_operator(group, eligible):

@@ -242,7 +242,7 @@ class Simulation:
     def ready_leader(self) -> SimNode | None:
         """The leader, if it is ready to decide."""
         leader = self.leader()
-        return leader if leader and leader.replica.judge.phase is Phase.JUDGING else None
+        return leader if leader and leader.replica.leader.phase is Phase.ACTIVE else None
 
     def request_id(self, what: str) -> str:
         self._requests += 1

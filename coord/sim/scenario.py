@@ -256,7 +256,7 @@ class Scenario:
     def switch(self) -> None:
         leader = self.sim.ready_leader
         assert leader is not None
-        view = leader.replica.judge.view(leader.replica.state)
+        view = leader.replica.leader.view(leader.replica.state)
         request_id = self.sim.request_id("switch")
         command = switchover(view, GROUP, SlotIndex(0), "", request_id=request_id)
         leader.submit(request_id, command, lambda _: None)

@@ -177,7 +177,7 @@ class Metrics:
             return
         self._next_commit_s = begun_s + COMMIT_INTERVAL_S
         with suppress(CoordError):  # It counts for the time that it took to fail.
-            await self._coordinator.confirm(timeout_ms=COMMIT_PATIENCE_MS)
+            await self._coordinator.read_barrier(timeout_ms=COMMIT_PATIENCE_MS)
         self._commit.observe(self._now_s() - begun_s)
 
     async def _collect(self) -> list[Metric]:

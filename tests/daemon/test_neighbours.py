@@ -23,7 +23,7 @@ N4 = NodeName("n4")
 
 
 class Links:
-    def revise(self, addresses: Any, removed: Any) -> None:
+    def update_peers(self, addresses: Any, removed: Any) -> None:
         self.addresses, self.removed = addresses, removed
 
 

@@ -8,7 +8,7 @@ from hashlib import sha256
 from coord.core.commands import SetNodes
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine.port import EngineStatus, Image, RaftRole, Ready
+from coord.engine.port import EngineStatus, RaftRole, Ready, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.errors import Conflict, Unavailable
@@ -326,13 +326,13 @@ class Cluster:
         index = LogIndex(member.applied)
         payload = member.state + bytes(self.payload_bytes)
         try:
-            member.engine.save(Image(index, member.applied_term, payload))
+            member.engine.save(StateSnapshot(index, member.applied_term, payload))
         except PowerLoss:
             self.stop(name, power=True)
             return
         member.engine.compact(index)
 
-    def load(self, member: Member, image: Image) -> None:
+    def load(self, member: Member, image: StateSnapshot) -> None:
         assert image.index > member.applied
         member.applied, member.applied_term = image.index, image.raft_term
         member.state = image.payload[:32]
@@ -344,7 +344,7 @@ class Cluster:
         """The list of nodes that this node goes by."""
         engine = self.members[name].engine
         assert engine
-        return engine._replicator.electorate.roster
+        return engine._replicator.membership.roster
 
     def set_nodes(self, name: NodeName, roster: Roster) -> None:
         """Proposes it there. Raises Conflict, Unavailable."""
@@ -386,7 +386,7 @@ class Cluster:
     def leader(self) -> NodeName | None:
         """Whom a majority follows."""
         for name, status in self.statuses().items():
-            if status.role is RaftRole.LEADER and status.quorum and status.led_index:
+            if status.role is RaftRole.LEADER and status.quorum and status.noop_index:
                 return name
         return None
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
 from coord.core.ids import NodeName
-from coord.engine.transport.peers import Judge, PeerLinks, split_address
+from coord.engine.transport.peers import HelloCheck, PeerLinks, split_address
 from coord.store.v1.peer_pb2 import Call, Envelope, Hello, Talk
 
 N1, N2, N3 = (NodeName(f"n{i}") for i in (1, 2, 3))
@@ -37,7 +37,7 @@ class Node:
         name: NodeName,
         addresses: dict[NodeName, str],
         *,
-        on_hello: Judge | None = None,
+        on_hello: HelloCheck | None = None,
         tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None,
     ) -> None:
         self.name = name

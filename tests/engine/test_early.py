@@ -49,7 +49,7 @@ def all_at_once(self: Stepper, core: SyncObj, ready: Ready) -> None:
     ready.early, ready.outbox = ready.outbox, []
 
 
-@needs(own_disk_first=[(Stepper, "_hasten", all_at_once)])
+@needs(own_disk_first=[(Stepper, "_release_appends_early", all_at_once)])
 def test_a_leader_that_is_the_majority_tells_nobody_what_its_disk_may_still_lose() -> None:
     """Its learner would apply an entry that never was."""
     cluster = Cluster(1)

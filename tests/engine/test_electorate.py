@@ -8,7 +8,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
 from coord.engine.port import RaftRole
 from coord.engine.raft.election import Elections
-from coord.engine.raft.membership import Electorate
+from coord.engine.raft.membership import Membership
 from coord.engine.raft.syncobj import SyncObj
 from coord.engine.settings import EngineSettings
 from coord.errors import Conflict, CoordError, Unavailable
@@ -16,7 +16,7 @@ from tests.engine.cluster import Cluster
 from tests.engine.safeguards import needs, nothing
 
 N1, N2, N3, N4, N5 = (NodeName(f"n{i}") for i in range(1, 6))
-OBJECTION = Electorate.objection
+OBJECTION = Membership.check_change
 
 
 def never(*_: Any, **__: Any) -> None:
@@ -60,15 +60,15 @@ def test_a_cluster_can_become_another_one_node_by_node() -> None:
     cluster.commit(b"with new nodes only")
 
 
-def count_everybody(self: Electorate) -> None:
+def count_everybody(self: Membership) -> None:
     LOOK(self)
-    self.voters, self.votes = self.others, True
+    self.voters, self.is_voter = self.others, True
 
 
-LOOK = Electorate._look
+LOOK = Membership._refresh
 
 
-@needs(voters_only=[(Electorate, "_look", count_everybody)])
+@needs(voters_only=[(Membership, "_refresh", count_everybody)])
 def test_a_learner_makes_no_majority() -> None:
     cluster = Cluster(2)
     learn(cluster, N3)
@@ -83,7 +83,7 @@ def test_a_learner_makes_no_majority() -> None:
     assert cluster.status(N3).role is RaftRole.FOLLOWER
 
 
-@needs(catching_up_first=[(Electorate, "objection", never)])
+@needs(catching_up_first=[(Membership, "check_change", never)])
 def test_a_learner_without_the_log_does_not_become_a_voter() -> None:
     cluster = Cluster(3)
     cluster.commit(b"a")
@@ -94,7 +94,7 @@ def test_a_learner_without_the_log_does_not_become_a_voter() -> None:
         cluster.set_nodes(leader, cluster.roster(leader).with_voter(N4, b"i"))
 
 
-@needs(one_at_a_time=[(Electorate, "objection", never)])
+@needs(one_at_a_time=[(Membership, "check_change", never)])
 def test_two_voters_never_go_at_once_nor_one_before_the_other_is_gone_for_sure() -> None:
     cluster = Cluster(5)
     leader = cluster.wait_for_leader()
@@ -112,13 +112,13 @@ def test_two_voters_never_go_at_once_nor_one_before_the_other_is_gone_for_sure()
         cluster.set_nodes(leader, one.without_node(second))
 
 
-def forget_the_own_term(self: Electorate, roster: Roster, **facts: Any) -> CoordError | None:
+def forget_the_own_term(self: Membership, roster: Roster, **facts: Any) -> CoordError | None:
     """Nor does it wait until it knows what the others have."""
     matches = dict.fromkeys(facts["matches"], facts["committed"])
-    return OBJECTION(self, roster, **(facts | {"led_index": 0, "matches": matches}))
+    return OBJECTION(self, roster, **(facts | {"noop_index": 0, "matches": matches}))
 
 
-@needs(own_term_first=[(Electorate, "objection", forget_the_own_term)])
+@needs(own_term_first=[(Membership, "check_change", forget_the_own_term)])
 def test_a_new_leader_changes_nothing_before_an_entry_of_its_own_is_committed() -> None:
     """Two changes that do not know of each other: n5 votes, says the first leader; the first leader
     is gone, says the second. Three of five and two of three need not meet."""
@@ -148,7 +148,7 @@ def test_a_new_leader_changes_nothing_before_an_entry_of_its_own_is_committed() 
     cluster.run(2.0)
 
 
-@needs(identity=[(Electorate, "counts", lambda *_: True)])
+@needs(identity=[(Membership, "accepts_reply", lambda *_: True)])
 def test_an_emptied_disk_does_not_vote_in_the_name_of_the_old_one() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -170,7 +170,7 @@ def test_an_emptied_disk_does_not_vote_in_the_name_of_the_old_one() -> None:
     assert b"known to two" in cluster.happened
 
 
-@needs(handing_over=[(Electorate, "objection", never)])
+@needs(handing_over=[(Membership, "check_change", never)])
 def test_a_leader_goes_only_after_it_has_handed_over() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -184,7 +184,7 @@ def test_a_leader_goes_only_after_it_has_handed_over() -> None:
     cluster.commit(b"without it")
 
 
-@needs(keeping_a_majority=[(Electorate, "objection", never)])
+@needs(keeping_a_majority=[(Membership, "check_change", never)])
 def test_nobody_goes_if_the_rest_had_no_majority() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -199,10 +199,15 @@ def test_nobody_goes_if_the_rest_had_no_majority() -> None:
 
 
 def stand_at_once(self: Elections) -> None:
-    self._stands = True
+    self._should_campaign = True
 
 
-@needs(asking_first=[(Elections, "_ask_first", stand_at_once), (Elections, "_is_protected", never)])
+@needs(
+    asking_first=[
+        (Elections, "_start_pre_vote", stand_at_once),
+        (Elections, "_has_live_leader", never),
+    ]
+)
 def test_a_removed_node_that_goes_on_running_disturbs_nobody() -> None:
     cluster = Cluster(4)
     cluster.commit(b"a")
@@ -228,8 +233,8 @@ def test_the_next_leader_goes_on_where_a_change_was_left() -> None:
 
 
 @needs(
-    log=[(Electorate, "written", lambda self, entries: False)],
-    snapshot=[(Electorate, "at", lambda self, index: b"")],
+    log=[(Membership, "on_append", lambda self, entries: False)],
+    snapshot=[(Membership, "command_at", lambda self, index: b"")],
 )
 def test_after_a_restart_the_log_says_who_votes_whatever_the_file_says() -> None:
     settings = EngineSettings(tail_kept=2, free_bytes_min=0)
@@ -250,18 +255,18 @@ def test_after_a_restart_the_log_says_who_votes_whatever_the_file_says() -> None
     cluster.commit(b"the end")
 
 
-def keep_all(self: Electorate, entries: Any) -> bool:
-    before = self._lists
+def keep_all(self: Membership, entries: Any) -> bool:
+    before = self._configurations
     changed = WRITTEN(self, entries)
-    self._lists = max(before, self._lists, key=lambda lists: lists[-1][2].epoch)
-    self._look()
+    self._configurations = max(before, self._configurations, key=lambda lists: lists[-1][2].epoch)
+    self._refresh()
     return changed
 
 
-WRITTEN = Electorate.written
+WRITTEN = Membership.on_append
 
 
-@needs(rollback=[(Electorate, "written", keep_all)])
+@needs(rollback=[(Membership, "on_append", keep_all)])
 def test_a_list_that_was_cut_off_again_counts_no_more() -> None:
     cluster = Cluster(5)
     cluster.commit(b"a")
@@ -292,7 +297,7 @@ def test_an_observer_has_everything_and_never_votes() -> None:
     assert cluster.status(N4).role is RaftRole.FOLLOWER
 
 
-@needs(believing_resets=[(SyncObj, "disbelieve", nothing)])
+@needs(believing_resets=[(SyncObj, "reset_match_index", nothing)])
 def test_a_learner_that_is_taken_for_its_predecessor_gets_the_log_all_the_same() -> None:
     """An answer of the node that had the name before came after the new list was written."""
     cluster = Cluster(3)
@@ -304,5 +309,5 @@ def test_a_learner_that_is_taken_for_its_predecessor_gets_the_log_all_the_same()
     engine = cluster.members[leader].engine
     assert engine
     cluster.join(old)
-    engine._replicator.core.acknowledged(old, cluster.members[leader].applied)
+    engine._replicator.core.handle_ack(old, cluster.members[leader].applied)
     cluster.until(lambda: cluster.members[old].applied >= cluster.members[leader].applied)

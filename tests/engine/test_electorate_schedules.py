@@ -73,12 +73,12 @@ class Operators(Trouble):
                 if node.role is NodeRole.LEARNER:
                     self.propose_nodes(leader, roster.with_voter(node.name, b"%d" % node.since))
             status = self.cluster.status(leader)
-            settled = status.led_index <= status.commit_index >= self.index(leader)
+            settled = status.noop_index <= status.commit_index >= self.index(leader)
             if self.emptied and settled and (lost is None or self.is_itself(lost)):
                 self.emptied = None
 
     def index(self, name: NodeName) -> int:
-        return self.cluster.members[name].engine._replicator.electorate.index
+        return self.cluster.members[name].engine._replicator.membership.index
 
     def is_itself(self, node: Node) -> bool:
         """The one with the new disk votes, not the one that had its name before."""
@@ -86,7 +86,7 @@ class Operators(Trouble):
         return (
             node.role is NodeRole.VOTER
             and member.engine is not None
-            and member.engine._replicator.electorate.since == node.since
+            and member.engine._replicator.membership.since == node.since
         )
 
     def end(self) -> None:
@@ -101,7 +101,7 @@ class Operators(Trouble):
         lost = roster.node(self.emptied) if self.emptied else None
         if (
             lost
-            and self.cluster.members[lost.name].engine._replicator.electorate.since != lost.since
+            and self.cluster.members[lost.name].engine._replicator.membership.since != lost.since
         ):
             self.cluster.change(lambda roster: roster.with_node(Node(name=lost.name)))
         for name in [name for name in self.cluster.members if roster.node(name) is None]:

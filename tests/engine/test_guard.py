@@ -3,12 +3,12 @@
 import pytest
 
 from coord.engine.raft.validation import (
-    Fitting,
     LogEntry,
-    Unfitting,
-    admit,
-    check_memory,
-    is_whole,
+    LogMatch,
+    LogMismatch,
+    check_rollback,
+    is_contiguous,
+    match_append,
     next_to_try,
     reconcile,
 )
@@ -35,42 +35,44 @@ def append(previous: tuple[int, int], *terms: int, commit: int = 0) -> Append:
 
 
 def test_new_entries_at_the_end_pass_as_they_are() -> None:
-    fitting = admit(log(0, 1), 1, append((2, 1), 1, 2))
-    assert fitting == Fitting((b"1", 2, 1), [(b"1", 3, 1), (b"2", 4, 2)], 0, 4)
+    fitting = match_append(log(0, 1), 1, append((2, 1), 1, 2))
+    assert fitting == LogMatch((b"1", 2, 1), [(b"1", 3, 1), (b"2", 4, 2)], 0, 4)
 
 
 def test_entries_that_are_here_already_are_left_out() -> None:
-    fitting = admit(log(0, 1, 1), 1, append((1, 0), 1, 1, 2))
-    assert fitting == Fitting((b"1", 3, 1), [(b"2", 4, 2)], 0, 4)
+    fitting = match_append(log(0, 1, 1), 1, append((1, 0), 1, 1, 2))
+    assert fitting == LogMatch((b"1", 3, 1), [(b"2", 4, 2)], 0, 4)
 
 
 def test_an_old_message_proves_no_more_than_it_contains() -> None:
-    fitting = admit(log(0, 1, 1, 1, 1), 1, append((1, 0), 1, commit=9))
-    assert fitting == Fitting((b"1", 5, 1), [], 2, 2)
+    fitting = match_append(log(0, 1, 1, 1, 1), 1, append((1, 0), 1, commit=9))
+    assert fitting == LogMatch((b"1", 5, 1), [], 2, 2)
 
 
 def test_entries_of_another_leader_give_way() -> None:
-    fitting = admit(log(0, 1, 1, 1), 2, append((2, 1), 3))
-    assert fitting == Fitting((b"1", 2, 1), [(b"3", 3, 3)], 0, 3)
+    fitting = match_append(log(0, 1, 1, 1), 2, append((2, 1), 3))
+    assert fitting == LogMatch((b"1", 2, 1), [(b"3", 3, 3)], 0, 3)
 
 
 def test_committed_entries_never_give_way() -> None:
     with pytest.raises(BrokenInvariant, match="another entry 3"):
-        admit(log(0, 1, 1, 1), 3, append((2, 1), 3))
+        match_append(log(0, 1, 1, 1), 3, append((2, 1), 3))
     with pytest.raises(BrokenInvariant, match="another entry 3"):
-        admit(log(0, 1, 1, 1), 3, append((3, 2), 3))
+        match_append(log(0, 1, 1, 1), 3, append((3, 2), 3))
 
 
 def test_what_was_compacted_here_is_the_same_everywhere() -> None:
     mine = log(2, 2, first=10)
-    assert admit(mine, 11, append((7, 1), 1, 2)) == Fitting(mine[1], [], 0, 9)
-    assert admit(mine, 11, append((8, 1), 2, 2, 2, 3)) == Fitting(mine[1], [(b"3", 12, 3)], 0, 12)
+    assert match_append(mine, 11, append((7, 1), 1, 2)) == LogMatch(mine[1], [], 0, 9)
+    assert match_append(mine, 11, append((8, 1), 2, 2, 2, 3)) == LogMatch(
+        mine[1], [(b"3", 12, 3)], 0, 12
+    )
 
 
 def test_where_logs_do_not_meet_the_last_possible_agreement_is_named() -> None:
-    assert admit(log(0, 1, 1, 4, 4), 1, append((9, 3))) == Unfitting(3, 1)
-    assert admit(log(0, 1, 1, 4, 4), 1, append((4, 3))) == Unfitting(3, 1)
-    assert admit(log(0, 1), 1, append((9, 3))) == Unfitting(2, 1)
+    assert match_append(log(0, 1, 1, 4, 4), 1, append((9, 3))) == LogMismatch(3, 1)
+    assert match_append(log(0, 1, 1, 4, 4), 1, append((4, 3))) == LogMismatch(3, 1)
+    assert match_append(log(0, 1), 1, append((9, 3))) == LogMismatch(2, 1)
 
 
 def test_the_leader_goes_on_where_both_may_agree() -> None:
@@ -88,18 +90,18 @@ def test_a_follower_before_our_first_entry_needs_a_snapshot() -> None:
 
 def test_a_message_with_a_gap_is_not_whole() -> None:
     message = append((2, 1), 1, 1)
-    assert is_whole(message)
+    assert is_contiguous(message)
     del message.entries[0]
-    assert not is_whole(message)
+    assert not is_contiguous(message)
 
 
 def test_a_disk_that_has_less_than_it_acknowledged_was_rolled_back() -> None:
-    check_memory(5, 3, 5, 3)
-    check_memory(5, 2, 0, 3)
+    check_rollback(5, 3, 5, 3)
+    check_rollback(5, 2, 0, 3)
     with pytest.raises(StorageError, match="rolled back"):
-        check_memory(4, 3, 5, 3)
+        check_rollback(4, 3, 5, 3)
     with pytest.raises(StorageError, match="rolled back"):
-        check_memory(9, 2, 5, 3)
+        check_rollback(9, 2, 5, 3)
 
 
 def journal(*entries: LogEntry) -> Journal:

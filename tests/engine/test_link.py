@@ -24,7 +24,7 @@ from tests.engine.linked import N2 as PEER
 @pytest.fixture(autouse=True)
 def _no_timeout_helps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever ends a link here is a bound, not impatience."""
-    monkeypatch.setattr(peers, "GREETING_S", 60.0)
+    monkeypatch.setattr(peers, "HELLO_TIMEOUT_S", 60.0)
     monkeypatch.setattr(peers, "SILENT_TICKS", 1_000_000)
 
 

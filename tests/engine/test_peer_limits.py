@@ -21,7 +21,7 @@ RESERVED_DESCRIPTORS = 128
 
 @pytest.fixture(autouse=True)
 def _no_timeouts(monkeypatch):
-    monkeypatch.setattr(peers, "GREETING_S", 60.0)
+    monkeypatch.setattr(peers, "HELLO_TIMEOUT_S", 60.0)
     monkeypatch.setattr(peers, "SILENT_TICKS", 1_000_000)
 
 
@@ -94,7 +94,7 @@ async def test_refusals_are_logged_at_a_limited_rate_but_not_silenced_for_good(c
             writer.write(framed(Envelope(hello=Hello(cluster_id="c1", node=f"x{number}"))))
             await hung_up(reader)
             writer.close()
-    assert peers.COMPLAINTS < len(caplog.records) < peers.COMPLAINTS + 10
+    assert peers.WARNINGS_MAX < len(caplog.records) < peers.WARNINGS_MAX + 10
 
 
 def test_messages_that_wait_for_a_step_are_bounded_by_size():

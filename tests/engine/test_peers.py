@@ -211,7 +211,7 @@ def test_it_is_the_same_in_uvloop(scene: Callable[[], Coroutine[None, None, None
 async def test_a_member_gets_in_past_any_number_of_silent_strangers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(peers, "GREETING_S", 60.0)
+    monkeypatch.setattr(peers, "HELLO_TIMEOUT_S", 60.0)
     one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2))
     async with running(one, two):
         strangers = [await call_in(two) for _ in range(INBOUND_MAX + 10)]
@@ -225,7 +225,7 @@ async def test_a_member_gets_in_past_any_number_of_silent_strangers(
 
 async def test_a_silent_stranger_is_hung_up_on_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     async with pair() as (_one, two):
-        monkeypatch.setattr(peers, "GREETING_S", 0.05)
+        monkeypatch.setattr(peers, "HELLO_TIMEOUT_S", 0.05)
         reader, writer = await call_in(two)
         assert await hung_up(reader) == b""
         writer.close()
@@ -235,7 +235,7 @@ async def test_a_link_that_was_given_up_is_not_taken_up_by_a_late_frame() -> Non
     node = Node(N1, book(N1, N3))
     link = Link(node.links)
     link.peer = N3
-    link.settled.cancel()  # The greeting took too long, or this node is closing.
+    link.established.cancel()  # The greeting took too long, or this node is closing.
     node.links.received(link, b"")
     assert (node.events, link.ready) == ([], False)
 

@@ -7,9 +7,9 @@ async def test_a_node_that_came_later_is_linked_with_and_was_refused_before() ->
     one, two = Node(N1, book(N1)), Node(N2, book(N1, N2))
     async with running(one, two):
         two.addresses[N1] = one.links.address
-        await until(lambda: one.links._complaints)
+        await until(lambda: one.links._warnings)
         assert not two.links.connected
-        one.links.revise({N1: one.links.address, N2: two.links.address}, ())
+        one.links.update_peers({N1: one.links.address, N2: two.links.address}, ())
         await until(lambda: one.linked(N2) and two.linked(N1))
 
 
@@ -21,7 +21,7 @@ async def test_a_removed_node_is_told_and_never_let_in_again() -> None:
             node.addresses.update(places)
         await until(lambda: one.linked(N2, N3) and two.linked(N1, N3))
         del places[N2]
-        one.links.revise(places, [b"n2"])
+        one.links.update_peers(places, [b"n2"])
         await until(lambda: two.removed)
         assert "removed from the cluster" in two.removed[0]
         await until(lambda: one.linked(N3))

@@ -2,7 +2,7 @@
 
 from coord.core.ids import NodeName
 from coord.engine.port import RaftRole
-from coord.engine.raft.election import Elections, Rounds
+from coord.engine.raft.election import Elections, PreVote
 from coord.store.v1.peer_pb2 import Append, TimeoutNow, VoteReply, VoteRequest
 from tests.engine.cluster import Cluster
 from tests.engine.lone import Lone
@@ -12,18 +12,18 @@ N1, N2, N3 = NodeName("n1"), NodeName("n2"), NodeName("n3")
 
 
 def test_a_majority_is_reached_once() -> None:
-    rounds = Rounds(N1, 5)
-    assert not rounds.begin()
-    assert [rounds.count(voter, 1) for voter in (N2, N2, N3, NodeName("n4"))] == [0, 0, 1, 0]
+    rounds = PreVote(N1, 5)
+    assert not rounds.start()
+    assert [rounds.record_grant(voter, 1) for voter in (N2, N2, N3, NodeName("n4"))] == [0, 0, 1, 0]
 
 
 def test_answers_of_an_earlier_round_do_not_count() -> None:
-    rounds = Rounds(N1, 3)
-    rounds.begin()
-    rounds.begin()
-    assert not rounds.count(N2, 1)
-    rounds.end()
-    assert not rounds.count(N2, 2)
+    rounds = PreVote(N1, 3)
+    rounds.start()
+    rounds.start()
+    assert not rounds.record_grant(N2, 1)
+    rounds.cancel()
+    assert not rounds.record_grant(N2, 2)
 
 
 def test_answers_to_a_node_that_was_started_again_do_not_count() -> None:
@@ -37,7 +37,7 @@ def test_answers_to_a_node_that_was_started_again_do_not_count() -> None:
 
 
 def test_a_single_voter_needs_nobody() -> None:
-    assert Rounds(N1, 1).begin()
+    assert PreVote(N1, 1).start()
 
 
 def asked(lone: Lone, **request: object) -> VoteReply | None:
@@ -87,8 +87,8 @@ def test_only_the_leader_can_ask_a_node_to_take_over() -> None:
 
 
 @needs(
-    going_first=[(Elections, "_asks_just_now", lambda _: False)],
-    giving_way=[(Elections, "_give_way", nothing)],
+    going_first=[(Elections, "_pre_vote_is_recent", lambda _: False)],
+    giving_way=[(Elections, "_cancel_campaign", nothing)],
 )
 def test_a_leader_whose_process_dies_is_replaced_at_once_by_a_single_election() -> None:
     for seed in range(10):
@@ -106,7 +106,7 @@ def test_a_leader_whose_process_dies_is_replaced_at_once_by_a_single_election() 
         assert sum(status.elections for status in cluster.statuses().values()) == before + 1
 
 
-@needs(going_first=[(Elections, "_asks_just_now", lambda _: False)])
+@needs(going_first=[(Elections, "_pre_vote_is_recent", lambda _: False)])
 def test_of_two_who_ask_at_once_the_lower_name_goes_first_unless_its_log_is_older() -> None:
     lone = Lone()
     lone.time_out()
@@ -121,7 +121,7 @@ def test_a_node_that_nobody_answers_is_not_in_the_way_for_long() -> None:
     assert asked(lone, pre=True, last_index=1, last_term=0).granted
 
 
-@needs(answering_later=[(Elections, "_answer_again", nothing)])
+@needs(answering_later=[(Elections, "_retry_rejected", nothing)])
 def test_whoever_learns_later_that_the_leader_died_says_yes_then() -> None:
     lone = Lone()
     lone.hear("n3", 4, append=Append(previous_index=1))
@@ -131,7 +131,7 @@ def test_whoever_learns_later_that_the_leader_died_says_yes_then() -> None:
     assert answer.granted
 
 
-@needs(finding_him_again=[(Elections, "found", nothing)])
+@needs(finding_him_again=[(Elections, "on_leader_reconnected", nothing)])
 def test_a_leader_who_is_connected_again_is_protected_again() -> None:
     lone = Lone()
     lone.hear("n3", 4, append=Append(previous_index=1))
@@ -140,7 +140,7 @@ def test_a_leader_who_is_connected_again_is_protected_again() -> None:
     assert not asked(lone, pre=True).granted
 
 
-@needs(hearing_him=[(Elections, "_is_protected", lambda elections: elections.core.leading())])
+@needs(hearing_him=[(Elections, "_has_live_leader", lambda elections: elections.core.is_leader())])
 def test_connections_that_break_one_by_one_topple_no_leader() -> None:
     for size in (3, 5):
         cluster = Cluster(size)

@@ -27,13 +27,13 @@ def test_a_heartbeat_without_news_is_answered_without_a_step() -> None:
     assert answer is not None
     reply = answer.append_reply
     assert (reply.success, reply.next_index, reply.sequence) == (True, 4, 9)
-    assert not lone.engine.waits
+    assert not lone.engine.has_input
 
 
 def test_news_wait_for_a_step() -> None:
     lone = follower()
     assert lone.engine.receive(LEADER, heartbeat(3, commit=3)) is None
-    assert lone.engine.waits
+    assert lone.engine.has_input
     assert lone.engine.receive(LEADER, heartbeat(3)) is None, "nothing overtakes what is noted"
 
 

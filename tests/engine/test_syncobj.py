@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.port import Image, RaftRole
+from coord.engine.port import RaftRole, StateSnapshot
 from coord.engine.raft import stepper
 from coord.engine.raft.progress import UNANSWERED_BYTES
 from coord.engine.settings import EngineSettings
@@ -50,7 +50,7 @@ def test_a_command_is_sent_in_its_step_and_committed_with_the_first_answer() -> 
     number = lone.engine.propose(b"a")
     ready = lone.step()
     assert ready.placed == [(number, 3, raft_term)]
-    assert ready.held == [(3, raft_term)]
+    assert ready.appended == [(3, raft_term)]
     assert {(to, message.append.entries[-1].index) for to, message in ready.outbox} == {
         ("n2", 3),
         ("n3", 3),
@@ -82,7 +82,7 @@ def test_proposals_are_bounded_in_size_and_number(monkeypatch: pytest.MonkeyPatc
     lone = Lone(size=1, max_command_bytes=100)
     with pytest.raises(TooMuch, match="above the limit of 100"):
         lone.engine.propose(bytes(101))
-    monkeypatch.setattr(stepper, "PROPOSALS", 2)
+    monkeypatch.setattr(stepper, "PROPOSALS_MAX", 2)
     lone.engine.propose(b"a")
     lone.engine.propose(b"b")
     with pytest.raises(TooMuch, match="wait already"):
@@ -185,20 +185,20 @@ def test_behind_a_snapshot_the_log_keeps_so_many_entries_and_no_more_than_so_man
         for _ in range(60):
             lone.engine.propose(bytes(125))
             lone.step()
-        lone.engine.save(Image(LogIndex(50), 1, b"state"))
+        lone.engine.save(StateSnapshot(LogIndex(50), 1, b"state"))
         lone.engine.compact(LogIndex(50))
         lone.step()
         assert lone.engine.status().first_index == 50 - kept
 
 
 def test_a_long_log_is_cut_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stepper, "CUT_AT_ONCE", 20)
+    monkeypatch.setattr(stepper, "COMPACT_PER_STEP", 20)
     lone = Lone(size=1, tail_kept=5)
     lone.step()
     for _ in range(60):
         lone.engine.propose(b"x")
         lone.step()
-    lone.engine.save(Image(LogIndex(50), 1, b"state"))
+    lone.engine.save(StateSnapshot(LogIndex(50), 1, b"state"))
     lone.engine.compact(LogIndex(50))
     firsts = []
     for _ in range(4):
@@ -213,8 +213,8 @@ def test_an_older_snapshot_never_replaces_a_newer_one() -> None:
     for command in (b"a", b"b"):
         lone.engine.propose(command)
         lone.step()
-    lone.engine.save(Image(LogIndex(4), 1, b"newer"))
-    lone.engine.save(Image(LogIndex(3), 1, b"older"))
+    lone.engine.save(StateSnapshot(LogIndex(4), 1, b"newer"))
+    lone.engine.save(StateSnapshot(LogIndex(3), 1, b"older"))
     lone.start()
     assert lone.engine.status().commit_index == 4
 
@@ -222,7 +222,7 @@ def test_an_older_snapshot_never_replaces_a_newer_one() -> None:
 def test_a_node_whose_snapshot_is_damaged_does_not_start() -> None:
     lone = Lone(size=1)
     lone.step()
-    lone.engine.save(Image(LogIndex(2), 1, b"state"))
+    lone.engine.save(StateSnapshot(LogIndex(2), 1, b"state"))
     lone.disk.flip("snapshot", 60)
     with pytest.raises(StorageError, match="damaged"):
         lone.start()

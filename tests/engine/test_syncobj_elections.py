@@ -29,13 +29,13 @@ def test_d2_a_node_votes_once_in_a_term_even_over_a_power_cut() -> None:
 
 def stand_at_once(elections: Elections) -> None:
     core = elections.core
-    if not core.leading() and elections._clock.engine_s() >= core.election_due_s():
-        core.stand()
+    if not core.is_leader() and elections._clock.engine_s() >= core.election_due_s():
+        core.campaign()
 
 
 @needs(
     asking_first=[(Elections, "before_tick", stand_at_once)],
-    protecting_the_leader=[(Elections, "_is_protected", lambda _: False)],
+    protecting_the_leader=[(Elections, "_has_live_leader", lambda _: False)],
 )
 def test_d9_a_link_that_breaks_and_heals_changes_no_leader() -> None:
     cluster = Cluster(3)
@@ -66,7 +66,7 @@ def test_d9_an_outdated_leader_is_told_the_newer_term() -> None:
     assert (answer.raft_term, answer.append_reply.sequence) == (5, 7)
 
 
-@needs(stepping_down=[(SyncObj, "adopt", nothing)])
+@needs(stepping_down=[(SyncObj, "step_down", nothing)])
 def test_d9_a_leader_who_hears_of_a_newer_term_steps_down() -> None:
     lone = Lone()
     raft_term = lone.lead()
@@ -76,7 +76,7 @@ def test_d9_a_leader_who_hears_of_a_newer_term_steps_down() -> None:
 
 
 def count_answers(elections: Elections, peer: NodeName) -> None:
-    elections.core.voted_for(peer)
+    elections.core.handle_vote(peer)
 
 
 @needs(set_of_voters=[(Elections, "_count_vote", count_answers)])

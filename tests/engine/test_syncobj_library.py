@@ -11,7 +11,7 @@ from pysyncobj import syncobj as library
 from pysyncobj.node import Node
 
 from coord.core.ids import NodeName
-from coord.engine.raft import stepper, syncobj, tested
+from coord.engine.raft import stepper, syncobj
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
@@ -31,7 +31,7 @@ def forbidden(*_: Any, **__: Any) -> None:
 
 
 def test_only_the_tested_library_is_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tested, "DIGEST", "another")
+    monkeypatch.setattr(syncobj, "DIGEST", "another")
     with pytest.raises(BrokenInvariant, match=r"pip install .*pysyncobj==0\.3\.17"):
         Lone()
 
@@ -40,7 +40,7 @@ def go_on(self: Any, kind: object, error: object, trace: object) -> None:
     stepper.running.clock = None
 
 
-@needs(memory_of_failure=[(stepper._Entered, "__exit__", go_on)])
+@needs(memory_of_failure=[(stepper._EngineContext, "__exit__", go_on)])
 def test_d1_after_the_disk_failed_once_the_engine_does_nothing_more() -> None:
     lone = Lone(size=1)
     lone.step()
@@ -53,7 +53,7 @@ def test_d1_after_the_disk_failed_once_the_engine_does_nothing_more() -> None:
         lone.engine.step()
 
 
-@needs(watermark=[(Stepper, "_look_at_disk", nothing)])
+@needs(watermark=[(Stepper, "_check_free_space", nothing)])
 def test_d1_a_nearly_full_disk_takes_no_proposals() -> None:
     lone = Lone(size=1, free_bytes_min=1 << 20)
     lone.disk.capacity_bytes = 1 << 19
@@ -68,7 +68,7 @@ def test_d7_the_largest_command_travels_in_one_piece() -> None:
     cluster.commit(bytes(cluster.settings.max_command_bytes))
 
 
-@needs(stopping=[(stepper._Entered, "__exit__", go_on)])
+@needs(stopping=[(stepper._EngineContext, "__exit__", go_on)])
 def test_d8_a_step_that_failed_halfway_is_never_continued() -> None:
     lone = Lone(size=1)
     lone.step()
@@ -82,7 +82,7 @@ def test_d8_a_step_that_failed_halfway_is_never_continued() -> None:
 
 
 def hear_anyone(self: Stepper, peer: NodeName, message: peer_pb2.Raft) -> None:
-    self._noted.append((peer, message))
+    self._inbox.append((peer, message))
 
 
 @needs(members_only=[(Stepper, "receive", hear_anyone)])
@@ -139,7 +139,7 @@ LIBRARY_SETTINGS = library.SyncObjConf
 @needs(
     own_snapshots=[
         (SyncObj, "_SyncObj__tryLogCompaction", STOCK._SyncObj__tryLogCompaction),
-        (syncobj, "_Nothing", LibrarySerializer),
+        (syncobj, "_Stub", LibrarySerializer),
         (library, "SyncObjConf", settings_with_snapshots),
     ]
 )
@@ -187,14 +187,14 @@ def lose_snapshots(self: Replicator, peer: NodeName, message: dict[str, Any]) ->
         SENT(self, peer, message)
 
 
-SENT = Replicator.sent
+SENT = Replicator.on_core_message
 
 
 @needs(
     own_sending=[
         (SyncObj, "_SyncObj__sendAppendEntries", STOCK._SyncObj__sendAppendEntries),
-        (syncobj, "_Nothing", Busy),
-        (Replicator, "sent", lose_snapshots),
+        (syncobj, "_Stub", Busy),
+        (Replicator, "on_core_message", lose_snapshots),
     ]
 )
 def test_d21_a_leader_never_spins_for_a_node_that_needs_a_snapshot() -> None:
@@ -223,7 +223,7 @@ def test_d22_two_runs_of_one_seed_are_the_same() -> None:
     assert traffic(1) == traffic(2) == traffic(3) == traffic(4)
 
 
-@needs(own_clock=[(stepper._Entered, "__enter__", nothing)])
+@needs(own_clock=[(stepper._EngineContext, "__enter__", nothing)])
 def test_d23_the_library_sees_no_clock_but_the_engines() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(syncobj, "_library_clock", forbidden)

@@ -8,16 +8,15 @@ from typing import Any
 import pytest
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.port import Image, RaftRole
+from coord.engine.port import RaftRole, StateSnapshot
 from coord.engine.raft import snapshot_transfer as transfer
-from coord.engine.raft import stepper
-from coord.engine.raft import validation as guard
+from coord.engine.raft import stepper, validation
 from coord.engine.raft.progress import Progress
 from coord.engine.raft.replication import Replicator
-from coord.engine.raft.snapshot_transfer import Offer, Sending
+from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotSender
 from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
-from coord.engine.raft.validation import Fitting, Log
+from coord.engine.raft.validation import Log, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
@@ -32,18 +31,18 @@ SNAPSHOT = Snapshot(10, 3, 9, 3, b"\0ten", b"state after ten")
 
 def chunk(snapshot: Snapshot = SNAPSHOT, **changes: Any) -> peer_pb2.SnapshotChunk:
     """All of it in one message."""
-    message = Sending(Offer.of(snapshot)).chunk(1)
+    message = SnapshotSender(OutgoingSnapshot.of(snapshot)).chunk(1)
     message.MergeFrom(peer_pb2.SnapshotChunk(**changes))
     return message
 
 
 def test_a_snapshot_is_sent_whole_wherever_the_follower_goes_on() -> None:
     payload = bytes(range(256)) * (5 * transfer.CHUNK_BYTES // 512)
-    sending = Sending(Offer.of(replace(SNAPSHOT, payload=payload)))
+    sending = SnapshotSender(OutgoingSnapshot.of(replace(SNAPSHOT, payload=payload)))
     received = b""
     for sequence, arrives in enumerate((1000, 10**9, 10**9, 10**9), start=1):
         received += sending.chunk(sequence).data[:arrives]
-        sending.answered(sequence, len(received))
+        sending.record_reply(sequence, len(received))
     assert received == payload
     assert sending.chunk(9).data == b""
 
@@ -59,7 +58,7 @@ def test_d3_a_damaged_snapshot_is_neither_taken_over_nor_acknowledged() -> None:
 def reset_if_different(journal: Journal, snapshot: Snapshot | None) -> None:
     """As the library does it."""
     if snapshot and journal[1][1] != snapshot.index:
-        guard.begin_at(journal, snapshot)
+        validation.reset_to_snapshot(journal, snapshot)
 
 
 @needs(reconciling=[(stepper, "reconcile", reset_if_different)])
@@ -67,23 +66,23 @@ def test_d4_entries_behind_the_snapshot_survive_a_crash_before_the_log_is_cut() 
     cluster = Cluster(1)
     cluster.commit(b"a")
     member = cluster.members[NodeName("n1")]
-    member.engine.save(Image(LogIndex(member.applied), member.applied_term, member.state))
+    member.engine.save(StateSnapshot(LogIndex(member.applied), member.applied_term, member.state))
     cluster.commit(b"b")
     cluster.stop(member.name, power=True)
     cluster.start(member.name)
     cluster.until(lambda: member.commands == [b"b"])
 
 
-def admit_as_it_comes(log: Log, commit_index: int, append: peer_pb2.Append) -> Fitting:
+def admit_as_it_comes(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMatch:
     """What the library would have been shown."""
-    previous = guard.entry_at(log, append.previous_index)
+    previous = validation.entry_at(log, append.previous_index)
     assert previous
     entries = [(entry.command, entry.index, entry.raft_term) for entry in append.entries]
     end = entries[-1][1] if entries else log[-1][1]
-    return Fitting(previous, entries, append.commit_index, end)
+    return LogMatch(previous, entries, append.commit_index, end)
 
 
-@needs(gate=[(guard, "admit", admit_as_it_comes)])
+@needs(gate=[(validation, "match_append", admit_as_it_comes)])
 def test_d5_a_repeated_append_takes_nothing_back() -> None:
     lone = Lone()
     lone.follow("n2", 1, (1, 0), 1, 1)
@@ -92,7 +91,7 @@ def test_d5_a_repeated_append_takes_nothing_back() -> None:
     assert lone.engine.status().last_index == 5
 
 
-@needs(gate=[(guard, "admit", admit_as_it_comes)])
+@needs(gate=[(validation, "match_append", admit_as_it_comes)])
 def test_d5_only_what_was_proven_equal_is_acknowledged_and_committed() -> None:
     lone = Lone()
     lone.follow("n2", 1, (1, 0), 1, 1, 1)
@@ -106,7 +105,7 @@ def acknowledge_as_the_library_does(core: SyncObj, peer: NodeName, index: int) -
     core._SyncObj__onMessageReceived(core.peers[peer], message)
 
 
-@needs(keeping_the_pace=[(SyncObj, "acknowledged", acknowledge_as_the_library_does)])
+@needs(keeping_the_pace=[(SyncObj, "handle_ack", acknowledge_as_the_library_does)])
 def test_d5_entries_on_their_way_are_not_sent_again() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -144,7 +143,7 @@ def test_d6_an_answer_from_an_earlier_leadership_commits_nothing() -> None:
     assert lone.engine.status().commit_index == 1
 
 
-@needs(memory=[(guard, "check_memory", nothing)])
+@needs(memory=[(validation, "check_rollback", nothing)])
 def test_d12_a_disk_that_was_rolled_back_stops_its_node() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -159,7 +158,7 @@ def test_d12_a_disk_that_was_rolled_back_stops_its_node() -> None:
         cluster.run(1.0)
 
 
-@needs(memory=[(guard, "check_memory", nothing)])
+@needs(memory=[(validation, "check_rollback", nothing)])
 def test_d12_a_snapshot_does_not_heal_a_disk_that_was_rolled_back() -> None:
     """The leader's log begins behind what the node has, so that no entries are sent to it."""
     cluster = Cluster(3, settings=EngineSettings(tail_kept=2, free_bytes_min=0))
@@ -201,7 +200,7 @@ def test_d13_a_node_that_missed_little_needs_no_snapshot() -> None:
 
 
 def believe_the_leaders_commit(
-    self: SyncObj, leader: NodeName, raft_term: int, fitting: Fitting | None
+    self: SyncObj, leader: NodeName, raft_term: int, fitting: LogMatch | None
 ) -> None:
     if fitting is not None:
         FOLLOW(self, leader, raft_term, fitting)
@@ -210,10 +209,10 @@ def believe_the_leaders_commit(
         self._SyncObj__onMessageReceived(self.peers[leader], message)
 
 
-FOLLOW = SyncObj.follow
+FOLLOW = SyncObj.handle_append
 
 
-@needs(own_commit=[(SyncObj, "follow", believe_the_leaders_commit)])
+@needs(own_commit=[(SyncObj, "handle_append", believe_the_leaders_commit)])
 def test_d14_while_a_snapshot_arrives_own_entries_are_not_taken_for_committed() -> None:
     lone = Lone()
     lone.follow("n2", 1, (1, 0), 1, 1)
@@ -222,7 +221,7 @@ def test_d14_while_a_snapshot_arrives_own_entries_are_not_taken_for_committed() 
     assert lone.engine.status().commit_index == 1
 
 
-@needs(news_only=[(guard, "is_news", lambda *_: True)])
+@needs(news_only=[(validation, "needs_snapshot", lambda *_: True)])
 def test_d15_a_late_snapshot_takes_nothing_back() -> None:
     lone = Lone()
     assert lone.hear("n2", 3, snapshot_chunk=chunk()).install
@@ -241,18 +240,18 @@ def test_d18_after_a_restart_a_node_commits_nothing_alone() -> None:
     assert [entry.index for entry in lone.step().committed] == [1]
 
 
-def one_back(log: Log, index: int, raft_term: int) -> guard.LogEntry:
+def one_back(log: Log, index: int, raft_term: int) -> validation.LogEntry:
     """As the library does it."""
     return log[min(max(index - 1 - log[0][1], 0), len(log) - 1)]
 
 
 def always(self: Progress, sequence: int) -> bool:
-    self.forget()
+    self.clear_in_flight()
     return True
 
 
 @needs(
-    skipping_terms=[(guard, "last_possible", one_back)],
+    skipping_terms=[(validation, "last_possible_match", one_back)],
     one_repair_at_a_time=[(Progress, "may_rewind", always)],
 )
 def test_d20_a_long_wrong_tail_is_repaired_in_a_few_round_trips() -> None:

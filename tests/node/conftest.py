@@ -12,11 +12,10 @@ from coord.core.events import Answered, Event, Renewed
 from coord.core.ids import GroupName, Handle, MemberId, NodeName, SessionId
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
-from coord.engine.port import Image
+from coord.engine.port import StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.node.effects import Effects
-from coord.node.replica import Replica
+from coord.node.replica import Effects, Replica
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import encode_command
@@ -83,7 +82,7 @@ class OneNode:
             groups=(Group(name=PAYMENTS),),
             snapshot_every=100,
         )
-        self.replica.begin()
+        self.replica.start()
         self.alive = True
         self.due_ms = self.cluster.clock.ms
 
@@ -107,10 +106,10 @@ class OneNode:
         self.failed |= dict(effects.failed)
         for peer, envelope in effects.outbox:
             self.cluster.send(self.name, peer, envelope)
-        if effects.capture is not None:
-            shot = effects.capture
-            self.engine.save(Image(shot.index, shot.raft_term, encode_state(shot.state)))
-            self.replica.saved(shot.index)
+        if effects.snapshot_job is not None:
+            shot = effects.snapshot_job
+            self.engine.save(StateSnapshot(shot.index, shot.raft_term, encode_state(shot.state)))
+            self.replica.snapshot_saved(shot.index)
 
 
 class Replicas:
@@ -185,7 +184,7 @@ class Replicas:
 
     @property
     def judges(self) -> list[OneNode]:
-        return [n for n in self.nodes.values() if n.alive and n.replica.judge.phase == 4]
+        return [n for n in self.nodes.values() if n.alive and n.replica.leader.phase == 4]
 
     def settle(self) -> OneNode:
         self.until(lambda: len(self.judges) == 1, what="one node judges")
@@ -225,7 +224,7 @@ class Replicas:
     def beat(
         self, node: OneNode, session: SessionId, sequence: int, report: Report = NO_REPORT
     ) -> None:
-        node.replica.beat(session, sequence, report, ())
+        node.replica.heartbeat(session, sequence, report, ())
         node.due_ms = self.clock.ms
 
     def acked(self, node: OneNode, session: SessionId) -> list[int]:

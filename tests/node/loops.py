@@ -64,7 +64,7 @@ class Node:
             settings=Settings(cluster_id="test"),
             groups=[Group(name="g", slots=(Slot(),))],
         )
-        replica.begin()
+        replica.start()
         self.coordinator = Coordinator(
             replica=replica,
             engine=self.engine,

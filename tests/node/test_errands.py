@@ -2,17 +2,17 @@
 
 from coord.core.ids import NodeName
 from coord.errors import NotLeader, OutcomeUnknown, TooMuch
-from coord.node.pending import DECLINED_MS, UNDER_WAY_MAX, Errands
+from coord.node.pending import DECLINED_MS, UNDER_WAY_MAX, PendingRequests
 
 N1, N2 = NodeName("n1"), NodeName("n2")
 WISH = ("wish", b"command")
 
 
-def asked_and_declined() -> Errands:
-    errands = Errands()
+def asked_and_declined() -> PendingRequests:
+    errands = PendingRequests()
     errands.submit(*WISH)
     assert errands.requests_due(N1, 0) == [WISH]
-    assert not errands.declined("wish", NotLeader("not any more"), 1)
+    assert not errands.on_declined("wish", NotLeader("not any more"), 1)
     return errands
 
 
@@ -32,13 +32,13 @@ def test_whoever_declines_again_and_again_is_asked_ever_less_often() -> None:
         now_ms += 10
         if errands.requests_due(N1, now_ms):
             asked += 1
-            errands.declined("wish", NotLeader("still not"), now_ms)
+            errands.on_declined("wish", NotLeader("still not"), now_ms)
     assert asked <= 14
     assert errands.requests_due(N2, now_ms + 1) == [WISH], "but a new leader at once"
 
 
 def test_a_crowd_of_requests_reaches_any_leader_only_as_fast_as_he_answers() -> None:
-    errands = Errands()
+    errands = PendingRequests()
     wishes = [(str(number), b"open") for number in range(1000)]
     for wish in wishes:
         errands.submit(*wish)
@@ -52,14 +52,14 @@ def test_a_crowd_of_requests_reaches_any_leader_only_as_fast_as_he_answers() -> 
 
 
 def test_a_decline_does_not_rule_out_a_copy_sent_to_an_earlier_leader() -> None:
-    errands = Errands()
+    errands = PendingRequests()
     errands.submit("r", b"command")
     errands.requests_due(N1, 0)
     errands.requests_due(N2, 1)
-    assert isinstance(errands.declined("r", TooMuch("the disk is full"), 2), OutcomeUnknown)
+    assert isinstance(errands.on_declined("r", TooMuch("the disk is full"), 2), OutcomeUnknown)
 
 
 def test_a_decline_is_final_when_every_copy_was_declined() -> None:
     errands, full = asked_and_declined(), TooMuch("the disk is full")
     [(request_id, _)] = errands.requests_due(N2, 2)
-    assert errands.declined(request_id, full, 3) is full
+    assert errands.on_declined(request_id, full, 3) is full

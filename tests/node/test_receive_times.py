@@ -29,7 +29,7 @@ def test_an_overwritten_entry_does_not_pass_its_receive_time_on(replicas, report
         delayed.extend(ready.committed)
         ready.committed = []
         if not reported:
-            ready.held = []
+            ready.appended = []
         return ready
 
     old.engine.step = step_without_commits

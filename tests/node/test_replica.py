@@ -134,7 +134,7 @@ def test_a_minority_grants_nothing_and_acknowledges_nothing(replicas):
     acked = len(replicas.acked(leader, session))
     keep_beating(replicas, {session: leader}, 3000)
     assert len(replicas.acked(leader, session)) == acked
-    assert leader.replica.judge.phase == 0, "and it knows that it leads no more"
+    assert leader.replica.leader.phase == 0, "and it knows that it leads no more"
 
 
 def test_a_restarted_node_has_what_it_had_and_judges_nobody_at_once(replicas):
@@ -207,7 +207,7 @@ def encode(command):
 
 def test_a_read_barrier_passes_once_the_leader_has_committed_it(replicas):
     node = follower_of(replicas)
-    node.replica.confirm(1 << 62)
+    node.replica.read_barrier(1 << 62)
     node.due_ms = replicas.clock.ms
     passed = (1 << 62,)
     replicas.until(lambda: Passed(passed) in node.events, within_ms=50, what="the barrier passed")
@@ -227,7 +227,7 @@ def test_a_session_that_no_cluster_knows_is_told_so(replicas):
     node = follower_of(replicas)
     seen = []
     finish = node._use
-    node._use = lambda effects: (seen.extend(effects.strangers), finish(effects))
+    node._use = lambda effects: (seen.extend(effects.unknown_sessions), finish(effects))
     replicas.beat(node, SessionId(b"from another life"), 1)
     replicas.until(lambda: seen == [b"from another life"], what="the stranger is told")
 
@@ -240,12 +240,12 @@ def test_the_leader_hears_reports_wherever_they_are_made(replicas):
     replicas.beat(node, session, 1, ill)
     replicas.run(50)
     handle = leader.replica.state.handles[session]
-    assert leader.replica.judge.reports[handle] == ill
+    assert leader.replica.leader.reports[handle] == ill
     leader.crash()
     replicas.run(400)
     new_leader = replicas.settle()
     replicas.run(100)
-    assert new_leader.replica.judge.reports[handle] == ill, "also the next leader, unasked"
+    assert new_leader.replica.leader.reports[handle] == ill, "also the next leader, unasked"
 
 
 def test_a_node_of_another_cluster_or_drift_refuses_to_start(replicas):
@@ -265,7 +265,7 @@ def test_a_node_of_another_cluster_or_drift_refuses_to_start(replicas):
             settings=replace(settings, **wrong),
         )
         with pytest.raises(ConfigError):
-            fresh.begin()
+            fresh.start()
         leader.disk.crash(type("Dice", (), {"fraction": lambda self: 0.5})())
 
 
@@ -390,5 +390,5 @@ def test_a_leader_knows_how_young_members_are_where_there_is_a_start_grace(repli
     assert not replicas.ask(leader, change).error
     replicas.join(leader, "a")
     state = leader.replica.state
-    (young,) = leader.replica.judge.view(state).candidates(state.groups["payments"])
+    (young,) = leader.replica.leader.view(state).candidates(state.groups["payments"])
     assert young.young

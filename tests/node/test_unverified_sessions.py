@@ -10,7 +10,7 @@ from coord.core.events import Opened
 from coord.core.planning.ranking import NO_REPORT
 from coord.core.state import GroupSpec, Opening
 from coord.errors import InvalidArgument
-from coord.node.heartbeats import Gathering
+from coord.node.heartbeats import HeartbeatBuffer
 from coord.node.waiters import Waiters
 from tests.node.conftest import PAYMENTS
 from tests.node.loops import running
@@ -28,9 +28,9 @@ def leader(replicas):
 
 @pytest.mark.parametrize(("identity", "acked"), [("owner", [9]), ("", [9]), ("other", [1])])
 def test_the_leader_checks_the_sender_of_a_forwarded_heartbeat(replicas, leader, identity, acked):
-    lagging, now_ms = Gathering(), replicas.clock.ms
-    lagging.add_strange(SESSION, 9, identity)
-    leader.replica.judge.merge(None, lagging.take(0), leader.replica.state, now_ms)
+    lagging, now_ms = HeartbeatBuffer(), replicas.clock.ms
+    lagging.add_unknown(SESSION, 9, identity)
+    leader.replica.leader.add_heartbeats(None, lagging.take(0), leader.replica.state, now_ms)
     replicas.beat(leader, SESSION, 1, NO_REPORT)
     replicas.until(lambda: leader.replica.state.renewed[1][1] > 0, what="a renewal")
     assert replicas.acked(leader, SESSION)[:1] == acked
@@ -42,9 +42,9 @@ def test_a_stream_gets_news_only_of_its_own_session(leader, identity, news, from
     state, waiters, stream = leader.replica.state, Waiters(), Mock()
     waiters.attach(type(state)(), SESSION, stream, identity)
     if from_snapshot:
-        waiters.replaced(state)
+        waiters.on_snapshot(state)
     else:
-        waiters.tell(state, [Opened(state.sessions[1])])
+        waiters.notify(state, [Opened(state.sessions[1])])
     assert [call[0] for call in stream.method_calls] == [news]
     assert not waiters.unverified
 
@@ -54,13 +54,13 @@ def test_a_running_node_passes_on_the_identity_and_checks_taken():
         async with running() as cluster:
             node = cluster.leader.coordinator
             node.attach(SESSION, Mock(), "other")
-            node.beat(SESSION, 1, NO_REPORT)
-            assert node._replica._gathering.take(0).strange[0].identity == "other"
+            node.heartbeat(SESSION, 1, NO_REPORT)
+            assert node._replica._heartbeats.take(0).strange[0].identity == "other"
 
             await node.submit(PutGroup(request_id="group", name="small", spec=GroupSpec()))
             opening = Opening(id=SESSION, group="small", member="a", identity="owner")
             await node.submit(Open(request_id="open", opening=opening))
             with pytest.raises(InvalidArgument, match="got 2 entries"):
-                node.beat(SESSION, 2, NO_REPORT, [(0, 0), (0, 0)])
+                node.heartbeat(SESSION, 2, NO_REPORT, [(0, 0), (0, 0)])
 
     asyncio.run(run())

@@ -14,7 +14,6 @@ from coord.core.events import (
     Answered,
     Ended,
     Event,
-    Moved,
     Opened,
     Refused,
     ReleaseAsked,
@@ -25,8 +24,6 @@ from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, Handle, LogIndex, NodeName, SessionId, SlotIndex, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.nodes import Roster, initial_roster
-from coord.core.planning import explain
-from coord.core.planning import requests as wishes
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as Told
@@ -35,7 +32,7 @@ from coord.core.state import GroupSpec, Outcome, Settings, State
 from coord.engine.port import EngineStatus, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
 from coord.node.heartbeats import TAKEN_MAX
-from coord.node.port import Explanation, Header, MemberFacts, MemberStream, Report
+from coord.node.port import Header, MemberFacts, MemberStream, Report
 from coord.node.taken import check_taken
 from coord.store.v1 import peer_pb2
 
@@ -178,7 +175,7 @@ class OneNode:
             case ReleaseAsked(owner, _, slot, term, reason, timeout_ms):
                 session = sessions[owner]
                 if stream := self.streams.get(session.id):
-                    stream.release_asked(session, slot, term, timeout_ms, reason)
+                    stream.release_requested(session, slot, term, timeout_ms, reason)
             case SlotsChanged(name, _):
                 for session in sessions.values():
                     if session.group == name and (stream := self.streams.get(session.id)):
@@ -241,7 +238,7 @@ class OneNode:
             probe=self.seen[session].detail if session in self.seen else "",
         )
 
-    def note_probe(self, session: Handle, probe: Probe) -> None:
+    def record_probe(self, session: Handle, probe: Probe) -> None:
         self.seen[session] = probe
 
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
@@ -257,7 +254,7 @@ class OneNode:
             raise error_from_name(outcome.error, outcome.message)
         return outcome
 
-    async def confirm(self, *, timeout_ms: int = 5_000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
         self.confirmed += 1
         if not self.quorum:
             raise Unavailable("no majority of nodes answers", leader="")
@@ -277,7 +274,7 @@ class OneNode:
     def detach(self, stream: MemberStream) -> None:
         self.streams = {s: known for s, known in self.streams.items() if known is not stream}
 
-    def beat(
+    def heartbeat(
         self, session: SessionId, sequence: int, report: Report, taken: Sequence[Any] = ()
     ) -> None:
         """All heartbeats of one turn of the loop are one entry, as in one window."""
@@ -317,73 +314,16 @@ class OneNode:
         self.listeners.append(listener)
         return lambda: self.listeners.remove(listener)
 
-    def _judge(self) -> None:
+    def leader_view(self) -> View:
         if not self.leading:
-            raise NotLeader(f"node {self.name} does not lead")
+            raise NotLeader(f"node {self.name} is not the leader")
+        return self.view()
 
-    async def switchover(
-        self, group: GroupName, slot: SlotIndex, to: str, *, reason: str, actor: str,
-        request_id: str, timeout_ms: int = 30_000, dry_run: bool = False,
-    ) -> LogIndex:  # fmt: skip
-        self._judge()
-        command = wishes.switchover(
-            self.view(), group, slot, to, reason=reason, actor=actor, request_id=request_id
-        )
-        return LogIndex(0) if dry_run else await self._moved(command, group)
-
-    async def failover(
-        self, group: GroupName, slot: SlotIndex, to: str, *, now: bool, reason: str, actor: str,
-        request_id: str, timeout_ms: int = 60_000, dry_run: bool = False,
-    ) -> tuple[LogIndex, list[str]]:  # fmt: skip
-        self._judge()
-        command, losses = wishes.failover(
-            self.view(),
-            group,
-            slot,
-            to,
-            now=now,
-            reason=reason,
-            actor=actor,
-            request_id=request_id,
-        )
-        return (LogIndex(0) if dry_run else await self._moved(command, group)), losses
-
-    async def _moved(self, command: Command, group: GroupName) -> LogIndex:
-        moved: asyncio.Future[LogIndex] = asyncio.get_running_loop().create_future()
-
-        def hear(events: Sequence[Event]) -> None:
-            for event in events:
-                if isinstance(event, Moved) and event.transition.group == group:
-                    moved.set_result(event.transition.index)
-
-        stop = self.subscribe(hear)
-        try:
-            self.apply(command)
-            return await moved
-        finally:
-            stop()
-
-    def explain(self, group: GroupName, what_if: str = "", member: str = "") -> Explanation:
-        self._judge()
-        view = self.view()
-        account = (
-            explain.explain_member(view, group, member)
-            if member
-            else explain.explain(view, group, what_if)
-        )
-        return Explanation(
-            summary=account.summary,
-            verdicts=tuple((v.member, v.accepted, v.reason) for v in account.verdicts),
-            successor=account.successor,
-            proposal=account.proposal,
-            worst_delay_ms=account.worst_delay_ms,
-        )
-
-    def ask_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
+    def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
         known = self.state.sessions[session]
         stream = self.streams.get(known.id)
         if stream is not None:
-            stream.drill_asked(known, kind, duration_ms, drill_id)
+            stream.drill_requested(known, kind, duration_ms, drill_id)
         return stream is not None
 
     def transfer_leadership(self, to: NodeName | None) -> bool:

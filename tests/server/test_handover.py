@@ -5,10 +5,9 @@ import asyncio
 import pytest
 
 from coord.core.commands import Open, Release, SetDrain, Transfer
-from coord.core.planning import requests as wishes
 from coord.core.state import Opening
 from coord.errors import CoordError
-from coord.node.handover import moved
+from coord.server.admin.switchover import run_failover, run_switchover
 from tests.server.one_node import OneNode
 
 
@@ -24,8 +23,9 @@ def two_members(slots=1):
 
 async def test_a_slot_that_returns_to_its_owner_fails_the_switchover(eventually):
     node = two_members()
-    command = wishes.switchover(node.view(), "g", 0, "b", request_id="r")
-    call = asyncio.create_task(moved(node, "g", 0, command, None, 2000))
+    call = asyncio.create_task(
+        run_switchover(node, "g", 0, "b", reason="", actor="", request_id="r", timeout_ms=2000)
+    )
     await eventually(lambda: "r" in node.state.requests)
     node.apply(SetDrain(request_id="drain", group="g", member="b", drained=True))
     slot = node.state.groups["g"].slots[0]
@@ -38,8 +38,9 @@ async def test_a_slot_that_returns_to_its_owner_fails_the_switchover(eventually)
 
 async def test_a_failover_returns_although_its_transition_omits_the_slot():
     node = two_members(slots=101)
-    command, _ = wishes.failover(node.view(), "g", 100, "b", now=True, request_id="r")
-    index = await moved(node, "g", 100, command, None, 2000)
+    index, _ = await run_failover(
+        node, "g", 100, "b", now=True, reason="", actor="", request_id="r", timeout_ms=2000
+    )
     [transition] = [one for one in node.state.history["g"] if one.index == index]
     assert 100 not in [move.slot for move in transition.moves]
     assert node.state.groups["g"].slots[100].last_member == "b"

@@ -7,6 +7,7 @@ import grpc
 import pytest
 
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
+from coord.server.admin.switchover import run_switchover
 from tests.server.service import Service
 
 
@@ -205,7 +206,7 @@ async def test_a_slot_changes_hands_when_its_owner_was_asked_and_has_released(
         assert await owned(old) == [(0, 1)]
         await new.join("payments", "gateway-2")
         moving = asyncio.create_task(
-            world.node.switchover("payments", 0, "", reason="deploy", actor="", request_id="s")
+            run_switchover(world.node, "payments", 0, "", reason="deploy", actor="", request_id="s")
         )
         asked = await old.read("release_requested")
         assert (asked.slot_term.slot, asked.slot_term.term, asked.reason) == (0, 1, "deploy")
@@ -223,7 +224,7 @@ async def test_an_owner_that_reconnects_is_asked_again_to_release(serving: Any) 
         session = (await old.join("payments", "gateway-1")).session_id
         await world.connect().join("payments", "gateway-2")
         moving = asyncio.create_task(
-            world.node.switchover("payments", 0, "", reason="deploy", actor="", request_id="s")
+            run_switchover(world.node, "payments", 0, "", reason="deploy", actor="", request_id="s")
         )
         await old.read("release_requested")
         old.call.cancel()

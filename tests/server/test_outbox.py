@@ -54,7 +54,7 @@ async def test_of_many_acks_and_roles_the_newest_are_kept(node: Any, outbox: Out
 
 async def test_roles_are_told_before_a_release_is_asked_for(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
-    outbox.release_asked(session, 0, 1, 1000, "")  # type: ignore[arg-type]
+    outbox.release_requested(session, 0, 1, 1000, "")  # type: ignore[arg-type]
     outbox.begin(session)
     assert kinds(outbox) == ["opened", "roles", "release_requested"]
 

@@ -63,8 +63,8 @@ async def test_a_command_that_timed_out_unsent_is_never_applied(disconnects):
             with pytest.raises(Unavailable, match="nothing was changed"):
                 await write
         cluster.heal()
-        await node.confirm(timeout_ms=15_000)
-        await node.confirm(timeout_ms=15_000)
+        await node.read_barrier(timeout_ms=15_000)
+        await node.read_barrier(timeout_ms=15_000)
         assert "g" in node.state.groups
 
 

@@ -13,7 +13,7 @@ from coord.core.commands import PutAppointment, SetPause
 from coord.core.schedule import Appointment, due_at_ms
 from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument, Unavailable
-from coord.node.heartbeats import Gathering
+from coord.node.heartbeats import HeartbeatBuffer
 from coord.node.taken import check_taken
 from coord.server.admin import operations
 from coord.server.monitoring.probes import look_at
@@ -77,15 +77,15 @@ def merge(message, fields):
 def journaled():
     """As a real node, it encodes each command for the journal and each heartbeat for the leader."""
     node = populated()
-    apply, beat = node.apply, node.beat
+    apply, beat = node.apply, node.heartbeat
 
     def gather(session, sequence, report, taken):
-        gathering = Gathering()
-        gathering.add(1, sequence, report, taken)
-        gathering.take(0)
+        buffer = HeartbeatBuffer()
+        buffer.add(1, sequence, report, taken)
+        buffer.take(0)
         beat(session, sequence, report, taken)
 
-    node.beat = gather
+    node.heartbeat = gather
     node.apply = lambda command: encode_command(command) and apply(command)
     return node
 

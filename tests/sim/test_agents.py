@@ -66,7 +66,7 @@ def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
     new.freeze(machine=False)
     for target in (new, old):
         judge, request_id = sim.ready_leader, sim.request_id("switch")
-        view = judge.replica.judge.view(judge.replica.state)
+        view = judge.replica.leader.view(judge.replica.state)
         command = switchover(view, "a", 0, target.name, request_id=request_id)
         judge.submit(request_id, command, lambda _: None)
         wait(sim, 300)

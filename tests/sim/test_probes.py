@@ -7,7 +7,7 @@ import pytest
 from coord.core.planning.ranking import Probe
 from coord.core.planning.view import View
 from coord.core.state import State
-from coord.node.leader import Judge
+from coord.node.leader import Leader
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.runner import Simulation
 
@@ -21,15 +21,15 @@ def owners(seed: str) -> dict[tuple[str, int, int], str]:
 def test_whatever_probes_say_the_same_members_get_the_same_slots(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    expected, rng, view = owners("105"), SimRandomSource("probes"), Judge.view
+    expected, rng, view = owners("105"), SimRandomSource("probes"), Leader.view
 
-    def probed(judge: Judge, state: State) -> View:
+    def probed(judge: Leader, state: State) -> View:
         seen = {
             handle: Probe(ok=rng.happens(0.5), detail=f"tcp took {rng.integer(1, 999)} ms")
             for handle in state.sessions
         }
         return replace(view(judge, state), probes=seen)
 
-    monkeypatch.setattr(Judge, "view", probed)
+    monkeypatch.setattr(Leader, "view", probed)
     assert owners("105") == expected
     assert len(expected) > 10

@@ -68,7 +68,7 @@ class FakeNode:
         left_ms = self.leases_ms.get(session)
         return None if left_ms is None else MemberFacts(lease_left_ms=left_ms)
 
-    async def confirm(self, *, timeout_ms: int = 5000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5000) -> None:
         if not self.engine.quorum:
             raise Unavailable("no majority")
 

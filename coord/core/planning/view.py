@@ -22,7 +22,7 @@ class View:
     """The last progress that each group's owners reported to this leader."""
     reported: Container[Handle] | None = None
     """Sessions whose report this leader has received, even an empty one. None: all."""
-    led_index: LogIndex = LogIndex(0)
+    noop_index: LogIndex = LogIndex(0)
     """This leader's first log entry."""
     opened_ms: Mapping[Handle, MonoMs] = field(default_factory=dict)
     """When this leader saw each session begin, given a start grace; older ones are missing."""
@@ -69,6 +69,6 @@ class View:
         if self.reported is None or session.handle in self.reported:
             return False
         if not self.just_opened(session):
-            return self.state.renewed[session.handle][0] < self.led_index
+            return self.state.renewed[session.handle][0] < self.noop_index
         # A vacant slot waits for a first heartbeat only where progress decides the succession.
         return bool(group.spec.max_lag or group.spec.by_progress) and group.slots[0].term != 0

@@ -37,23 +37,23 @@ CAUGHT_UP = 1000
 """A learner that misses no more committed entries than this has the rest within milliseconds."""
 
 
-class Electorate:
+class Membership:
     """One node's idea of it: every list that its log has, since its snapshot."""
 
     def __init__(self, name: NodeName, names: Sequence[NodeName]) -> None:
         """`names`: who founded the cluster; none for a node that came later."""
         self._name = name
-        self._lists: tuple[tuple[int, bytes, Roster], ...]
+        self._configurations: tuple[tuple[int, bytes, Roster], ...]
         """(log index, command, roster). Replaced, never changed: snapshots read it in a thread."""
-        self.found(names)
+        self.bootstrap(names)
 
-    def found(self, names: Sequence[NodeName]) -> None:
+    def bootstrap(self, names: Sequence[NodeName]) -> None:
         """These count as long as the log names nobody."""
-        self._lists = ((0, b"", initial_roster(names)),)
-        self._look()
+        self._configurations = ((0, b"", initial_roster(names)),)
+        self._refresh()
 
-    def _look(self) -> None:
-        self.index, self.command, self.roster = self._lists[-1]
+    def _refresh(self) -> None:
+        self.index, self.command, self.roster = self._configurations[-1]
         """Of the list in force."""
         others = [node for node in self.roster.nodes if node.name != self._name]
         self.others = tuple(sorted(node.name for node in others))
@@ -61,28 +61,30 @@ class Electorate:
         self.voters = tuple(sorted(n.name for n in others if n.role is NodeRole.VOTER))
         """All others that vote."""
         own = self.roster.node(self._name)
-        self.votes = own is not None and own.role is NodeRole.VOTER
+        self.is_voter = own is not None and own.role is NodeRole.VOTER
         """This node does."""
         self.since = UNKNOWN if own is None else own.since
 
     @property
-    def needed(self) -> int:
+    def quorum(self) -> int:
         """How many voters are a majority."""
-        return (len(self.voters) + self.votes) // 2 + 1
+        return (len(self.voters) + self.is_voter) // 2 + 1
 
     # ---- the log ----
 
-    def begin(self, index: int, command: bytes) -> None:
+    def restore(self, index: int, command: bytes) -> None:
         """The log begins with a snapshot at `index`, and this is the list that it had."""
         roster = peek_roster(command) if command else None
-        self._lists = (self._lists[0] if roster is None else (index, command, roster),)
-        self._look()
+        self._configurations = (
+            self._configurations[0] if roster is None else (index, command, roster),
+        )
+        self._refresh()
 
-    def written(self, entries: Sequence[LogEntry]) -> bool:
+    def on_append(self, entries: Sequence[LogEntry]) -> bool:
         """The log goes on with these, whatever stood in their place. True: others count now."""
         if not entries:
             return False
-        before = self._lists
+        before = self._configurations
         first = entries[0][1]
         kept = [known for known in before if known[0] < first or known is before[0]]
         for stored, index, _ in entries:
@@ -91,17 +93,17 @@ class Electorate:
                 kept.append((index, stored[1:], roster))
         if len(kept) == len(before) and kept[-1] is before[-1]:
             return False
-        self._lists = tuple(kept)
-        self._look()
+        self._configurations = tuple(kept)
+        self._refresh()
         return True
 
-    def at(self, index: int) -> bytes:
+    def command_at(self, index: int) -> bytes:
         """The command that set the list in force after this entry; empty: none did."""
-        return next(command for at, command, _ in reversed(self._lists) if at <= index)
+        return next(command for at, command, _ in reversed(self._configurations) if at <= index)
 
     # ---- answers ----
 
-    def counts(self, peer: NodeName, since: int) -> bool:
+    def accepts_reply(self, peer: NodeName, since: int) -> bool:
         """Whether what `peer` answers may be heeded. A voter must be the very node that this list
         means; a learner's answers only tell what to send next, whoever it was before."""
         node = self.roster.node(peer)
@@ -109,16 +111,16 @@ class Electorate:
 
     # ---- the next list ----
 
-    def objection(
-        self, roster: Roster, *, committed: int, led_index: int, matches: Mapping[NodeName, int]
+    def check_change(
+        self, roster: Roster, *, committed: int, noop_index: int, matches: Mapping[NodeName, int]
     ) -> CoordError | None:
         """Why this node, leading, may not write `roster` into its log now; None: it may.
         Unavailable: it may soon.
 
-        `led_index`: of its own no-op. `matches`: up to where the log of each node that answers is
+        `noop_index`: of its own no-op. `matches`: up to where the log of each node that answers is
         known to be the same.
         """
-        if committed < max(self.index, led_index):
+        if committed < max(self.index, noop_index):
             return Unavailable("another change of nodes, or of leader, is under way: try again")
         late = [peer for peer in self.voters if matches.get(peer, self.index) < self.index]
         if late:

@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from coord.engine.raft.snapshot_transfer import Sending
+from coord.engine.raft.snapshot_transfer import SnapshotSender
 
 UNANSWERED_BYTES = 8 << 20
 """Entries on their way to one follower: enough for 10 Gbit/s over 6 ms, and little enough that the
@@ -31,7 +31,7 @@ class Progress:
     answered_s: float
     """When the newest message was sent that it has answered."""
     sequence: int = 0
-    sending: Sending | None = None
+    sending: SnapshotSender | None = None
     """The snapshot it is being sent, if its log ends before ours begins."""
     _unanswered: deque[_Sent] = field(default_factory=deque)
     _unanswered_bytes: int = 0
@@ -45,7 +45,7 @@ class Progress:
             or len(self._unanswered) >= UNANSWERED_MESSAGES
         )
 
-    def sent(self, now_s: float, size: int = 0) -> int:
+    def record_send(self, now_s: float, size: int = 0) -> int:
         """Notes a message with `size` bytes of entries and returns its sequence number."""
         self.sequence += 1
         if len(self._unanswered) >= 2 * UNANSWERED_MESSAGES:
@@ -54,7 +54,7 @@ class Progress:
         self._unanswered_bytes += size
         return self.sequence
 
-    def answered(self, sequence: int) -> None:
+    def record_reply(self, sequence: int) -> None:
         """Links keep the order, so what was sent before has arrived too, or never will."""
         while self._unanswered and self._unanswered[0].sequence <= sequence:
             sent = self._unanswered.popleft()
@@ -66,10 +66,10 @@ class Progress:
         """True once for each repair: complaints about messages sent before it are void."""
         if sequence <= self._repaired_at:
             return False
-        self.forget()
+        self.clear_in_flight()
         return True
 
-    def forget(self) -> None:
+    def clear_in_flight(self) -> None:
         """What is on its way counts for nothing: the follower cannot use it, or the link broke."""
         self._repaired_at = self.sequence
         self._unanswered.clear()

@@ -17,7 +17,7 @@ CHUNK_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class OutgoingSnapshot:
     """A saved snapshot, ready to be sent. It is kept for as long as there is no newer one, and
     hardly ever asked for: so its payload is compressed."""
 
@@ -29,7 +29,7 @@ class Offer:
     digest: bytes
 
     @classmethod
-    def of(cls, snapshot: Snapshot) -> "Offer":
+    def of(cls, snapshot: Snapshot) -> "OutgoingSnapshot":
         payload = memoryview(snapshot.payload)
         size, digest = len(payload), sha256(payload).digest()
         starts = range(0, size, CHUNK_BYTES)
@@ -44,10 +44,10 @@ class Offer:
 
 
 @dataclass(slots=True)
-class Sending:
+class SnapshotSender:
     """One follower's way through one offer."""
 
-    offer: Offer
+    offer: OutgoingSnapshot
     arrived: int = 0
     asked: int = 0
     """Sequence number of the chunk that is on its way; 0: none."""
@@ -74,7 +74,7 @@ class Sending:
             nodes=snapshot.nodes if is_last else b"",
         )
 
-    def answered(self, sequence: int, arrived: int) -> bool:
+    def record_reply(self, sequence: int, arrived: int) -> bool:
         """True if the next chunk may go: the last one has come, or was lost."""
         if not self.asked or sequence < self.asked:
             return False
@@ -87,7 +87,7 @@ def is_intact(payload: bytes, digest: bytes) -> bool:
     return sha256(payload).digest() == digest
 
 
-class Receiving:
+class SnapshotReceiver:
     """Puts a snapshot together. Never holds more than one."""
 
     def __init__(self) -> None:
@@ -109,7 +109,7 @@ class Receiving:
         if len(self._data) < chunk.total_bytes:
             return None
         payload = bytes(self._data)
-        self.forget()
+        self.reset()
         if not is_intact(payload, chunk.digest):
             return None
         return Snapshot(
@@ -122,6 +122,6 @@ class Receiving:
             nodes=chunk.nodes,
         )
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         self._identity = None
         self._data = bytearray()

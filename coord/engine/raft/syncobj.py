@@ -7,8 +7,11 @@ package's docstring; D-numbers refer to it.
 """
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from hashlib import sha256
+from importlib.metadata import version
 from math import inf
+from pathlib import Path
 from typing import Any
 
 from pysyncobj import syncobj as library
@@ -17,15 +20,18 @@ from pysyncobj.transport import Transport
 
 from coord.core.ids import LogIndex, NodeName
 from coord.engine.port import Entry, RaftRole
-from coord.engine.raft import tested
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper, running
-from coord.engine.raft.validation import Fitting, LogEntry
+from coord.engine.raft.validation import LogEntry, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
 from coord.errors import BrokenInvariant
 from coord.ports import Clock, Disk, RandomSource
+
+VERSION = "0.3.17"
+DIGEST = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
+"""sha256 of the library's syncobj.py."""
 
 BATCH_BYTES = 2 << 20
 """Entries in one append, but for the last one: far above the largest command, so that the library
@@ -80,7 +86,7 @@ class Outgoing(Transport):  # type: ignore[misc]
         return True
 
 
-class _Nothing:
+class _Stub:
     """Stands where the library would poll sockets and write snapshots by itself (D3, D11, D13)."""
 
     def poll(self, _: float) -> None: ...
@@ -119,16 +125,16 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
             _Peer(replicator.name),
             [],
             conf=conf,
-            transport=Outgoing(replicator.sent),
+            transport=Outgoing(replicator.on_core_message),
         )
-        self._poller = _Nothing()
-        self.__serializer = _Nothing()
+        self._poller = _Stub()
+        self.__serializer = _Stub()
         self.__needLoadDumpFile = False
         self.__raftLastApplied = 0
         if self.__raftLog.getCurrentTerm() != self.__raftCurrentTerm:
             self.__setCurrentTerm(self.__raftCurrentTerm, None)
 
-    def elect(
+    def set_members(
         self, voters: Sequence[NodeName], learners: Sequence[NodeName], new: Sequence[NodeName]
     ) -> None:
         """Whom the library counts from now on, and to whom it only sends."""
@@ -145,7 +151,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
     def role(self) -> RaftRole:
         return tuple(RaftRole)[self.__raftState]  # In the library's order.
 
-    def leading(self) -> bool:
+    def is_leader(self) -> bool:
         return bool(self.__raftState == library._RAFT_STATE.LEADER)
 
     def term(self) -> int:
@@ -157,14 +163,14 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
     def commit_index(self) -> int:
         return int(self.__raftCommitIndex)
 
-    def led_index(self) -> int:
-        return int(self.__noopIDx) if self.leading() else 0
+    def noop_index(self) -> int:
+        return int(self.__noopIDx) if self.is_leader() else 0
 
     def next_index(self, peer: NodeName) -> int:
         return int(self.__raftNextIndex[self.peers[peer]])
 
     def match_index(self, peer: NodeName) -> int:
-        return int(self.__raftMatchIndex.get(self.peers[peer], 0)) if self.leading() else 0
+        return int(self.__raftMatchIndex.get(self.peers[peer], 0)) if self.is_leader() else 0
 
     def is_connected(self, peer: NodeName) -> bool:
         return self.peers.get(peer) in self.__connectedNodes
@@ -172,18 +178,20 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
     def due_s(self) -> float:
         if self.__raftCommitIndex > self.__raftLastApplied:
             return -inf
-        return float(self.__newAppendEntriesTime if self.leading() else self.__raftElectionDeadline)
+        return float(
+            self.__newAppendEntriesTime if self.is_leader() else self.__raftElectionDeadline
+        )
 
     def election_due_s(self) -> float:
         return float(self.__raftElectionDeadline)
 
     # ---- what the engine tells ----
 
-    def connect(self, peer: NodeName, connected: bool) -> None:
+    def set_connected(self, peer: NodeName, connected: bool) -> None:
         node = self.peers.setdefault(peer, _Peer(peer))
         (self.__connectedNodes.add if connected else self.__connectedNodes.discard)(node)
 
-    def loaded(self, snapshot: Snapshot) -> None:
+    def restore(self, snapshot: Snapshot) -> None:
         """The state is that of a snapshot, which the log contains."""
         self.__raftCommitIndex = self.__raftLastApplied = snapshot.index
 
@@ -198,7 +206,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         """With the next tick, not only when the leader's next heartbeat is due."""
         self.__newAppendEntriesTime = -inf
 
-    def follow(self, leader: NodeName, raft_term: int, fitting: Fitting | None) -> None:
+    def handle_append(self, leader: NodeName, raft_term: int, fitting: LogMatch | None) -> None:
         """Hears a leader of this term or a newer one; with `fitting` also his entries."""
         message = {"type": "append_entries", "term": raft_term, "commit_index": self.commit_index()}
         if fitting is not None:
@@ -210,7 +218,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
             }
         self.__onMessageReceived(self.peers[leader], message)
 
-    def acknowledged(self, peer: NodeName, index: int) -> None:
+    def handle_ack(self, peer: NodeName, index: int) -> None:
         """The library would go back to `index`, though more is on its way (D5)."""
         node = self.peers[peer]
         following = self.__raftNextIndex[node]
@@ -218,7 +226,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.__onMessageReceived(node, {"type": "next_node_idx"} | message)
         self.__raftNextIndex[node] = max(following, self.__raftMatchIndex[node] + 1)
 
-    def heard(self, peer: NodeName, at_s: float) -> None:
+    def set_last_response(self, peer: NodeName, at_s: float) -> None:
         """The peer has answered a message that was sent at `at_s` (D6)."""
         self.__lastResponseTime[self.peers[peer]] = at_s
 
@@ -228,38 +236,40 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.__raftNextIndex[node] = max(next_index, self.__raftMatchIndex[node] + 1)
         self.send_soon()
 
-    def disbelieve(self, peer: NodeName) -> None:
+    def reset_match_index(self, peer: NodeName) -> None:
         """What a learner has acknowledged may have come from the node that had its name before."""
         self.__raftMatchIndex[self.peers[peer]] = 0
 
-    def vote(self, candidate: NodeName, raft_term: int, last: tuple[int, int]) -> None:
+    def handle_vote_request(
+        self, candidate: NodeName, raft_term: int, last: tuple[int, int]
+    ) -> None:
         message = {"term": raft_term, "last_log_term": last[0], "last_log_index": last[1]}
         self.__onMessageReceived(self.peers[candidate], {"type": "request_vote"} | message)
 
-    def voted_for(self, peer: NodeName) -> None:
+    def handle_vote(self, peer: NodeName) -> None:
         """One more member has voted for this candidate."""
         message = {"type": "response_vote", "term": self.__raftCurrentTerm}
         self.__onMessageReceived(self.peers[peer], message)
 
-    def adopt(self, raft_term: int) -> None:
+    def step_down(self, raft_term: int) -> None:
         """Somewhere there is a newer term: whoever led in an older one does so no more (D9)."""
         self.__setCurrentTerm(raft_term, None)
         self.__setState(library._RAFT_STATE.FOLLOWER)
         self.__raftLeader = None
-        self.postpone_election()
+        self.reset_election_timer()
 
-    def postpone_election(self) -> None:
+    def reset_election_timer(self) -> None:
         self.__transferInProgress = False
         self.__raftElectionDeadline = _now_s() + self.__generateRaftTimeout()
 
     def delay_election(self, delay_s: float) -> None:
         self.__raftElectionDeadline += delay_s
 
-    def hasten_election(self) -> None:
+    def expire_election_timer(self) -> None:
         """No patience is left."""
         self.__raftElectionDeadline = min(self.__raftElectionDeadline, _now_s())
 
-    def stand(self) -> None:
+    def campaign(self) -> None:
         """An election with the next tick."""
         self.__raftElectionDeadline = -inf
 
@@ -268,7 +278,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         worked_s, seconds = now_s - self.__startTime, self.__numOneSecondDumps  # type: ignore[has-type]
         if worked_s > seconds:
             self.__numOneSecondDumps = int(worked_s)  # Seconds that were slept through are over.
-        if self.leading():
+        if self.is_leader():
             self.conf.leaderFallbackTimeout = self._replicator.backoff.timeout_s()
             if now_s >= self.__newAppendEntriesTime:
                 self.__newAppendEntriesTime = -inf  # The library waits until the moment has PASSED.
@@ -288,15 +298,15 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         return drawn_s + self._replicator.backoff.extra_s
 
     def __setState(self, state: int) -> None:  # noqa: N802
-        led = self.leading()
+        led = self.is_leader()
         self.elections += state == library._RAFT_STATE.CANDIDATE
         super().__setState(state)
-        if led and not self.leading():
-            self.postpone_election()  # Its own patience has not been drawn for long.
+        if led and not self.is_leader():
+            self.reset_election_timer()  # Its own patience has not been drawn for long.
 
     def __onBecomeLeader(self) -> None:  # noqa: N802
         no_op = LogIndex(self.__raftLog[-1][1] + 1)
-        self._replicator.leads((no_op, self.__raftCurrentTerm))
+        self._replicator.on_become_leader((no_op, self.__raftCurrentTerm))
         super().__onBecomeLeader()
 
     def __getEntries(  # noqa: N802
@@ -313,8 +323,8 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         """The library sends all it has, at once, and cannot send our snapshots: followers that have
         enough to do, or nothing, or that need a snapshot, are shown to it as disconnected."""
         linked: set[_Peer] = self.__connectedNodes  # type: ignore[has-type]
-        connected = [peer for peer in self._replicator.electorate.others if self.is_connected(peer)]
-        last, takes_entries = self.__raftLog[-1][1], self._replicator.takes_entries
+        connected = [peer for peer in self._replicator.membership.others if self.is_connected(peer)]
+        last, takes_entries = self.__raftLog[-1][1], self._replicator.can_send_entries
         shown = [
             peer for peer in connected if self.next_index(peer) <= last and takes_entries(peer)
         ]
@@ -329,9 +339,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self._told_commit = self.__raftCommitIndex
         for peer in connected:
             if peer not in shown:
-                self._replicator.keep_in_touch(peer)
+                self._replicator.send_heartbeat(peer)
 
-    def hold_back(self, peer: NodeName) -> None:
+    def pause_peer(self, peer: NodeName) -> None:
         """While the library sends: enough for this one."""
         self.__connectedNodes.discard(self.peers[peer])
 
@@ -372,6 +382,25 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         """Its membership changes are not safe, and pickled (D10, D16): there are none."""
 
 
+@cache
+def _installed(file: str) -> tuple[str, str]:
+    return version("pysyncobj"), sha256(Path(file).read_bytes()).hexdigest()
+
+
+def check_library(file: str, replacing: type, replaced: type) -> None:
+    """Raises BrokenInvariant unless the library, whose syncobj.py is `file`, is this one."""
+    found, digest = _installed(file)
+    names = [name for name in vars(replacing) if name.startswith("_SyncObj__")]
+    missing = [name for name in names if not hasattr(replaced, name)]
+    if found != VERSION or digest != DIGEST or missing:
+        raise BrokenInvariant(
+            f"coord needs PySyncObj {VERSION} exactly as released, and found another one: "
+            f"pip install --force-reinstall pysyncobj=={VERSION}",
+            found=found,
+            digest=digest,
+        )
+
+
 class SyncObjEngine(Stepper):
     """Implements `coord.engine.port.Engine`."""
 
@@ -388,7 +417,7 @@ class SyncObjEngine(Stepper):
     ) -> None:
         """`peers`: the other voters that founded the cluster; they count until the log names
         others. `joins`: this node came later, and the log will tell it everything."""
-        tested.check(library.__file__, SyncObj, library.SyncObj)
+        check_library(library.__file__, SyncObj, library.SyncObj)
         super().__init__(name, [] if joins else [name, *peers], clock, disk, settings)
         self._rng = rng
 

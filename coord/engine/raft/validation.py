@@ -24,7 +24,7 @@ class Log(Protocol):
     def __getitem__(self, position: int, /) -> LogEntry: ...
 
 
-class Fitting(NamedTuple):
+class LogMatch(NamedTuple):
     """An append whose entries continue our log, reduced to what the library may see."""
 
     previous: LogEntry
@@ -37,7 +37,7 @@ class Fitting(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Unfitting:
+class LogMismatch:
     """The logs do not meet there. They may at `index`, where our entry has `raft_term`."""
 
     index: int
@@ -49,7 +49,7 @@ def entry_at(log: Log, index: int) -> LogEntry | None:
     return log[position] if 0 <= position < len(log) else None
 
 
-def last_possible(log: Log, index: int, raft_term: int) -> LogEntry:
+def last_possible_match(log: Log, index: int, raft_term: int) -> LogEntry:
     """Our last entry that is neither behind `index` nor of a newer term, or our first.
 
     Where another log has (index, raft term), the two can only be equal up to there. Terms never
@@ -68,11 +68,11 @@ def last_possible(log: Log, index: int, raft_term: int) -> LogEntry:
 def next_to_try(log: Log, index: int, raft_term: int) -> int:
     """Which entry to send next to a follower whose log can only agree with ours up to (index, raft
     term). Not behind our first: it needs a snapshot."""
-    possible = last_possible(log, index, raft_term)
+    possible = last_possible_match(log, index, raft_term)
     return possible[1] + 1 if possible[1] <= index and possible[2] <= raft_term else possible[1]
 
 
-def admit(log: Log, commit_index: int, append: peer_pb2.Append) -> Fitting | Unfitting:
+def match_append(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMatch | LogMismatch:
     """Judges a present leader's entries (D5, D14).
 
     The library would cut off everything behind `previous_index`, even where it is the same, and
@@ -87,8 +87,8 @@ def admit(log: Log, commit_index: int, append: peer_pb2.Append) -> Fitting | Unf
         meeting = entry_at(log, append.previous_index)
         if meeting is None or meeting[2] != append.previous_term:
             _refuse_to_cut(append.previous_index, commit_index, last)
-            possible = last_possible(log, append.previous_index, append.previous_term)
-            return Unfitting(possible[1], possible[2])
+            possible = last_possible_match(log, append.previous_index, append.previous_term)
+            return LogMismatch(possible[1], possible[2])
     for entry in append.entries[known:]:
         mine = entry_at(log, entry.index)
         if mine is None:
@@ -99,7 +99,7 @@ def admit(log: Log, commit_index: int, append: peer_pb2.Append) -> Fitting | Unf
         known += 1
     entries = [(entry.command, entry.index, entry.raft_term) for entry in append.entries[known:]]
     previous = log[entries[0][1] - 1 - first] if entries else log[-1]
-    return Fitting(previous, entries, min(append.commit_index, acked), acked)
+    return LogMatch(previous, entries, min(append.commit_index, acked), acked)
 
 
 def is_heartbeat(log: Log, commit_index: int, append: peer_pb2.Append) -> bool:
@@ -114,7 +114,7 @@ def is_heartbeat(log: Log, commit_index: int, append: peer_pb2.Append) -> bool:
     )
 
 
-def is_whole(append: peer_pb2.Append) -> bool:
+def is_contiguous(append: peer_pb2.Append) -> bool:
     """Its entries follow `previous_index` without a gap."""
     count = len(append.entries)
     return not count or (
@@ -123,7 +123,7 @@ def is_whole(append: peer_pb2.Append) -> bool:
     )
 
 
-def is_news(log: Log, commit_index: int, chunk: peer_pb2.SnapshotChunk) -> bool:
+def needs_snapshot(log: Log, commit_index: int, chunk: peer_pb2.SnapshotChunk) -> bool:
     """A snapshot that is late, or repeated, would undo what was committed since (D15)."""
     mine = entry_at(log, chunk.last_index)
     return chunk.last_index > commit_index and (mine is None or mine[2] != chunk.last_term)
@@ -138,7 +138,7 @@ def _refuse_to_cut(index: int, commit_index: int, last_index: int) -> None:
         )
 
 
-def check_memory(last_index: int, raft_term: int, acked_index: int, sent_in: int) -> None:
+def check_rollback(last_index: int, raft_term: int, acked_index: int, sent_in: int) -> None:
     """The leader of term `sent_in` says what this node has acknowledged to him (D12)."""
     if last_index < acked_index or (raft_term < sent_in and acked_index):
         raise StorageError(
@@ -173,10 +173,10 @@ def reconcile(journal: Journal, snapshot: Snapshot | None) -> None:
         )
     mine = entry_at(journal, snapshot.index) if first is not None else None
     if mine is None or mine[2] != snapshot.raft_term:
-        begin_at(journal, snapshot)
+        reset_to_snapshot(journal, snapshot)
 
 
-def begin_at(journal: Journal, snapshot: Snapshot) -> None:
+def reset_to_snapshot(journal: Journal, snapshot: Snapshot) -> None:
     """The log becomes the snapshot's last two entries: what the library needs to go on from."""
     journal.clear()
     if snapshot.previous_index > 0:

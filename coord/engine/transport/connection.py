@@ -16,7 +16,7 @@ from coord.store.v1 import peer_pb2
 
 FRAME_BYTES = 8 << 20
 """Twice the largest batch of log entries (4 MiB); snapshots travel in smaller chunks."""
-GREETING_BYTES = 4096
+HELLO_BYTES = 4096
 """Names, digests and a reason fit into this many times over."""
 UNSENT_BYTES = 4 * FRAME_BYTES
 """A peer that is so far behind is better served by a new connection, on which the engine begins
@@ -36,7 +36,7 @@ class Owner(Protocol):
 
     def lost(self, link: "Link") -> None: ...
 
-    def misread(self, link: "Link") -> None:
+    def protocol_error(self, link: "Link") -> None:
         """What came is nothing that a node says."""
         ...
 
@@ -53,7 +53,7 @@ class Link(asyncio.Protocol):
         """Of the other side's data directory."""
         self.ready = False
         """Both sides have accepted each other."""
-        self.settled: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self.established: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """True as soon as it is ready, False if it is lost before."""
         self.silent_ticks = 0
         self.spoke = False
@@ -85,7 +85,7 @@ class Link(asyncio.Protocol):
         self._unsent_bytes += len(frame) + _LENGTH_BYTES
         self.spoke = True
         if self._unsent_bytes + transport.get_write_buffer_size() > UNSENT_BYTES:
-            self.cut()
+            self.abort()
             return False
         return True
 
@@ -106,8 +106,8 @@ class Link(asyncio.Protocol):
         while size - start >= _LENGTH_BYTES:
             begin = start + _LENGTH_BYTES
             length = int.from_bytes(received[start:begin], "big")
-            if length > (FRAME_BYTES if self.ready else GREETING_BYTES):
-                self._owner.misread(self)
+            if length > (FRAME_BYTES if self.ready else HELLO_BYTES):
+                self._owner.protocol_error(self)
                 return
             if size < begin + length:
                 break
@@ -125,8 +125,8 @@ class Link(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        if not self.settled.done():
-            self.settled.set_result(False)
+        if not self.established.done():
+            self.established.set_result(False)
         self._owner.lost(self)
 
     def certified_names(self) -> set[str]:
@@ -148,13 +148,13 @@ class Link(asyncio.Protocol):
         except (OSError, struct.error):  # Gone meanwhile, or an older kernel.
             return 0.0
 
-    def part(self, last_word: peer_pb2.Envelope) -> None:
+    def close_with(self, last_word: peer_pb2.Envelope) -> None:
         """Ends the link once `last_word` has left. Whoever waits for `settled` sets the limit."""
         if self.send(last_word) and self._transport is not None:
             self._flush()
             self._transport.close()
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Ends the link now; what was not sent is lost."""
         if self._transport is not None:
             self._transport.abort()

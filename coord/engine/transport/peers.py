@@ -31,7 +31,7 @@ log = logging.getLogger("coord.peers")
 CONNECT_S = 0.5
 """Twice the longest way round the earth. The kernel would ask only once a second, and a healed
 network is to be noticed sooner."""
-GREETING_S = 2.0
+HELLO_TIMEOUT_S = 2.0
 """For TLS and both hellos; inbound, for each of the two. A busy machine takes a tenth of it."""
 INBOUND_MAX = 63
 """Inbound connections in any state. With the listener's own two descriptors and one outbound
@@ -44,7 +44,7 @@ TICK_S = 0.2
 SILENT_TICKS = 5
 """A peer that was not heard for so many ticks (1 s) is gone. Counted in ticks, not read from a
 clock: after a stall of this process the frames that wait are read before anyone is judged."""
-COMPLAINTS = 16
+WARNINGS_MAX = 16
 """So many different ones about each peer are logged while there is no link with it, and so many
 about all strangers together. Further ones are rate-limited."""
 
@@ -52,7 +52,7 @@ _REMOVED = "you were removed from the cluster; to come back, a node begins with 
 
 Hearing = Callable[[NodeName, peer_pb2.Envelope], None]
 Meeting = Callable[[NodeName], None]
-Judge = Callable[[NodeName, peer_pb2.Hello], str | None]
+HelloCheck = Callable[[NodeName, peer_pb2.Hello], str | None]
 
 
 class PeerLinks:
@@ -69,7 +69,7 @@ class PeerLinks:
         on_message: Hearing,
         on_connected: Meeting,
         on_disconnected: Meeting,
-        on_hello: Judge | None = None,
+        on_hello: HelloCheck | None = None,
         on_removed: Callable[[str], None] | None = None,
         tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None,
     ) -> None:
@@ -94,7 +94,7 @@ class PeerLinks:
         self._calling: dict[NodeName, asyncio.Task[None]] = {}
         self._removed: frozenset[bytes] = frozenset()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._complaints: dict[NodeName | None, set[str]] = {}
+        self._warnings: dict[NodeName | None, set[str]] = {}
         self._limited_log = RateLimitedLog(log)
         self._listener: Listener | None = None
 
@@ -108,7 +108,7 @@ class PeerLinks:
         link = self._links.get(peer)
         return link is not None and link.send(envelope)
 
-    def renew(self, tls: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
+    def reload_tls(self, tls: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
         """These count from the next connection on. What is linked stays so."""
         self._tls = tls
         if self._listener is not None:
@@ -135,21 +135,21 @@ class PeerLinks:
             self._accept,
             limit=INBOUND_MAX,
             tls=self._tls[0] if self._tls else None,
-            handshake_timeout_s=GREETING_S,
+            handshake_timeout_s=HELLO_TIMEOUT_S,
         )
         self._begin(self._watch())
         self._call_all()
 
-    def revise(self, addresses: Mapping[NodeName, str], removed: Iterable[bytes]) -> None:
+    def update_peers(self, addresses: Mapping[NodeName, str], removed: Iterable[bytes]) -> None:
         """The cluster's nodes are these now. Who was removed is told so, as often as it comes."""
         self._addresses, self._removed = addresses, frozenset(removed)
         for peer in self._calling.keys() - addresses.keys():
             self._calling.pop(peer).cancel()
         for peer, link in list(self._links.items()):
             if link.incarnation in self._removed:
-                link.part(_refusal(_REMOVED, removed=True))
+                link.close_with(_refusal(_REMOVED, removed=True))
             elif peer not in addresses:
-                link.cut()
+                link.abort()
         for peer in self._absent.keys() - addresses.keys():
             del self._absent[peer]
         self._call_all()
@@ -170,7 +170,7 @@ class PeerLinks:
         links = list(self._links.values())
         self._links.clear()
         for link in links:
-            link.cut()
+            link.abort()
         if self._listener is not None:
             await self._listener.close()
         await asyncio.sleep(0)  # Transports close their sockets in the next iteration.
@@ -189,20 +189,20 @@ class PeerLinks:
         address = self._addresses[peer]
         try:
             connection = await _connect(address)
-            async with asyncio.timeout(GREETING_S):
+            async with asyncio.timeout(HELLO_TIMEOUT_S):
                 await asyncio.get_running_loop().create_connection(
                     lambda: link,
                     sock=connection,
                     ssl=self._tls[1] if self._tls else None,
                     server_hostname=peer if self._tls else None,
                 )
-                return await link.settled
+                return await link.established
         except (OSError, ValueError) as error:
             self._complain("cannot reach node", peer, f"{address}: {str(error) or 'no answer'}")
             return False
         finally:
             if not link.ready:
-                link.cut()
+                link.abort()
 
     def _accept(self, connection: Connection) -> Link:
         """Until its hello is accepted, a connection can be evicted and has a deadline."""
@@ -210,15 +210,15 @@ class PeerLinks:
 
         def expire() -> None:
             if not link.ready:
-                link.settled.cancel()
+                link.established.cancel()
                 connection.abort()
 
         def settle(_: object) -> None:
             deadline.cancel()
             connection.in_use = link.ready
 
-        deadline = asyncio.get_running_loop().call_later(GREETING_S, expire)
-        link.settled.add_done_callback(settle)
+        deadline = asyncio.get_running_loop().call_later(HELLO_TIMEOUT_S, expire)
+        link.established.add_done_callback(settle)
         return link
 
     async def _watch(self) -> None:
@@ -226,7 +226,7 @@ class PeerLinks:
             await asyncio.sleep(TICK_S)
             for link in list(self._links.values()):
                 if link.silent_ticks >= SILENT_TICKS:
-                    link.cut()
+                    link.abort()
                     continue
                 link.silent_ticks += 1
                 if not link.spoke:
@@ -239,7 +239,7 @@ class PeerLinks:
         if link.dialed is None:
             return
         if link.dialed in self._links:  # It called meanwhile.
-            link.cut()
+            link.abort()
         else:
             link.send(self._greeting(link.dialed))
 
@@ -251,24 +251,24 @@ class PeerLinks:
         try:
             envelope = peer_pb2.Envelope.FromString(frame)
         except DecodeError:
-            self.misread(link)
+            self.protocol_error(link)
             return
         # Only a node that was dialed or has identified itself may refuse, or remove, this one.
         if envelope.HasField("refusal") and (link.peer or link.dialed):
             self._complain("refused by node", link.peer or link.dialed, envelope.refusal.reason)
-            link.cut()
+            link.abort()
             if envelope.refusal.removed and self._on_removed is not None:
                 self._on_removed(envelope.refusal.reason)
         elif link.peer is None and envelope.HasField("hello"):
             self._greet(link, envelope.hello)
         elif link.peer is None or not link.ready or envelope.HasField("hello"):
-            link.cut()
+            link.abort()
         else:
             self._on_message(link.peer, envelope)
 
-    def misread(self, link: Link) -> None:
+    def protocol_error(self, link: Link) -> None:
         self._complain("no node speaks here", link.peer or link.dialed, "is this port a node's?")
-        link.cut()
+        link.abort()
 
     def lost(self, link: Link) -> None:
         if link.peer is not None and self._links.get(link.peer) is link:
@@ -281,9 +281,9 @@ class PeerLinks:
         objection = self._objection(link, peer, hello)
         if objection is not None:
             self._complain("refused a node", peer, objection)
-            link.part(_refusal(objection, removed=hello.incarnation in self._removed))
+            link.close_with(_refusal(objection, removed=hello.incarnation in self._removed))
         elif not self._prefers(link, peer):
-            link.cut()
+            link.abort()
         else:
             link.peer, link.incarnation = peer, hello.incarnation
             if link.dialed is None:
@@ -326,18 +326,18 @@ class PeerLinks:
 
     def _adopt(self, link: Link, peer: NodeName) -> None:
         # Whoever waited for a settled link may have given up in this very iteration.
-        if link.settled.done() or not self._prefers(link, peer):
-            link.cut()
+        if link.established.done() or not self._prefers(link, peer):
+            link.abort()
             return
         old = self._links.get(peer)
         if old is not None:
             self._forget(peer)
-            old.cut()
+            old.abort()
         link.ready = True
-        link.settled.set_result(True)
+        link.established.set_result(True)
         self._links[peer] = link
         self._absent.setdefault(peer, asyncio.Event()).clear()
-        self._complaints.pop(peer, None)
+        self._warnings.pop(peer, None)
         self._on_connected(peer)
 
     def _forget(self, peer: NodeName) -> None:
@@ -346,7 +346,7 @@ class PeerLinks:
             self._absent[peer].set()
         else:
             self._absent.pop(peer, None)
-            self._complaints.pop(peer, None)
+            self._warnings.pop(peer, None)
         self._on_disconnected(peer)
 
     def _greeting(self, peer: NodeName) -> peer_pb2.Envelope:
@@ -355,12 +355,12 @@ class PeerLinks:
         return greeting
 
     def _complain(self, what: str, peer: NodeName | None, reason: str) -> None:
-        told = self._complaints.setdefault(peer if peer in self._absent else None, set())
+        told = self._warnings.setdefault(peer if peer in self._absent else None, set())
         reason = reason[:500]
         if what + reason in told:
             return
         extra = {"peer": (peer or "")[:64], "reason": reason}
-        if len(told) < COMPLAINTS:
+        if len(told) < WARNINGS_MAX:
             told.add(what + reason)
             log.warning(what, extra=extra)
         else:

@@ -9,7 +9,8 @@ from typing import Final
 from coord.api.v1 import admin_pb2
 from coord.core.commands import Note
 from coord.core.events import Event, Moved, TakenOver
-from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex, WallMs
+from coord.core.ids import NOBODY, GroupName, SlotIndex, WallMs
+from coord.core.planning.explain import explain
 from coord.core.planning.ranking import HEALTHY
 from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
 from coord.errors import (
@@ -22,6 +23,7 @@ from coord.errors import (
 )
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
+from coord.server.admin.switchover import run_switchover
 from coord.wire.api import duration_to_proto, timestamp_to_proto
 
 KINDS: Final = ("switchover", "crash", "freeze")
@@ -96,7 +98,7 @@ class Drills:
         primary = state.owner_of(group.name)
         if primary is None:
             raise Conflict(f"'{group.name}' has no primary to drill with", group=group.name)
-        account = self._coordinator.explain(group.name)
+        account = explain(self._coordinator.leader_view(), group.name)
         if not account.successor:
             why = account.summary[-1] if account.summary else "no standby is fit"
             raise Conflict(f"a drill of '{group.name}' would be an outage: {why}", group=group.name)
@@ -114,9 +116,9 @@ class Drills:
         state = self._coordinator.state
         members = state.members.get(group.name, {})
         found = [
-            f"{member}: {reason}"
-            for member, accepted, reason in self._coordinator.explain(group.name).verdicts
-            if not accepted and not _stands_aside(state, members[MemberId(member)])
+            f"{verdict.member}: {verdict.reason}"
+            for verdict in explain(self._coordinator.leader_view(), group.name).verdicts
+            if not verdict.accepted and not _stands_aside(state, members[verdict.member])
         ]
         return found + [
             f"{member.id}: lost; if it will not come back: coordctl member remove {group.name} "
@@ -246,7 +248,8 @@ class Drills:
         why = "it did not come back"
         for attempt in range(0, 2 * old.ttl_ms + SLACK_MS, RETRY_MS):
             try:
-                await self._coordinator.switchover(
+                await run_switchover(
+                    self._coordinator,
                     group,
                     SlotIndex(0),
                     old.member,
@@ -272,7 +275,8 @@ class Drills:
         self, group: Group, primary: Session, kind: str, actor: str, request_id: str
     ) -> None:
         if kind == "switchover":
-            await self._coordinator.switchover(
+            await run_switchover(
+                self._coordinator,
                 group.name,
                 SlotIndex(0),
                 "",
@@ -283,7 +287,7 @@ class Drills:
             return
         # Frozen for two leases: it must find its lease over when it wakes, and stop by itself.
         frozen_ms = 2 * primary.ttl_ms if kind == "freeze" else 0
-        if not self._coordinator.ask_drill(primary.handle, kind, frozen_ms, request_id):
+        if not self._coordinator.request_drill(primary.handle, kind, frozen_ms, request_id):
             raise Conflict(
                 f"'{primary.member}' is not connected by a stream at present; nothing was done",
                 group=group.name,

@@ -16,6 +16,7 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.ids import NOBODY, GroupName, LogIndex, MemberId, NodeName, SlotIndex, WallMs
+from coord.core.planning.explain import explain
 from coord.core.spec import SLOTS_MAX
 from coord.core.state import Transition
 from coord.errors import Conflict, InvalidArgument, NotFound
@@ -24,6 +25,7 @@ from coord.ports import Clock
 from coord.server.admin.drills import Drills
 from coord.server.admin.queries import Overview, group_named
 from coord.server.admin.submit import Wishes
+from coord.server.admin.switchover import run_failover, run_switchover
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
 from coord.wire.api import (
@@ -224,8 +226,10 @@ class Operations:
             }
             if hit:
                 # Not its successor after a crash: an operator's word moves manual groups, too.
-                verdicts = self._coordinator.explain(group.name, f"lose {lost}").verdicts
-                to = next((name for name, accepted, _ in verdicts if accepted), "")
+                verdicts = explain(
+                    self._coordinator.leader_view(), group.name, f"lose {lost}"
+                ).verdicts
+                to = next((verdict.member for verdict in verdicts if verdict.accepted), "")
                 leaving += [
                     admin_pb2.Departure(group=group.name, member=member, slots=hit[member], to=to)
                     for member in sorted(hit)
@@ -250,7 +254,8 @@ class Operations:
     ) -> admin_pb2.SwitchoverResponse:
         check_text("reason", request.reason)
         stamp = self._wishes.stamp("switchover", request, call)
-        index = await self._coordinator.switchover(
+        index = await run_switchover(
+            self._coordinator,
             GroupName(request.group),
             SlotIndex(request.slot),
             request.to,
@@ -276,7 +281,8 @@ class Operations:
                 field="to",
             )
         stamp = self._wishes.stamp("failover", request, call)
-        index, losses = await self._coordinator.failover(
+        index, losses = await run_failover(
+            self._coordinator,
             GroupName(request.group),
             SlotIndex(request.slot),
             request.to,

@@ -13,6 +13,7 @@ from typing import Any, Final
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.ids import NOBODY, GroupName, Handle
 from coord.core.invariants import check
+from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
 from coord.core.state import Group, State
 from coord.errors import NotFound
@@ -127,7 +128,7 @@ class Overview:
         vacant = any(slot.owner == NOBODY for slot in group.slots)
         # A dry run shows a group as it would be; nobody can explain that one.
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
-            proposal = self._coordinator.explain(group.name).proposal
+            proposal = explain(self._coordinator.leader_view(), group.name).proposal
         told.warnings.extend(group_warnings(state, group, told.members, now_ms, proposal))
         return told
 
@@ -154,13 +155,17 @@ class Overview:
         self, request: admin_pb2.ExplainRequest, call: Call
     ) -> admin_pb2.ExplainResponse:
         group = group_named(self._coordinator.state, request.group)
-        account = self._coordinator.explain(group.name, request.what_if, request.member)
+        view = self._coordinator.leader_view()
+        if request.member:
+            account = explain_member(view, group.name, request.member)
+        else:
+            account = explain(view, group.name, request.what_if)
         return admin_pb2.ExplainResponse(
             header=self._headers.now(),
             summary=account.summary,
             verdicts=[
-                types_pb2.Verdict(member=member, accepted=accepted, reason=reason)
-                for member, accepted, reason in account.verdicts
+                types_pb2.Verdict(member=v.member, accepted=v.accepted, reason=v.reason)
+                for v in account.verdicts
             ],
             successor=account.successor,
             worst_delay=duration_to_proto(account.worst_delay_ms),
@@ -204,7 +209,7 @@ class Overview:
     async def Backup(
         self, request: admin_pb2.BackupRequest, call: Call
     ) -> admin_pb2.BackupResponse:
-        await self._coordinator.confirm()
+        await self._coordinator.read_barrier()
         # In a thread, because a large state takes longer to encode than a heartbeat may wait. One
         # at a time, because each holds a copy of the state and competes for the GIL.
         async with self._backup_lock:

@@ -17,6 +17,7 @@ from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.admin.drills import Drills, outcome_noted
+from coord.server.admin.switchover import run_switchover
 
 log = logging.getLogger("coord.server.keeper")
 
@@ -99,7 +100,8 @@ class Keeper:
         """How it went; empty: not yet."""
 
         async def switch(*, dry_run: bool) -> LogIndex:
-            return await self._coordinator.switchover(
+            return await run_switchover(
+                self._coordinator,
                 one.group,
                 one.slot,
                 one.to,

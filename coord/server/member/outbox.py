@@ -120,7 +120,7 @@ class Outbox:
     def roles_changed(self, session: Session, index: LogIndex) -> None:
         self.roles_due(session)
 
-    def release_asked(
+    def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
         self.ask(release_to_proto(session, slot, term, timeout_ms, reason))
@@ -133,7 +133,7 @@ class Outbox:
         self._put(self._lives, Response(closed=told))
         self._on_closed(session)
 
-    def drill_asked(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
+    def drill_requested(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
         asked = member_pb2.DrillRequested(
             session_id=session.id,
             kind=kind,

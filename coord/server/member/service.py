@@ -263,7 +263,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     # ---- the way of a heartbeat ----
 
     async def _beat(self, beats: Sequence[member_pb2.Beat], outbox: Outbox) -> None:
-        carries, note, heard = self._lines.carries, self._coordinator.beat, outbox.heard
+        carries, note, heard = self._lines.carries, self._coordinator.heartbeat, outbox.heard
         for beat in beats:
             session, sequence = SessionId(beat.session_id), beat.sequence
             if not carries(outbox, session):

@@ -110,7 +110,7 @@ class Sessions:
         session, given = await self._live(SessionId(told.session_id)), told.slot_terms
         most = max(self._slot_count(session), RELEASED_STALE_MAX)
         if len(given) > most or any(one.slot >= self._slot_count(session) for one in given):
-            await self._coordinator.confirm()  # The group may have grown.
+            await self._coordinator.read_barrier()  # The group may have grown.
         slots = self._slot_count(session)
         if len(given) > max(slots, RELEASED_STALE_MAX):
             raise InvalidArgument(
@@ -146,7 +146,7 @@ class Sessions:
         witness = hashlib.sha256(told.secret).hexdigest()
         session = self._coordinator.state.session_of(group, member)
         if session is None or session.witness != witness:
-            await self._coordinator.confirm()  # This node may lag.
+            await self._coordinator.read_barrier()  # This node may lag.
             session = self._coordinator.state.session_of(group, member)
         if session is None or session.witness != witness:
             return False
@@ -171,7 +171,9 @@ class Sessions:
             raise InvalidArgument("replaces_data needs data", field="replaces_data")
         if told.slot_term.term:
             if not self.records_lineage and (told.HasField("lineage") or told.replaces_data):
-                await self._coordinator.confirm()  # This node may not have applied the level yet.
+                await (
+                    self._coordinator.read_barrier()
+                )  # This node may not have applied the level yet.
             lineage = Lineage(
                 term=Term(told.slot_term.term),
                 sequence=told.lineage.sequence,
@@ -192,7 +194,7 @@ class Sessions:
             )
             await self._set_heirs(command, told.session_id)
         else:
-            await self._coordinator.confirm()
+            await self._coordinator.read_barrier()
         group = self._coordinator.state.groups.get(name)
         if group is None:
             raise NotFound(f"there is no group '{told.group[:100]}'")
@@ -202,7 +204,7 @@ class Sessions:
         """A term has one owner for ever, so this check still holds when the command is applied. A
         term without an owner is never submitted: it could be granted meanwhile."""
         if self._owner(command) is None:
-            await self._coordinator.confirm()  # This node may lag.
+            await self._coordinator.read_barrier()  # This node may lag.
         state, owner = self._coordinator.state, self._owner(command)
         if owner is not None:
             check_owner(owner)
@@ -245,7 +247,7 @@ class Sessions:
         """The caller's session; None if a majority confirms that there is no such session. Raises
         PermissionDenied, Unavailable."""
         if session not in self._coordinator.state.handles:
-            await self._coordinator.confirm(timeout_ms=timeout_ms)
+            await self._coordinator.read_barrier(timeout_ms=timeout_ms)
         return owned_session(self._coordinator.state, session)
 
     async def _live(self, session: SessionId) -> Session:

@@ -129,7 +129,7 @@ class Desk:
         """The sequence that was committed: this heartbeat's, or a newer one's."""
         # All callers share this stream: being attached says nothing about the present one.
         self._attach(session)
-        self._coordinator.beat(session, beat.sequence, decode_report(beat), decode_taken(beat))
+        self._coordinator.heartbeat(session, beat.sequence, decode_report(beat), decode_taken(beat))
         return await self._news(session, beat.sequence)
 
     def _attach(self, session: SessionId) -> None:
@@ -179,12 +179,12 @@ class Desk:
     def roles_changed(self, session: Session, index: LogIndex) -> None:
         """The next answer reads them from the state."""
 
-    def release_asked(
+    def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
         """The next answer reads it from the state."""
 
-    def drill_asked(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
+    def drill_requested(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
         """Cannot be told: a member without a stream does not take part in drills."""
 
     def redirected(self, endpoints: Sequence[str]) -> None:

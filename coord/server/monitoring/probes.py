@@ -104,7 +104,7 @@ class Prober:
     async def _probe(self, session: Session, how: str) -> None:
         try:
             well, told = await look_at(session.address, how, TIMEOUT_MS)
-            self._coordinator.note_probe(session.handle, Probe(well, told))
+            self._coordinator.record_probe(session.handle, Probe(well, told))
         finally:
             del self._looking[session.handle]
 

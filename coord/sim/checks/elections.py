@@ -53,17 +53,17 @@ class ElectionChecker:
 def _had_quorum(node: SimNode, now_us: int, won_s: float) -> bool:
     replicator = node.engine._replicator
     now_s = node.clock.engine_s()
-    since_s = max(won_s, now_s - RECENT_FRACTION * replicator._protected_s)
-    steady_s = STEADY_TIMEOUTS * replicator._protected_s
-    if now_s < replicator._successor_until_s + steady_s:
+    since_s = max(won_s, now_s - RECENT_FRACTION * replicator._election_min_s)
+    steady_s = STEADY_TIMEOUTS * replicator._election_min_s
+    if now_s < replicator._transfer_deadline_s + steady_s:
         return False
     since_us = now_us - steady_s * SECOND
     if node.thawed_us > since_us:
         return False  # The clock that his answers are measured by may have stood still.
     answering = [
         peer
-        for peer in replicator.electorate.voters
+        for peer in replicator.membership.voters
         if replicator.progress[peer].answered_s > since_s
         and node._network.linked_us(node.name, peer) <= since_us
     ]
-    return len(answering) + 1 >= replicator.electorate.needed
+    return len(answering) + 1 >= replicator.membership.quorum

@@ -9,12 +9,11 @@ from coord.core.events import Answered, Event, Passed
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Roster
 from coord.core.state import Group, Outcome, Slot
-from coord.engine.port import Entry, Image, Ready
+from coord.engine.port import Entry, Ready, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.storage.journal import Journal
 from coord.errors import CoordError, StorageError
-from coord.node.effects import Capture
-from coord.node.replica import Replica
+from coord.node.replica import Replica, SnapshotJob
 from coord.node.waiters import Waiters
 from coord.sim.cluster.checked_planner import CheckedPlanner
 from coord.sim.cluster.identity import ACTIVE, SPARE, SimIdentity
@@ -66,7 +65,7 @@ class WatchedReplica(Replica):
 
     def scale_timeouts(self, time_scale: float) -> None:
         """Where messages take seconds, nothing is asked for again every second."""
-        self._errands.resend_ms = int(self._errands.resend_ms * max(1, time_scale))
+        self._pending.resend_ms = int(self._pending.resend_ms * max(1, time_scale))
 
     def _apply(self, entry: Entry) -> list[Event]:
         events = super()._apply(entry)
@@ -198,9 +197,9 @@ class SimNode:
         )
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
-        self.replica.judge.planner = planner = CheckedPlanner()
+        self.replica.leader.planner = planner = CheckedPlanner()
         planner.fail = self._watcher.found
-        self.replica.begin()
+        self.replica.start()
         self.identity.admission.set_roster_from_log(*self.engine.roster)
 
     def crash(self, *, power: bool) -> None:
@@ -333,11 +332,11 @@ class SimNode:
         if state.roster.epoch > self.roster.epoch:
             self.roster = state.roster
         if effects.installed:
-            self.waiters.replaced(state)
+            self.waiters.on_snapshot(state)
             self._watcher.started(self)
         if effects.events:
             self._complete_requests(effects.events)
-            self.waiters.tell(state, effects.events)
+            self.waiters.notify(state, effects.events)
         leadership = self.engine.leadership()
         led_term = leadership.raft_term if leadership.leads else 0
         if led_term != self._led_term:
@@ -346,23 +345,23 @@ class SimNode:
         for request_id, error in effects.failed:
             if (callback := self._callbacks.pop(request_id, None)) is not None:
                 callback(error)
-        self.waiters.strangers(effects.strangers)
-        if effects.capture is not None:
-            self._save(effects.capture)
+        self.waiters.close_unknown(effects.unknown_sessions)
+        if effects.snapshot_job is not None:
+            self._save(effects.snapshot_job)
         self._idle_since_ms = self.clock.node_ms()
         self._schedule_step(self._world.now_us + max(50, self.replica.due_in_ms(SLEEP_MS) * MS))
 
-    def _save(self, capture: Capture) -> None:
+    def _save(self, capture: SnapshotJob) -> None:
         """Beside the steps; if it fails, a later snapshot is tried."""
-        image = Image(capture.index, capture.raft_term, encode_state(capture.state))
+        image = StateSnapshot(capture.index, capture.raft_term, encode_state(capture.state))
 
         def write() -> None:
             try:
                 self.engine.save(image)
             except CoordError:
-                self.replica.not_saved()
+                self.replica.snapshot_failed()
             else:
-                self.replica.saved(image.index)
+                self.replica.snapshot_saved(image.index)
 
         self._later(self.sync_ms * self._rng.between(1, 5), write)
 
@@ -381,7 +380,7 @@ class SimNode:
             reply = self.replica.receive(peer, envelope)
             if reply is not None:
                 self._network.send(self.name, peer, reply)
-            if self.replica.waits:
+            if self.replica.has_input:
                 self.wake()
             elif envelope.HasField("talk"):
                 self._schedule_step(self._world.now_us + self.replica.due_in_ms(SLEEP_MS) * MS)
@@ -391,7 +390,7 @@ class SimNode:
     def link_up(self, peer: NodeName) -> None:
         def connect() -> None:
             self.replica.connected(peer)
-            self.replica.judge.peer_levels[peer] = FEATURE_LEVEL  # As the peer's report would.
+            self.replica.leader.peer_levels[peer] = FEATURE_LEVEL  # As the peer's report would.
 
         self._handle(connect)
 
@@ -441,7 +440,7 @@ class SimNode:
 
         def confirm() -> None:
             self._reads[token] = newest
-            self.replica.confirm(token)
+            self.replica.read_barrier(token)
 
         self._handle(confirm)
 

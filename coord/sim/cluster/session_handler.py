@@ -69,7 +69,7 @@ class SessionHandler(MemberStream):
             ):
                 self._send(Response(release_requested=release_request))
         self._received[session] = heartbeat.sequence
-        self._node.replica.beat(
+        self._node.replica.heartbeat(
             session, heartbeat.sequence, decode_report(heartbeat), decode_taken(heartbeat)
         )
 
@@ -132,7 +132,7 @@ class SessionHandler(MemberStream):
     def roles_changed(self, session: Session, index: int) -> None:
         self._send(Response(roles=self._roles.encode(session)))
 
-    def release_asked(
+    def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
         self._send(
@@ -143,7 +143,7 @@ class SessionHandler(MemberStream):
         closed = member_pb2.Closed(session_id=session, cause=cause, reason=reason)
         self._send(Response(closed=closed))
 
-    def drill_asked(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
+    def drill_requested(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
         raise AssertionError("simulated members are not drillable")
 
     def redirected(self, endpoints: Sequence[str]) -> None:

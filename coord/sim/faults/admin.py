@@ -70,9 +70,9 @@ def _pick_group(sim: FaultContext) -> GroupName:
 
 def operator_moves_a_slot(sim: FaultContext) -> str:
     leader = sim.leader()
-    if leader is None or leader.replica.judge.phase is not Phase.JUDGING:
+    if leader is None or leader.replica.leader.phase is not Phase.ACTIVE:
         return ""
-    view = leader.replica.judge.view(leader.replica.state)
+    view = leader.replica.leader.view(leader.replica.state)
     name, request_id = _pick_group(sim), sim.request_id("move")
     group = leader.replica.state.groups.get(name)
     slot = SlotIndex(sim.rng.integer(0, len(group.slots) - 1 if group else 0))

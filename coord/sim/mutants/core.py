@@ -247,4 +247,4 @@ def lost_cluster_joins(patches: Patches) -> None:
         return original(disk, *args, **kwargs)
 
     patches.wrap(sim_identity, "open_identity", open_identity)
-    patches.replace(replica, "check_agreed", lambda *_: None)
+    patches.replace(replica, "check_cluster_settings", lambda *_: None)

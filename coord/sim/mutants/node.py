@@ -11,9 +11,9 @@ from coord.core.leases import LeaseClock
 from coord.engine.port import Leadership
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
-from coord.node.heartbeats import Gathering
-from coord.node.leader import Judge, Phase
-from coord.node.pending import Errands, no_majority
+from coord.node.heartbeats import HeartbeatBuffer
+from coord.node.leader import Leader, Phase
+from coord.node.pending import PendingRequests, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
 from coord.sim.cluster.node import SimNode
@@ -65,8 +65,8 @@ def held_since_the_last_look(patches: Patches) -> None:
     def step(original: Callable[..., Any], self: Replica) -> Any:
         before_ms = self.leases.now_ms
         ready = original(self)
-        for index, raft_term in ready.held:
-            self._held[index] = (raft_term, before_ms)
+        for index, raft_term in ready.appended:
+            self._appended[index] = (raft_term, before_ms)
         return ready
 
     patches.wrap(Replica, "step", step)
@@ -74,15 +74,15 @@ def held_since_the_last_look(patches: Patches) -> None:
 
 def judges_at_once(patches: Patches) -> None:
     def follow(
-        original: Callable[..., Any], self: Judge, found: Leadership, state: Any, now_ms: int
+        original: Callable[..., Any], self: Leader, found: Leadership, state: Any, now_ms: int
     ) -> Any:
         asked = original(self, found, state, now_ms)
-        if self.phase not in (Phase.FOLLOWING, Phase.JUDGING) and state.settings.cluster_id:
-            self.phase = Phase.JUDGING
+        if self.phase not in (Phase.FOLLOWING, Phase.ACTIVE) and state.settings.cluster_id:
+            self.phase = Phase.ACTIVE
             self.planner.start(self.view(state))
         return asked
 
-    patches.wrap(Judge, "follow", follow)
+    patches.wrap(Leader, "update_phase", follow)
 
 
 def catches_up(patches: Patches) -> None:
@@ -116,7 +116,7 @@ def ack_of_what_waits(patches: Patches) -> None:
     """Names the newest heartbeat that has come, not the one that was applied."""
     newest: dict[int, int] = {}
 
-    def add(original: Callable[..., Any], self: Gathering, *args: Any) -> None:
+    def add(original: Callable[..., Any], self: HeartbeatBuffer, *args: Any) -> None:
         newest[args[0]] = args[1]
         original(self, *args)
 
@@ -127,7 +127,7 @@ def ack_of_what_waits(patches: Patches) -> None:
         )
         original(self, state, replace(renewed, sequences=sequences))
 
-    patches.wrap(Gathering, "add", add)
+    patches.wrap(HeartbeatBuffer, "add", add)
     patches.wrap(Waiters, "_acknowledge", acknowledge)
 
 
@@ -135,7 +135,7 @@ def whole_batch_acked(patches: Patches) -> None:
     """Whoever is in an entry is acknowledged, whether it found the session alive or not."""
     newest: dict[int, int] = {}
 
-    def add(original: Callable[..., Any], self: Gathering, *args: Any) -> None:
+    def add(original: Callable[..., Any], self: HeartbeatBuffer, *args: Any) -> None:
         newest[args[0]] = args[1]
         original(self, *args)
 
@@ -146,7 +146,7 @@ def whole_batch_acked(patches: Patches) -> None:
             self, state, replace(renewed, handles=handles, sequences=sequences, not_renewed=())
         )
 
-    patches.wrap(Gathering, "add", add)
+    patches.wrap(HeartbeatBuffer, "add", add)
     patches.wrap(Waiters, "_acknowledge", acknowledge)
 
 
@@ -157,9 +157,9 @@ def unknown_is_closed(patches: Patches) -> None:
         if session in self.state.handles:
             original(self, session, *args)
         else:
-            self._strangers.append(session)
+            self._unknown_sessions.append(session)
 
-    patches.wrap(Replica, "beat", beat)
+    patches.wrap(Replica, "heartbeat", beat)
 
 
 def told_before_synced(patches: Patches) -> None:
@@ -189,10 +189,10 @@ def no_leader_means_unchanged(patches: Patches) -> None:
 
     def give_up(original: Callable[..., CoordError], self: Replica, request_id: str) -> CoordError:
         error = original(self, request_id)
-        return error if self._leader else no_majority(self.name)
+        return error if self._leader_name else no_majority(self.name)
 
     patches.wrap(Replica, "give_up", give_up)
 
 
 def retry_forgets_earlier_attempt(patches: Patches) -> None:
-    patches.replace(Errands, "_abandon", Errands.forget)
+    patches.replace(PendingRequests, "_abandon", PendingRequests.forget)

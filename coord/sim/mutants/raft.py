@@ -13,11 +13,11 @@ from typing import Any
 from coord.core.ids import NodeName
 from coord.daemon.join_guard import JoinGuard
 from coord.engine.raft import stepper, validation
-from coord.engine.raft.election import Elections, Rounds
-from coord.engine.raft.membership import Electorate
+from coord.engine.raft.election import Elections, PreVote
+from coord.engine.raft.membership import Membership
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.syncobj import SyncObj
-from coord.engine.raft.validation import Fitting
+from coord.engine.raft.validation import LogMatch
 from coord.engine.storage import journal, segments, snapshot
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import Frame
@@ -77,22 +77,22 @@ def suffix_dropped(patches: Patches) -> None:
     def reconcile(original: Callable[..., Any], log: Journal, found: Any) -> None:
         original(log, found)
         if found is not None:
-            validation.begin_at(log, found)
+            validation.reset_to_snapshot(log, found)
 
     patches.wrap(stepper, "reconcile", reconcile)
 
 
 def appends_as_they_come(patches: Patches) -> None:
-    def admit(original: Callable[..., Any], log: Any, commit_index: int, append: Any) -> Any:
+    def match_append(original: Callable[..., Any], log: Any, commit_index: int, append: Any) -> Any:
         found = original(log, commit_index, append)
         previous = validation.entry_at(log, append.previous_index)
-        if previous is None or not isinstance(found, Fitting):
+        if previous is None or not isinstance(found, LogMatch):
             return found
         entries = [(entry.command, entry.index, entry.raft_term) for entry in append.entries]
         end = entries[-1][1] if entries else log[-1][1]
-        return Fitting(previous, entries, append.commit_index, end)
+        return LogMatch(previous, entries, append.commit_index, end)
 
-    patches.wrap(validation, "admit", admit)
+    patches.wrap(validation, "match_append", match_append)
 
 
 def old_answers_count(patches: Patches) -> None:
@@ -105,7 +105,7 @@ def old_answers_count(patches: Patches) -> None:
         original: Callable[..., Any], self: Elections, peer: Any, raft_term: int, reply: Any
     ) -> None:
         if reply.granted:
-            now = self._rounds.number
+            now = self._pre_vote.number
             reply = peer_pb2.VoteReply(granted=True, pre=reply.pre, sequence=now)
             raft_term = self.core.term()
         original(self, peer, raft_term, reply)
@@ -115,7 +115,7 @@ def old_answers_count(patches: Patches) -> None:
 
 
 def anybody_stands(patches: Patches) -> None:
-    patches.replace(Elections, "_is_protected", lambda self: False)
+    patches.replace(Elections, "_has_live_leader", lambda self: False)
 
 
 def emptied_disks_take_part(patches: Patches) -> None:
@@ -127,7 +127,7 @@ def emptied_disks_take_part(patches: Patches) -> None:
 
 
 def rolled_back_believed(patches: Patches) -> None:
-    patches.replace(validation, "check_memory", lambda *_: None)
+    patches.replace(validation, "check_rollback", lambda *_: None)
 
 
 def successors_count(patches: Patches) -> None:
@@ -135,7 +135,7 @@ def successors_count(patches: Patches) -> None:
     that, and each is enough for all that was ever simulated: links go to known directories only,
     and answers name their sender. Here both are out."""
     emptied_disks_take_part(patches)
-    patches.replace(Electorate, "counts", lambda self, peer, since: peer in self.others)
+    patches.replace(Membership, "accepts_reply", lambda self, peer, since: peer in self.others)
 
 
 def leaders_commit_believed(patches: Patches) -> None:
@@ -146,37 +146,37 @@ def leaders_commit_believed(patches: Patches) -> None:
         message = {"type": "append_entries", "term": term, "commit_index": 1 << 60}
         self._SyncObj__onMessageReceived(self.peers[leader], message)
 
-    patches.wrap(SyncObj, "follow", follow)
+    patches.wrap(SyncObj, "handle_append", follow)
 
 
 def late_snapshots_count(patches: Patches) -> None:
-    patches.replace(validation, "is_news", lambda *_: True)
+    patches.replace(validation, "needs_snapshot", lambda *_: True)
 
 
 def changes_pile_up(patches: Patches) -> None:
     """The next list of nodes need not wait for the last one, nor a new node for the log."""
-    patches.replace(Electorate, "objection", lambda self, roster, **_: None)
+    patches.replace(Membership, "check_change", lambda self, roster, **_: None)
 
 
 def everybody_votes(patches: Patches) -> None:
-    def look(original: Callable[..., Any], self: Electorate) -> None:
+    def look(original: Callable[..., Any], self: Membership) -> None:
         original(self)
-        self.voters, self.votes = self.others, True
+        self.voters, self.is_voter = self.others, True
 
-    patches.wrap(Electorate, "_look", look)
+    patches.wrap(Membership, "_refresh", look)
 
 
 def votes_counted_twice(patches: Patches) -> None:
     """In the election, and when it is asked whether there should be one."""
 
-    def count(self: Rounds, voter: NodeName, answered: int) -> bool:
-        if answered != self.number or not self._yes:
+    def count(self: PreVote, voter: NodeName, answered: int) -> bool:
+        if answered != self.number or not self._granted:
             return False
-        self._yes.add(NodeName(f"{voter}, answer {len(self._yes)}"))
-        return len(self._yes) == self.needed
+        self._granted.add(NodeName(f"{voter}, answer {len(self._granted)}"))
+        return len(self._granted) == self.quorum
 
-    patches.replace(Rounds, "count", count)
-    patches.replace(Elections, "_count_vote", lambda self, peer: self.core.voted_for(peer))
+    patches.replace(PreVote, "record_grant", count)
+    patches.replace(Elections, "_count_vote", lambda self, peer: self.core.handle_vote(peer))
 
 
 def commit_index_kept(patches: Patches) -> None:
@@ -187,7 +187,7 @@ def commit_index_kept(patches: Patches) -> None:
         self._SyncObj__raftCommitIndex = self._replicator.journal[-1][1]
 
     patches.replace(Journal, "getRaftCommitIndex", lambda self: max(1, self._next - 1))
-    patches.wrap(SyncObj, "loaded", loaded)
+    patches.wrap(SyncObj, "restore", loaded)
 
 
 RAFT_MUTANTS = (

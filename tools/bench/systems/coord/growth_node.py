@@ -85,7 +85,7 @@ class Filled:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         with gc_disabled():
-            self.replica.begin()
+            self.replica.start()
         loop = asyncio.create_task(self.coordinator.run())
         try:
             await until(lambda: self.coordinator.leading)
@@ -122,7 +122,7 @@ class Filled:
         sessions = iter(list(self.state.handles))
         while some := list(islice(sessions, BEATS_AT_ONCE)):
             for session in some:
-                self.coordinator.beat(session, sequence, NO_REPORT)
+                self.coordinator.heartbeat(session, sequence, NO_REPORT)
             await asyncio.sleep(BEATS_PAUSE_S)
         renewed = self.state.renewed
         await until(lambda: all(noted == sequence for _, noted in renewed.values()))
@@ -131,7 +131,7 @@ class Filled:
         """A snapshot, now."""
         last = self.replica.snapshot_index
         self.replica.snapshot_every = 1
-        await self.coordinator.confirm()
+        await self.coordinator.read_barrier()
         self.replica.snapshot_every = NEVER
         await until(lambda: self.replica.snapshot_index > last)
 

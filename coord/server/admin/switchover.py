@@ -1,0 +1,132 @@
+"""Switchover and manual failover: plan the command, submit it, and wait for the new owner.
+
+Both run on the leader, because planning needs its leases and member reports. They raise NotLeader
+on other nodes. A retry with a known request id submits nothing and only waits for the result.
+"""
+
+import asyncio
+
+from coord.core.commands import Command, Transfer
+from coord.core.ids import NOBODY, GroupName, LogIndex, SlotIndex
+from coord.core.planning import requests
+from coord.core.state import State
+from coord.errors import CoordError, OutcomeUnknown, rejected_at
+from coord.node.port import Coordinator
+
+
+async def run_switchover(
+    coordinator: Coordinator,
+    group: GroupName,
+    slot: SlotIndex,
+    to: str,
+    *,
+    reason: str,
+    actor: str,
+    request_id: str,
+    timeout_ms: int = 30_000,
+    dry_run: bool = False,
+) -> LogIndex:
+    """Asks the owner to release the slot. Returns the transition's log index (0 for a dry run)."""
+    view = coordinator.leader_view()
+    command: Command | None = None
+    if request_id not in view.state.requests:
+        command = requests.switchover(
+            view, group, slot, to, reason=reason, actor=actor, request_id=request_id
+        )
+    if dry_run:
+        return LogIndex(0)
+    return await _submit_and_wait(coordinator, group, slot, command, request_id, timeout_ms)
+
+
+async def run_failover(
+    coordinator: Coordinator,
+    group: GroupName,
+    slot: SlotIndex,
+    to: str,
+    *,
+    now: bool,
+    reason: str,
+    actor: str,
+    request_id: str,
+    timeout_ms: int = 60_000,
+    dry_run: bool = False,
+) -> tuple[LogIndex, list[str]]:
+    """Makes `to` the owner. Returns the transition's log index and what may be lost."""
+    view = coordinator.leader_view()
+    command: Command | None = None
+    losses: list[str] = []
+    if request_id not in view.state.requests:
+        command, losses = requests.failover(
+            view, group, slot, to, now=now, reason=reason, actor=actor, request_id=request_id
+        )
+    if dry_run:
+        return LogIndex(0), losses
+    return await _submit_and_wait(coordinator, group, slot, command, request_id, timeout_ms), losses
+
+
+async def _submit_and_wait(
+    coordinator: Coordinator,
+    group: GroupName,
+    slot: SlotIndex,
+    command: Command | None,
+    request_id: str,
+    timeout_ms: int,
+) -> LogIndex:
+    """Submits `command` (None: already applied) and waits until the slot has a new owner.
+
+    Raises a plain CoordError if the command was applied but did not move the slot. That is not a
+    rejection, because the old owner may have been demoted in the meantime.
+    """
+    deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
+    if command is None:
+        outcome = coordinator.state.requests[request_id]
+    else:
+        outcome = await coordinator.submit(command, timeout_ms=timeout_ms)
+    if outcome.error:
+        raise rejected_at(outcome.index, outcome.error, outcome.message)
+    if isinstance(command, Transfer) and not outcome.term:
+        raise _not_moved(group, slot, "the slot or the successor changed before the grant")
+    changed = asyncio.Event()
+    unsubscribe = coordinator.subscribe(lambda _: changed.set())
+    try:
+        async with asyncio.timeout_at(deadline):
+            while (index := _find_grant(coordinator.state, group, slot, outcome.index)) is None:
+                changed.clear()
+                await changed.wait()
+            return index
+    except TimeoutError:
+        raise OutcomeUnknown(
+            f"slot {slot} of '{group}' has no new owner after {timeout_ms} ms; the request is "
+            f"still in effect: follow it with coordctl status",
+            group=group,
+        ) from None
+    finally:
+        unsubscribe()
+
+
+def _find_grant(
+    state: State, group: GroupName, slot: SlotIndex, since: LogIndex
+) -> LogIndex | None:
+    """The first transition from `since` on that gave the slot a new owner. None: in progress."""
+    transitions = [one for one in state.history.get(group, ()) if one.index >= since]
+    for transition in transitions:
+        if any(move.slot == slot and move.new for move in transition.moves):
+            return transition.index
+    if group not in state.groups or slot >= len(state.groups[group].slots):
+        raise _not_moved(group, slot, "the slot was deleted")
+    now = state.groups[group].slots[slot]
+    if now.owner == NOBODY or now.release or state.sessions[now.owner].refused:
+        return None
+    for transition in transitions:
+        # A large transition lists only its first moves.
+        if transition.move_count > len(transition.moves) and transition.at_ms == now.granted_at_ms:
+            return transition.index
+    raise _not_moved(group, slot, f"'{now.last_member}' owns it under term {now.term}")
+
+
+def _not_moved(group: GroupName, slot: SlotIndex, why: str) -> CoordError:
+    return CoordError(
+        f"the handover of slot {slot} of '{group}' ended without a recorded new owner: {why}; "
+        f"see: coordctl explain {group}",
+        group=group,
+    )
