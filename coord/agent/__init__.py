@@ -1,38 +1,38 @@
-"""The agent: makes any program a member, and sees processes of its host end.
+"""coord-agent: runs any program as a group member, and reports the exit of local members.
 
-Two problems. Most programs know nothing of coord, and shall have exactly one primary all the same.
-And a process that was killed cannot say so: whoever is far away has to wait for its lease to end,
-since a dead process and a cut cable look alike from there. Both are solved on the host itself,
-where the kernel knows the truth.
+The agent solves two problems that only the member's own host can solve. Most programs have no
+coord support, yet need at most one primary. And a remote node cannot tell a dead process from a
+network partition, so it has to wait for the lease to expire, whereas the local kernel knows.
 
-Keeping a program. The session is the agent's, so the program may crash and be started again under
-the same term; the role moves when that does not help. The rule that makes it safe: everything that
-works under a lease is dead BEFORE the lease ends. An agent that kills on time is not enough, for it
-may itself be frozen or crash. So a member's processes run under a second, small one, the guardian,
-which has the deadline and a clock, and kills when the lease is nearly over.
+Supervision. The session belongs to the agent, so a crashed program restarts under the same term;
+the role moves only if restarts do not help. The safety rule is that every process that works under
+a lease is dead BEFORE the lease expires. The agent alone cannot ensure this, because it may freeze
+or crash. A member's processes therefore run under a small separate process, the guardian, which
+kills them at a deadline shortly before the lease expires.
 
-Coming back. An agent that crashes, or is upgraded, takes no program with it: a third process, the
-parent of them all, starts another one, and the guardian hands it the session and the program as
-they are. Nobody renews the lease meanwhile, so this must be done before the program has to stop;
-else the guardian ends it, and tells the coordinator. Two agents never speak for one session: the
-next one gets it when the kernel says that the last one is dead, and not while anything of it is
-being given up.
+Handoff. Programs survive a crash or an upgrade of the agent. A third process, the parent, starts a
+new agent, and the guardian hands it the session and the running program. The lease is not renewed
+in between, so the handoff must finish before the program has to stop; otherwise the guardian stops
+the program and reports its exit. Two agents never use one session: the new agent gets it only
+after the kernel has confirmed the old one's exit, and never while a slot is being released.
 
-Being a witness. A member registers with the agent on its host and names it when it opens its
-session. The agent's word that the member has ended is an entry in the log: it ends the session, and
-its slots move at once, at any lease. The word is given under these conditions only:
+Witness. A witness is a local process that reports a member's death; it is not a Raft voter. A
+member registers with the agent on its host and names it when it opens its session. The agent's
+report is a log entry that ends the session, so its slots move at once, whatever the lease. A report
+requires both of the following:
 
-1. The kernel says it: the pidfds of ALL processes that hold the session's authority are readable.
-   Who hands authority to a child registers the child first. A pid counts together with its
-   process's birth, so that one given anew deceives nobody. For the agent's own program, the
-   guardian has seen its last descendant end, or the program's cgroup is empty.
-2. The session named this very witness. Each registration has a secret; the member is told its
-   digest and names that; the agent shows the secret. So whoever lists members, or reads the state,
-   can end nothing, and a word about another session does nothing.
+1. The kernel confirms the exit: the pidfds of ALL processes that hold the session's authority are
+   readable. A process registers a child before passing authority to it. A pid is paired with its
+   process's start time, which guards against pid reuse. For the agent's own program, the guardian
+   has seen the last descendant exit, or the program's cgroup is empty.
+2. The session named this registration. Each registration has a secret. The member receives and
+   names its digest, and the agent presents the secret. Listing members or reading the replicated
+   state is therefore not enough to end a session, and a report for another session has no effect.
 
-A broken connection, a missing agent, a failed check, an error while looking at a process, and state
-from another boot or folder prove nothing: the lease decides, as for everybody else.
+A broken connection, a missing agent, a failed check, an error while inspecting a process, and state
+from another boot or directory prove nothing. In those cases the lease expires as usual.
 
-Read next: `supervisor.py` (the rules of keeping a program; pure), `jobs.py` (what kills),
-`parent.py` (what stays), `witness.py`; `roles.py` is where other kinds of programs come in.
+Read `supervisor.py` first (the rules, as a pure state machine), then `member.py` (which executes
+them), `process/jobs.py` (the guardian's logic), `parent.py` and `witness/monitor.py`. Database
+support starts at `drivers/base.py`.
 """

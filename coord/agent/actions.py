@@ -1,4 +1,4 @@
-"""What the supervisor (supervisor.py) asks its shell to do: a closed union."""
+"""The actions that the supervisor returns and `member.ManagedMember` executes."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -13,7 +13,7 @@ class Grant(NamedTuple):
 
 
 class RoleChange(Enum):
-    """What a role can be told."""
+    """A role change that a driver applies. The values are the hook names in agent.toml."""
 
     PROMOTE = "on_promote"
     DEMOTE = "on_demote"
@@ -22,30 +22,30 @@ class RoleChange(Enum):
 
 @dataclass(frozen=True, slots=True)
 class SetKillDeadline:
-    """Every process shall be dead at this instant of the member's clock; None: no longer. A process
-    of its own sees to it, also when this one stands still."""
+    """Have the guardian kill every process at this time on the member's clock, even if the agent is
+    frozen. None clears the deadline."""
 
     at_ms: int | None
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Start the program; report `started` and `exited`."""
+    """Start the program, then call `started` and later `exited`."""
 
     grant: Grant | None
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Ask the program to end, and kill it with all its processes after the stop timeout. Report
-    `exited`."""
+    """Send the stop signal, and kill all of the program's processes after the stop timeout. Then
+    call `exited`."""
 
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeRole:
-    """Tell the role its turn; report `told`."""
+    """Have the driver apply a role change, then call `role_change_finished`."""
 
     change: RoleChange
     grant: Grant | None
@@ -53,35 +53,35 @@ class ChangeRole:
 
 @dataclass(frozen=True, slots=True)
 class Interrupt:
-    """The turn that is being told no longer counts: end it; report `told`."""
+    """Cancel the role change in progress, which is obsolete, then call `role_change_finished`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """Nothing works under the last tenure any more: the slot may move."""
+    """No process works under the last grant any more, so the slot may move."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepDown:
-    """Give the slot up in favour of another member."""
+    """Release the slot to another member."""
 
     slot: int
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What the coordinator shall know of the member's health."""
+    """Report the member's health to the coordinator."""
 
-    fit: bool
+    healthy: bool
     detail: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """Something that people should read in the log."""
+    """Write a message to the agent's log."""
 
     text: str
-    bad: bool = False
+    is_error: bool = False
 
 
 Action: TypeAlias = (

@@ -1,4 +1,4 @@
-"""What `coord-agent` does with its words."""
+"""Command-line interface of `coord-agent`."""
 
 import asyncio
 import json
@@ -25,37 +25,43 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("coord.agent")
 
-FAILED, WRONG_CONFIG = 1, 2
-OCF = {"primary": 8, "standby": 0, "none": 7}
-"""What cluster managers expect of a resource agent's `monitor`: running as master, running, not
+EXIT_FAILURE, EXIT_CONFIG_ERROR = 1, 2
+OCF_EXIT_CODES = {"primary": 8, "standby": 0, "none": 7}
+"""Exit codes of an OCF resource agent's `monitor` action: running as master, running, not
 running."""
-RELOAD_S = 30.0
+RELOAD_TIMEOUT_S = 30.0
 POLL_S = 0.05
-CONNECT_S = 3
+CONNECT_TIMEOUT_S = 3
+SOCKET_HELP = "The agent's control socket. Default: $COORD_WITNESS, then the path in the file."
 
 
 @click.group(invoke_without_command=True)
 @click.option(
-    "--config", type=click.Path(path_type=Path), default=Path("agent.toml"), show_default=True
+    "--config",
+    type=click.Path(path_type=Path),
+    default=Path("agent.toml"),
+    show_default=True,
+    help="Path of the configuration file.",
 )
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
     default="info",
     show_default=True,
+    help="Log messages of this level and above.",
 )
 @click.pass_context
 def agent(context: click.Context, config: Path, log_level: str) -> None:
-    """Makes any program a member of a group, and watches over members on this host.
+    """Run programs as members of coord groups, and report the exit of members on this host.
+
+    Without a subcommand, the agent runs until it receives SIGTERM or SIGINT:
 
     \b
-    coord-agent --config agent.toml -- COMMAND...   keep a program
-    coord-agent --config agent.toml                 keep those in the file, or only be a witness
-    coord-agent --config agent.toml check           find every mistake in the file
-    coord-agent --config agent.toml status          exit code 8 primary, 0 standby, 7 neither
-    coord-agent --config agent.toml reload          a new agent, with the file as it is now;
-                                                    programs run on
-    coord-agent --config agent.toml reinit          replace a standby's data by a new clone
+    coord-agent --config agent.toml -- COMMAND...   supervise COMMAND
+    coord-agent --config agent.toml                 supervise the programs or databases in the file
+
+    If the file names no program, the agent is only a witness: it reports the exit of local SDK
+    members, so that failover does not wait for their leases.
     """
     command: tuple[str, ...] = context.obj
     context.obj = (config, command)
@@ -69,117 +75,133 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
 
 
 def _run(path: Path, command: tuple[str, ...]) -> int:
-    # gRPC takes a third of a second to load: `status`, which is asked all the time, goes without.
+    # gRPC takes a third of a second to import. `status` is polled often and must not load it.
     from coord.agent.process.parent_client import wait_until_active
-    from coord.agent.runtime import load_modules, watchdog_of
+    from coord.agent.runtime import load_modules, select_watchdog
 
     try:
-        plan = load(path, command)
-        for warning in plan.warnings:
+        agent_config = load(path, command)
+        for warning in agent_config.warnings:
             log.warning("%s: %s", path, warning)
-        device = watchdog_of(plan)
-        load_modules(plan)
+        device = select_watchdog(agent_config)
+        load_modules(agent_config)
     except CoordError as error:
         stderr.capture()
-        return _failed(error)
-    activation = wait_until_active(watchdog=device, required=plan.watchdog == WatchdogMode.REQUIRED)
+        return _print_error(error)
+    activation = wait_until_active(
+        watchdog=device, required=agent_config.watchdog == WatchdogMode.REQUIRED
+    )
     stderr.capture()
-    return asyncio.run(_keep(plan, activation))
+    return asyncio.run(_serve(agent_config, activation))
 
 
-async def _keep(plan: AgentConfig, activation: "Activation") -> int:
+async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:
     from coord.agent.process.parent_client import ParentClient
-    from coord.agent.runtime import keep
+    from coord.agent.runtime import run_agent
 
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    loop.add_signal_handler(signal.SIGHUP, lambda: None)  # It is meant for the parent.
+    loop.add_signal_handler(signal.SIGHUP, lambda: None)  # The parent handles it.
     parent, code = ParentClient(activation.channel), 0
     try:
-        await keep(plan, stop, parent, activation.lock)
+        await run_agent(agent_config, stop, parent, activation.lock)
     except CoordError as error:
-        code = _failed(error)
-    parent.over(code)
+        code = _print_error(error)
+    parent.announce_exit(code)
     return code
 
 
-def _failed(error: CoordError) -> int:
+def _print_error(error: CoordError) -> int:
     click.echo(f"coord-agent: {error.message}", err=True)
-    return WRONG_CONFIG if isinstance(error, ConfigError | NotFound) else FAILED
+    return EXIT_CONFIG_ERROR if isinstance(error, ConfigError | NotFound) else EXIT_FAILURE
 
 
 @agent.command()
 @click.pass_obj
-def check(given: tuple[Path, tuple[str, ...]]) -> None:
-    """Lists every mistake in the file, and every obstacle in its databases. Changes nothing."""
+def check(invocation: tuple[Path, tuple[str, ...]]) -> None:
+    """Validate the configuration and its databases.
+
+    Lists every error in the file, and everything that would keep the agent from managing a
+    database. Changes nothing.
+    """
     from coord.agent.drivers.registry import run_preflight
 
-    path, command = given
+    path, command = invocation
     try:
-        plan = load(path, command)
+        agent_config = load(path, command)
     except ConfigError as error:
-        _refuse(error)
-    for warning in plan.warnings:
+        _exit_with_error(error)
+    for warning in agent_config.warnings:
         click.echo(f"warning: {warning}")
-    obstacles = []
-    for member in plan.members:
+    problems = []
+    for member in agent_config.members:
         for finding in asyncio.run(run_preflight(member)):
             if finding.fatal:
-                obstacles.append(f"  {member.name}: {finding.message}")
+                problems.append(f"  {member.name}: {finding.message}")
             else:
                 click.echo(f"warning: {member.name}: {finding.message}")
-    if obstacles:
-        _refuse(ConfigError("\n".join([f"{path} cannot be used yet:", *obstacles])))
-    names = ", ".join(one.name for one in plan.members)
-    click.echo(f"{path} is right: {names or 'a witness only'}")
+    if problems:
+        _exit_with_error(ConfigError("\n".join([f"{path} cannot be used yet:", *problems])))
+    names = ", ".join(entry.name for entry in agent_config.members)
+    click.echo(f"{path} is valid: {names or 'witness only'}")
 
 
 @agent.command()
 @click.argument("member", required=False)
-@click.option("--socket", help="The agent's; by default COORD_WITNESS, or as configured.")
-@click.option("--output", "-o", type=click.Choice(["text", "json"]), default="text")
+@click.option("--socket", help=SOCKET_HELP)
+@click.option(
+    "--output", "-o", type=click.Choice(["text", "json"]), default="text", help="Output format."
+)
 @click.pass_obj
 def status(
-    given: tuple[Path, tuple[str, ...]], member: str | None, socket: str | None, output: str
+    invocation: tuple[Path, tuple[str, ...]], member: str | None, socket: str | None, output: str
 ) -> None:
-    """What the agent's members are. Exit code of MEMBER ("group/id"), or of the only one: 8
-    primary, 0 standby, 7 neither (as OCF has it); of several: 0, or 7 if one is neither."""
+    """Show the role and health of the agent's members.
+
+    For MEMBER ("group/id"), or if there is only one member, the exit code follows OCF: 8 for
+    primary, 0 for standby, 7 for neither. For several members it is 7 if any of them is neither,
+    and 0 otherwise.
+    """
     try:
-        state = asyncio.run(ask(_socket(given[0], socket), "status"))
+        state = asyncio.run(ask(_socket_path(invocation[0], socket), "status"))
         if member is not None:
-            state = _of(state, member)
+            state = _member_status(state, member)
     except CoordError as error:
         if isinstance(error, ConfigError | NotFound):
-            _refuse(error)
+            _exit_with_error(error)
         state = {"role": "none", "trouble": error.message}
     members = state.get("members", [])
     if output == "json":
         click.echo(json.dumps(state))
     else:
-        shown = [*members, state] if len(members) > 1 else [state]
-        click.echo("\n\n".join(_table(one) for one in shown))
+        sections = [*members, state] if len(members) > 1 else [state]
+        click.echo("\n\n".join(_format_status(entry) for entry in sections))
     if len(members) > 1:
-        sys.exit(OCF["none"] if any(one["role"] == "none" for one in members) else 0)
-    sys.exit(OCF.get(str(state["role"]), OCF["none"]))
+        sys.exit(OCF_EXIT_CODES["none"] if any(entry["role"] == "none" for entry in members) else 0)
+    sys.exit(OCF_EXIT_CODES.get(str(state["role"]), OCF_EXIT_CODES["none"]))
 
 
 @agent.command()
-@click.option("--socket", help="The agent's; by default COORD_WITNESS, or as configured.")
+@click.option("--socket", help=SOCKET_HELP)
 @click.pass_obj
-def reload(given: tuple[Path, tuple[str, ...]], socket: str | None) -> None:
-    """Replaces the agent, by this version and with the file as it is now. Its programs run on."""
+def reload(invocation: tuple[Path, tuple[str, ...]], socket: str | None) -> None:
+    """Replace the agent without restarting its programs.
+
+    The new agent runs the installed version of coord and reads the configuration again. If it
+    cannot start, the old agent keeps running.
+    """
     try:
-        asyncio.run(_reload(_socket(given[0], socket)))
+        asyncio.run(_reload(_socket_path(invocation[0], socket)))
     except CoordError as error:
-        _refuse(error)
+        _exit_with_error(error)
 
 
 async def _reload(socket: str) -> None:
     before = await ask(socket, "status")
     await ask(socket, "reload")
-    for _ in range(int(RELOAD_S / POLL_S)):
+    for _ in range(int(RELOAD_TIMEOUT_S / POLL_S)):
         await asyncio.sleep(POLL_S)
         try:
             now = await ask(socket, "status")
@@ -191,36 +213,43 @@ async def _reload(socket: str) -> None:
         if now["refused"] != before["refused"]:
             break
     raise Unavailable(
-        f"process {before['agent']} goes on: the new agent did not start; the log says why, and "
-        f"`coord-agent check` may"
+        f"the new agent did not start, and process {before['agent']} keeps running; see the "
+        f"agent's log or run `coord-agent check`"
     )
 
 
 @agent.command()
 @click.argument("member", required=False)
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@click.option(
-    "--discard", is_flag=True, help="Delete the data first, instead of setting them aside."
-)
-@click.option("--cancel", is_flag=True, help="Withdraw a request whose clone has not begun.")
+@click.option("--discard", is_flag=True, help="Delete the data first, instead of setting it aside.")
+@click.option("--cancel", is_flag=True, help="Withdraw a request whose clone has not started.")
 @click.pass_obj
 def reinit(
-    given: tuple[Path, tuple[str, ...]], member: str | None, yes: bool, discard: bool, cancel: bool
+    invocation: tuple[Path, tuple[str, ...]],
+    member: str | None,
+    yes: bool,
+    discard: bool,
+    cancel: bool,
 ) -> None:
-    """Replaces a standby's data by a clone of the primary. MEMBER ("group/id") is needed if the
-    agent has several databases."""
+    """Replace a standby's data with a new clone of the primary.
+
+    MEMBER ("group/id") is required if the agent manages several databases. The request is stored in
+    the data directory, so it also works while the agent is stopped.
+    """
     try:
-        plan = load(*given)
-        identity, database = _select(plan, member)
+        agent_config = load(*invocation)
+        identity, database = _select_database(agent_config, member)
         if cancel:
             files.remove(database.data / REINIT)
             click.echo(f"{identity.id} has no pending reinit request now")
             return
-        primary = asyncio.run(_source(identity))
+        primary = asyncio.run(_find_clone_source(identity))
         if not yes:
             action = "DELETE" if discard else "Set aside"
             click.confirm(f"{action} the data in {database.data} and clone {primary}?", abort=True)
-            primary = asyncio.run(_source(identity))  # The answer may have taken long.
+            primary = asyncio.run(
+                _find_clone_source(identity)
+            )  # The prompt may have taken a while.
         if files.entries(database.data):
             files.write(database.data / REINIT, DISCARD if discard else "", database)
     except CoordError as error:
@@ -229,23 +258,29 @@ def reinit(
     except OSError as error:
         sys.exit(f"coord-agent: cannot write the request: {error}. Run this as the agent's user")
     try:
-        asyncio.run(ask(str(plan.socket), "status"))
+        asyncio.run(ask(str(agent_config.socket), "status"))
         when = "now; `coord-agent status` shows when it replicates again"
     except CoordError:
         when = "when its agent runs"
     click.echo(f"{identity.id} will be cloned from {primary} {when}")
 
 
-def _select(plan: AgentConfig, name: str | None) -> tuple[Identity, Database]:
-    known = {one.name: (one.member, one.database) for one in plan.members if one.database}
-    found = [one for key, one in known.items() if name in (None, key, one[0].id)]
+def _select_database(agent_config: AgentConfig, name: str | None) -> tuple[Identity, Database]:
+    by_name = {
+        entry.name: (entry.member, entry.database)
+        for entry in agent_config.members
+        if entry.database
+    }
+    found = [entry for key, entry in by_name.items() if name in (None, key, entry[0].id)]
     if len(found) != 1:
-        raise NotFound(f"name one member with a database; there are: {', '.join(known) or 'none'}")
+        raise NotFound(
+            f"name one member with a database; there are: {', '.join(by_name) or 'none'}"
+        )
     return found[0]
 
 
-async def _source(identity: Identity) -> str:
-    """The member to clone. Raises CoordError if there is none."""
+async def _find_clone_source(identity: Identity) -> str:
+    """Returns the member to clone. Raises CoordError if there is none."""
     from coord.client.discovery import Client  # gRPC is slow to load.
 
     async with Client(identity.endpoints, tls=identity.tls, token=identity.token or None) as client:
@@ -261,7 +296,7 @@ async def _source(identity: Identity) -> str:
         )
     host, _, port = primary.address.rpartition(":")
     try:
-        async with asyncio.timeout(CONNECT_S):
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
             _, connection = await asyncio.open_connection(host.strip("[]"), port)
         connection.close()
     except OSError:
@@ -272,28 +307,28 @@ async def _source(identity: Identity) -> str:
     return primary.member
 
 
-def _socket(config: Path, given: str | None) -> str:
-    return given or os.environ.get(VARIABLE) or str(socket_of(config))
+def _socket_path(config: Path, invocation: str | None) -> str:
+    return invocation or os.environ.get(VARIABLE) or str(socket_of(config))
 
 
-def _refuse(error: CoordError) -> None:
-    sys.exit(_failed(error))
+def _exit_with_error(error: CoordError) -> None:
+    sys.exit(_print_error(error))
 
 
-def _of(state: dict[str, Any], member: str) -> dict[str, Any]:
-    known = {f"{one['group']}/{one['member']}": one for one in state["members"]}
-    if member not in known:
-        raise NotFound(f"this agent keeps no {member}; it keeps: {', '.join(known) or 'nobody'}")
-    found: dict[str, Any] = known[member]
+def _member_status(state: dict[str, Any], member: str) -> dict[str, Any]:
+    by_name = {f"{entry['group']}/{entry['member']}": entry for entry in state["members"]}
+    if member not in by_name:
+        raise NotFound(f"this agent has no member {member}; it has: {', '.join(by_name) or 'none'}")
+    found: dict[str, Any] = by_name[member]
     return found
 
 
-def _table(facts: dict[str, Any]) -> str:
-    several = len(facts.get("members", [])) > 1
-    left_out = ("members", "role") if several else ("members",)
-    known = {
-        name: fact
-        for name, fact in facts.items()
-        if fact not in (None, "") and name not in left_out
+def _format_status(fields: dict[str, Any]) -> str:
+    several = len(fields.get("members", [])) > 1
+    hidden = ("members", "role") if several else ("members",)
+    by_name = {
+        name: value
+        for name, value in fields.items()
+        if value not in (None, "") and name not in hidden
     }
-    return "\n".join(f"{name:<14} {fact}" for name, fact in known.items())
+    return "\n".join(f"{name:<14} {value}" for name, value in by_name.items())

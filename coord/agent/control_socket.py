@@ -1,8 +1,9 @@
-"""The agent's unix socket: where processes of this host find their witness, and ask for its state.
+"""The agent's Unix socket, for witness registrations, status queries and reloads.
 
-One question a connection, a line of JSON each way (see `coord.client.witness`). The kernel says who
-asks. Registering can only ever end the asker's own session: the secret stays here, and its digest
-counts for nothing until a member names it when it opens a session.
+Each connection carries one request and one response, a line of JSON each (see
+`coord.client.witness`). SO_PEERCRED identifies the caller. A registration can only end the caller's
+own session: the secret stays in the agent, and its digest has no effect until a member names it
+when opening a session.
 """
 
 import asyncio
@@ -25,44 +26,44 @@ from coord.errors import (
     Unavailable,
 )
 
-log = logging.getLogger("coord.agent.desk")
+log = logging.getLogger("coord.agent.desk")  # The released name; log filters may use it.
 
-QUESTION_MAX = 4096
+REQUEST_BYTES_MAX = 4096
 TIMEOUT_S = 2.0
-"""For a question to be complete. Whoever asks has it ready."""
-ASKERS_MAX = 256
-"""At once. Each takes a millisecond."""
+"""For receiving a request. Clients send it immediately after connecting."""
+REQUESTS_MAX = 256
+"""Concurrent requests. Each takes about a millisecond."""
 
-State = Callable[[], dict[str, object]]
+GetStatus = Callable[[], dict[str, object]]
 
 
 class ControlSocket:
     def __init__(
-        self, path: Path, witness: Witness, state: State, reload: Callable[[], None]
+        self, path: Path, witness: Witness, get_status: GetStatus, reload: Callable[[], None]
     ) -> None:
         self._path = path
         self._reload = reload
         self._witness = witness
-        self._state = state
+        self._get_status = get_status
         self._server: asyncio.Server | None = None
-        self._askers = 0
+        self._active_requests = 0
 
     async def open(self) -> None:
-        """Raises ConfigError if the socket cannot be made, or another agent answers there."""
+        """Raises ConfigError if the socket cannot be created, or another agent listens on it."""
         try:
             await ask(str(self._path), "status")
         except Unavailable:
-            pass  # As it should be; a dead agent's socket is replaced.
+            pass  # Expected. A dead agent's socket file is replaced.
         else:
             raise ConfigError(
-                f"another agent answers at {self._path}; name another: [witness] socket = ..."
+                f"another agent listens on {self._path}; stop it or change [witness] socket"
             )
         try:
             self._path.parent.mkdir(parents=True, exist_ok=True)
             self._server = await asyncio.start_unix_server(
-                self._serve, self._path, limit=QUESTION_MAX
+                self._serve, self._path, limit=REQUEST_BYTES_MAX
             )
-            # Root's agent may be everybody's witness; another user's is that user's.
+            # An agent that runs as root serves all users; any other serves only its own user.
             self._path.chmod(0o666 if os.geteuid() == 0 else 0o600)
         except OSError as error:
             raise ConfigError(f"cannot listen on {self._path}: {error.strerror}") from None
@@ -73,59 +74,59 @@ class ControlSocket:
             self._path.unlink(missing_ok=True)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if self._askers >= ASKERS_MAX:
+        if self._active_requests >= REQUESTS_MAX:
             writer.close()
             return
-        self._askers += 1
+        self._active_requests += 1
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                question = json.loads(await reader.readline())
-            answer = self._answer(question, *_asker(writer.get_extra_info("socket")))
-            if question["ask"] == "entrust":
+                request = json.loads(await reader.readline())
+            response = self._handle(request, *_peer_credentials(writer.get_extra_info("socket")))
+            if request["ask"] == "entrust":
                 await self._witness.saved()
         except CoordError as error:
-            answer = {"error": type(error).__name__, "message": error.message}
+            response = {"error": type(error).__name__, "message": error.message}
         except (TimeoutError, ValueError, TypeError, KeyError, AttributeError):
-            answer = {"error": "InvalidArgument", "message": "this is no question to an agent"}
+            response = {"error": "InvalidArgument", "message": "malformed request"}
         finally:
-            self._askers -= 1
-        writer.write(json.dumps(answer).encode() + b"\n")
+            self._active_requests -= 1
+        writer.write(json.dumps(response).encode() + b"\n")
         writer.close()
 
-    def _answer(self, question: dict[str, object], pid: int, user: int) -> dict[str, object]:
+    def _handle(self, request: dict[str, object], pid: int, user: int) -> dict[str, object]:
         if os.geteuid() != 0 and user not in (0, os.geteuid()):
             raise PermissionDenied(f"this agent serves user {os.geteuid()} only, not {user}")
-        if question["ask"] == "status":
-            return self._state()
-        if question["ask"] == "reload":
+        if request["ask"] == "status":
+            return self._get_status()
+        if request["ask"] == "reload":
             if user not in (0, os.geteuid()):
-                raise PermissionDenied("only who may end this agent can have it replaced")
+                raise PermissionDenied("only root or the agent's user may reload it")
             self._reload()
             return {}
         if pid == 0:
             raise InvalidArgument(
                 "the agent cannot see this process: run both in one pid namespace"
             )
-        birth = question["birth"]
-        if not isinstance(birth, int):
-            raise InvalidArgument("'birth' must say when the process began")
-        if question["ask"] == "register":
-            group, member = str(question["group"]), str(question["member"])
+        start_time = request["birth"]
+        if not isinstance(start_time, int):
+            raise InvalidArgument("'birth' must be the process's start time")
+        if request["ask"] == "register":
+            group, member = str(request["group"]), str(request["member"])
             if not (NAME.fullmatch(group) and NAME.fullmatch(member)):
-                raise InvalidArgument("group and member must be names")
-            return {"witness": self._witness.register(group, member, {pid: birth})}
-        if question["ask"] == "entrust":
-            child = question["pid"]
+                raise InvalidArgument("group and member must be valid names")
+            return {"witness": self._witness.register(group, member, {pid: start_time})}
+        if request["ask"] == "entrust":
+            child = request["pid"]
             if not isinstance(child, int):
                 raise InvalidArgument("'pid' must be a number")
-            self._witness.entrust(str(question["witness"]), pid, child, birth)
+            self._witness.entrust(str(request["witness"]), pid, child, start_time)
             return {}
-        raise InvalidArgument("an agent is asked to register, entrust, reload, or for its status")
+        raise InvalidArgument("unknown request; expected register, entrust, reload or status")
 
 
-def _asker(connection: socket.socket) -> tuple[int, int]:
-    """Process and user at the other end, as the kernel noted when they connected."""
+def _peer_credentials(connection: socket.socket) -> tuple[int, int]:
+    """The peer's pid and uid, as recorded by the kernel at connect time."""
     size = struct.calcsize("3i")
-    said = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size)
-    pid, user, _ = struct.unpack("3i", said)
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size)
+    pid, user, _ = struct.unpack("3i", credentials)
     return pid, user

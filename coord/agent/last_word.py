@@ -1,7 +1,10 @@
-"""What a guardian becomes when its agent was lost: `python -m coord.agent.last_word`.
+"""Entry point that sends an exit report: `python -m coord.agent.last_word`.
 
-By then nothing is left of the program, and the coordinator should know, whether or not another
-agent is started. Tells it, then ends itself. It reads no file: that may have changed meanwhile.
+A guardian or the parent executes it when a program has exited and no agent is running. All input
+comes from the environment, because agent.toml may have changed in the meantime.
+
+The module name is permanent: parents and guardians of older releases keep running during an
+upgrade, and execute it from the new installation.
 """
 
 import os

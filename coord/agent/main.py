@@ -1,7 +1,8 @@
-"""The process `coord-agent`: arguments, signals, exit codes.
+"""Entry point of `coord-agent`.
 
-Asked to keep something, it becomes the agent's parent (parent.py), which runs it once more, with
-the same words, as the agent.
+Without a subcommand, the process becomes the parent (parent.py), which runs this module again with
+the same arguments as the agent. The module name is permanent: a parent of an older release executes
+it from the new installation on reload.
 """
 
 import os
@@ -15,29 +16,30 @@ from collections.abc import Sequence
 from pathlib import Path
 
 CHANNEL = "COORD_AGENT_PARENT"
-"""As in parent.py."""
+"""Must equal `parent.CHANNEL`."""
 BECOME_PARENT = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
     "from coord.agent.parent import main; main(sys.argv[2])"
 )
-"""Without the site's packages it is there in a few hundredths of a second, and stays small."""
-ASKING = ("status", "check", "reload", "reinit", "--help")
+"""Without site-packages, the parent starts in a few hundredths of a second and stays small."""
+ONE_OFF_ARGUMENTS = ("status", "check", "reload", "reinit", "--help")
+"""Arguments that make this a one-off command, which needs no parent."""
 
 
 def main() -> None:
-    """What follows `--` is the program's, whatever it looks like."""
-    words = sys.argv[1:]
-    end = words.index("--") if "--" in words else len(words)
-    if CHANNEL not in os.environ and not set(ASKING) & set(words[:end]):
-        _become_parent(words)
+    """Everything after `--` is the program's command line and is not parsed."""
+    arguments = sys.argv[1:]
+    end = arguments.index("--") if "--" in arguments else len(arguments)
+    if CHANNEL not in os.environ and not set(ONE_OFF_ARGUMENTS) & set(arguments[:end]):
+        _become_parent(arguments)
     from coord.agent.cli import agent
 
-    agent.main(words[:end], prog_name="coord-agent", obj=tuple(words[end + 1 :]))
+    agent.main(arguments[:end], prog_name="coord-agent", obj=tuple(arguments[end + 1 :]))
 
 
-def _become_parent(words: Sequence[str]) -> None:
+def _become_parent(arguments: Sequence[str]) -> None:
     root = str(Path(__file__).parents[2])
-    command = json.dumps([sys.executable, "-m", "coord.agent.main", *words])
+    command = json.dumps([sys.executable, "-m", "coord.agent.main", *arguments])
     sys.stdout.flush()
     os.execv(sys.executable, [sys.executable, "-ISc", BECOME_PARENT, root, command])
 

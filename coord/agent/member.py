@@ -1,4 +1,4 @@
-"""One agent: the supervisor, and everything that carries out what it decides."""
+"""One supervised member: connects the supervisor to the SDK, the driver and the guardian."""
 
 import asyncio
 import logging
@@ -41,86 +41,88 @@ from coord.ports import Clock
 
 log = logging.getLogger("coord.agent")
 
-JOIN_MS: Final = 10_000
-SESSION: Final = "session.json"
-"""In the member's folder: its proof of being the same member again."""
+JOIN_TIMEOUT_MS: Final = 10_000
+SESSION_FILE: Final = "session.json"
+"""In the member's state directory. Holds the token with which it resumes its session."""
 JOIN_RETRY_S: Final = 1.0
-"""Between tries to join: another agent may be this member, or the cluster may not be up yet."""
+"""Between attempts to join: another agent may hold this id, or the cluster may not be up yet."""
 INHERITED_MS: Final = 3000
+"""How long the previous agent's replication state may be reported after a handoff."""
 STATUS_POLL_S: Final = 0.25
 STARTUP_POLL_S: Final = 1.0
 STARTUP_POLL_TIMEOUT_S: Final = 5.0
-WILL_MS: Final = 10_000
-"""For an on_demote that the guardian must run itself."""
-HOPELESS: Final = (InvalidArgument, PermissionDenied, Unauthenticated)
-"""Refusals that only another configuration can mend."""
+CLEANUP_TIMEOUT_MS: Final = 10_000
+"""For an on_demote hook that the guardian has to run itself."""
+FATAL_JOIN_ERRORS: Final = (InvalidArgument, PermissionDenied, Unauthenticated)
+"""Errors on joining that only a configuration change can fix."""
 
 
 class ManagedMember:
-    """Keeps one program as one member, from `run` until it returns."""
+    """Runs one program as one member, and executes its supervisor's actions."""
 
     def __init__(
         self,
         settings: MemberConfig,
-        role: Driver,
+        driver: Driver,
         processes: GuardianClient,
-        held: Handoff | None,
+        handoff: Handoff | None,
         *,
         company: SharedConnection,
         clock: Clock,
     ) -> None:
-        """`held`: what the last agent has left. `company`: the agent's connection."""
+        """`handoff` is the previous agent's state, if any. `connection` is shared by all
+        members."""
         self._settings = settings
-        self._driver = role
-        self._database = role if isinstance(role, DatabaseDriver) else None
+        self._driver = driver
+        self._database = driver if isinstance(driver, DatabaseDriver) else None
         self._processes = processes
         self._company = company
         self._clock = clock
-        self._supervisor = Supervisor(rules_of(settings, role))
+        self._supervisor = Supervisor(_build_rules(settings, driver))
         self._session: SessionHandoff | None = None
-        self._bequest = held.state if held else None
-        self._held = held
-        state = held.state.get("replication") if held else None
+        self._saved_state = handoff.state if handoff else None
+        self._handoff = handoff
+        state = handoff.state.get("replication") if handoff else None
         self._inherited = next((Replication(state=s) for s in ReplicationState if s == state), None)
-        """What the last agent reported. It stands until the driver has examined the server."""
+        """What the previous agent reported. Used until the driver has queried the server."""
         self.resumed = asyncio.Event()
-        """Set when `condition` knows as much as the last agent did."""
-        if held is None:
+        """Set when `condition` is as accurate as the previous agent's was."""
+        if handoff is None:
             self.resumed.set()
-        self._member = self._new_member(held)
+        self._member = self._new_member(handoff)
         self._program: GuardedProcess | None = None
         self._preparing: asyncio.Future[None] | None = None
-        self._telling: asyncio.Future[None] | None = None
+        self._role_change: asyncio.Future[None] | None = None
         self._accepted: Grant | None = None
         self._declined: set[Grant] = set()
         """Granted while the program serves another slot."""
-        self._willed: Grant | None = None
-        self._fit, self._detail = True, ""
+        self._cleanup_grant: Grant | None = None
+        self._healthy, self._detail = True, ""
         self._progress: int | None = None
         self._waiting = ""
-        """Why the role's last step has to be repeated."""
-        self._progressing: asyncio.Task[None] | None = None
+        """Why the driver's last call has to be repeated."""
+        self._progress_task: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._alarm: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None
         self._stopped = asyncio.Event()
-        self._down = asyncio.Event()
-        self._trouble = ""
+        self._state_changed = asyncio.Event()
+        self._join_error = ""
         self._checks = Checks(
             settings.checks,
             processes,
-            lambda name, good, why: self._do(
-                self._supervisor.checked(self._now(), name, good, why)
+            lambda name, passed, reason: self._apply(
+                self._supervisor.checked(self._now(), name, passed, reason)
             ),
             self._database.check if self._database else None,
         )
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Until `stop` is set: then ends the program, hands the role over, and leaves the group.
+        """Runs until `stop` is set, then stops the program, releases the role and leaves the group.
 
         Raises CoordError if the member can never join.
         """
-        if self._held is not None:
-            self._resume(self._held)
+        if self._handoff is not None:
+            self._resume(self._handoff)
         polling = []
         if self._database is not None:
             self._database.on_restart = self._restart
@@ -130,23 +132,23 @@ class ManagedMember:
             ]
         try:
             if await self._join(stop):
-                await self._work(stop)
+                await self._serve(stop)
         finally:
             for task in polling:
                 task.cancel()
             self._checks.close()
-            if self._alarm is not None:
-                self._alarm.cancel()
+            if self._timer is not None:
+                self._timer.cancel()
 
     def condition(self) -> Condition:
-        """Reads the lease clock: no timer has to fire for the answer to change."""
+        """Reads the lease clock directly, so the result does not depend on a timer having fired."""
         supervisor, member = self._supervisor, self._member
-        working, primary = supervisor.working, member.primary()
-        leader = working is not None and member.term(working.slot) == working.term
+        active, primary = supervisor.active_grant, member.primary()
+        leader = active is not None and member.term(active.slot) == active.term
         return Condition(
             leader=leader,
             serving=leader and supervisor.serves(self._now()),
-            standby=working is None,
+            standby=active is None,
             running=supervisor.phase == Phase.READY,
             connected=member.lease_left_ms() > 0,
             has_primary=primary is not None,
@@ -157,7 +159,7 @@ class ManagedMember:
     def status(self) -> dict[str, object]:
         """For `coord-agent status`."""
         supervisor, identity = self._supervisor, self._settings.member
-        working = supervisor.working
+        active = supervisor.active_grant
         running = (
             self._program is not None
             and self._program.pid.done()
@@ -169,53 +171,56 @@ class ManagedMember:
             "group": identity.group,
             "member": identity.id,
             "role": "none" if unfit and condition.standby else supervisor.role,
-            "term": working.term if working else None,
-            "slot": working.slot if working else None,
+            "term": active.term if active else None,
+            "slot": active.slot if active else None,
             "program": supervisor.phase.value,
             "pid": self._program.pid.result() if self._program and running else None,
             "guardian": self._processes.guardian,
             "primary": self._role_context(None).primary,
             "lease_left_ms": self._member.lease_left_ms(),
-            "trouble": self._trouble or condition.trouble or self._waiting or unfit,
+            "trouble": self._join_error or condition.trouble or self._waiting or unfit,
             **condition.replication_fields(),
         }
 
-    # ---- the member ----
+    # ---- group membership ----
 
-    async def _work(self, stop: asyncio.Event) -> None:
+    async def _serve(self, stop: asyncio.Event) -> None:
         try:
-            self._member.set_update_callback(self._news)
+            self._member.set_update_callback(self._handle_update)
             self._member.set_drill_handler(
-                partial(strike, self._settings, self._processes, self._member)
+                partial(_run_drill, self._settings, self._processes, self._member)
             )
-            held = self._held
-            if held is not None and held.main is not None:
-                log.info("going on with the program of the last agent")
-                self._driver.resume(self._role_context(self._supervisor.working))
-                self._look_after(held.main)
-            self._do(self._supervisor.joined(self._now()))
-            if held is not None and held.main is None and held.state["program"]["began"]:
-                self._do(self._supervisor.exited(self._now(), held.result))
+            handoff = self._handoff
+            if handoff is not None and handoff.main is not None:
+                log.info("taking over the running program from the previous agent")
+                self._driver.resume(self._role_context(self._supervisor.active_grant))
+                self._monitor(handoff.main)
+            self._apply(self._supervisor.joined(self._now()))
+            if handoff is not None and handoff.main is None and handoff.state["program"]["began"]:
+                self._apply(self._supervisor.exited(self._now(), handoff.result))
             if self._database is None:
                 self.resumed.set()
             await stop.wait()
-            log.info("leaving: the program is being stopped")
-            # The lease is kept until the program has ended: nobody works meanwhile, but nobody else
-            # must either.
+            log.info("leaving the group: stopping the program")
+            # Keep the lease until the program has exited, so that no other member is promoted
+            # before then.
             await self._stop_program()
         finally:
             await self._member.__aexit__(None, None, None)
 
     async def _stop_program(self) -> None:
-        self._do(self._supervisor.leave(self._now()))
-        while self._supervisor.phase != Phase.DOWN or self._supervisor.working:
-            self._down.clear()
-            await self._down.wait()
+        self._apply(self._supervisor.leave(self._now()))
+        while self._supervisor.phase != Phase.DOWN or self._supervisor.active_grant:
+            self._state_changed.clear()
+            await self._state_changed.wait()
 
     async def _join(self, stop: asyncio.Event) -> bool:
-        """Tries until there is a session. Before, nothing is started: another agent may be this
-        member. Only a database starts, read-only, if no coordinator answers."""
-        may_start = self._database is not None and self._held is None
+        """Retries until the member has a session. Returns False if `stop` is set first.
+
+        Nothing is started before that, because another agent may be running this member. The
+        exception is a database, which starts read-only if no coordinator answers.
+        """
+        may_start = self._database is not None and self._handoff is None
         log.info("joining %s as %s", self._member.group, self._member.member)
         stopping = asyncio.create_task(stop.wait())
         if may_start:  # From the first heartbeat on, empty members must see that this one has data.
@@ -230,160 +235,165 @@ class ManagedMember:
                 break
             try:
                 joining.result()
-            except HOPELESS:
+            except FATAL_JOIN_ERRORS:
                 if may_start:
                     await self._stop_program()
                 raise
             except CoordError as error:
                 refused = not isinstance(error, Unavailable)
-                if self._trouble != error.message:
-                    self._trouble = error.message
+                if self._join_error != error.message:
+                    self._join_error = error.message
                     offline = may_start and not refused
                     meanwhile = "the server runs read-only" if offline else "nothing is started"
                     log.error("not joined yet, %s: %s", meanwhile, error.message)
                 self._member = self._new_member(None)
                 if may_start:
-                    self._do(self._supervisor.join_failed(self._now(), refused=refused))
+                    self._apply(self._supervisor.join_failed(self._now(), refused=refused))
                 await asyncio.wait({stopping}, timeout=JOIN_RETRY_S)
             else:
                 stopping.cancel()
-                self._trouble = ""
+                self._join_error = ""
                 return True
         if may_start:
             await self._stop_program()
         return False
 
-    def _new_member(self, held: Handoff | None) -> aio.Member:
-        session = SessionHandoff.from_json(held.state["session"]) if held else None
-        until_ms = held.until_ms if held else 0
-        keeper = HandoffTracker(self._leave, session, until_ms)
+    def _new_member(self, handoff: Handoff | None) -> aio.Member:
+        session = SessionHandoff.from_json(handoff.state["session"]) if handoff else None
+        until_ms = handoff.until_ms if handoff else 0
+        keeper = HandoffTracker(self._set_session, session, until_ms)
         if self._database is not None:
             self._database.keeper = keeper
-        return member_of(self._settings, self._company, keeper, self._promoted, self._demoted)
+        return _create_member(
+            self._settings, self._company, keeper, self._on_promote, self._on_demote
+        )
 
-    def _promoted(self, granted: records.Grant) -> None:
+    def _on_promote(self, granted: records.Grant) -> None:
         grant, own = Grant(granted.slot, granted.term), self._accepted
         if own is not None and own != grant and self._member.term(own.slot) == own.term:
             log.warning("releasing slot %d: the program serves slot %d", grant.slot, own.slot)
             self._declined.add(grant)
-            self._run_aside(self._member.step_down(grant.slot))
+            self._spawn(self._member.step_down(grant.slot))
             return
         self._accepted = grant
-        self._do(self._supervisor.promoted(self._now(), grant))
-        self._news()
+        self._apply(self._supervisor.promoted(self._now(), grant))
+        self._handle_update()
 
-    async def _demoted(self, granted: records.Grant) -> None:
-        """Returns when the work has ended: then the slot moves."""
+    async def _on_demote(self, granted: records.Grant) -> None:
+        """Returns when the program no longer works under the grant. Only then does the slot
+        move."""
         grant = Grant(granted.slot, granted.term)
         if grant in self._declined:
             self._declined.remove(grant)
             return
         self._stopped.clear()
-        self._do(self._supervisor.demoted(self._now(), grant))
+        self._apply(self._supervisor.demoted(self._now(), grant))
         await self._stopped.wait()
 
-    def _news(self) -> None:
-        """The coordinator said something."""
+    def _handle_update(self) -> None:
+        """Handles a message from the coordinator."""
         now, member = self._now(), self._member
-        # Also that there is none: a program that is told so must hear of the same one's return.
+        # Also pass on that there is no primary, so that the same primary's return counts as a
+        # change.
         primary = member.primary()
         other = primary.member if primary and primary.member != member.member else ""
-        self._do(self._supervisor.follow(now, other))
-        self._do(
+        self._apply(self._supervisor.follow(now, other))
+        self._apply(
             self._supervisor.renewed(now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms)
         )
-        if self._progressing is None or self._progressing.done():
-            self._progressing = self._run_aside(self._ask_progress())
+        if self._progress_task is None or self._progress_task.done():
+            self._progress_task = self._spawn(self._update_progress())
 
-    # ---- from one agent to the next ----
+    # ---- handoff between agents ----
 
-    def _resume(self, held: Handoff) -> None:
-        handoff, lease_ms = (
-            SupervisorHandoff.of(held.state["program"]),
-            held.state["session"]["lease_ms"],
-        )
-        if held.main is not None:
-            # The last agent may have died before it learned that the guardian had started it.
-            handoff = replace(handoff, began=True)
+    def _resume(self, handoff: Handoff) -> None:
+        saved = SupervisorHandoff.from_json(handoff.state["program"])
+        lease_ms = handoff.state["session"]["lease_ms"]
+        if handoff.main is not None:
+            # The previous agent may have died before it learned that the program had started.
+            saved = replace(saved, began=True)
         now = self._now()
-        self._supervisor.resume(now, handoff, left_ms=held.until_ms - now, lease_ms=lease_ms)
-        self._program, self._accepted = held.main, handoff.working
+        self._supervisor.resume(now, saved, left_ms=handoff.until_ms - now, lease_ms=lease_ms)
+        self._program, self._accepted = handoff.main, saved.working
 
-    def _leave(self, session: SessionHandoff | None) -> None:
+    def _set_session(self, session: SessionHandoff | None) -> None:
         self._session = session
-        self._bequeath()
+        self._save_handoff()
 
-    def _bequeath(self) -> None:
-        """Leaves with the guardian what another agent needs to go on from here."""
-        handoff, bequest = self._supervisor.handoff(), None
-        if self._session is not None and handoff is not None:
-            session, program = self._session.to_json(), handoff.told()
-            bequest = {"agent": os.getpid(), "session": session, "program": program}
+    def _save_handoff(self) -> None:
+        """Stores in the guardian the state that another agent needs to take over."""
+        saved, state = self._supervisor.handoff(), None
+        if self._session is not None and saved is not None:
+            session, program = self._session.to_json(), saved.to_json()
+            state = {"agent": os.getpid(), "session": session, "program": program}
             if replication := self._replication():
-                bequest["replication"] = int(replication.state)
-        if bequest != self._bequest:
-            self._bequest = bequest
-            self._processes.set_handoff(bequest)
+                state["replication"] = int(replication.state)
+        if state != self._saved_state:
+            self._saved_state = state
+            self._processes.set_handoff(state)
 
-    # ---- what the supervisor decides ----
+    # ---- the supervisor's actions ----
 
-    def _do(self, actions: list[Action]) -> None:
-        self._bequeath()  # First: whoever goes on must know what was begun, and what was given up.
+    def _apply(self, actions: list[Action]) -> None:
+        # Save first: a successor must know what was started and what was released.
+        self._save_handoff()
         for action in actions:
-            self._carry_out(action)
-        self._down.set()
-        if self._alarm is not None:
-            self._alarm.cancel()
-            self._alarm = None
+            self._execute(action)
+        self._state_changed.set()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         now = self._now()
         wake_at = self._supervisor.wake_at(now)
         if wake_at is not None:
-            self._alarm = asyncio.get_running_loop().call_later(
-                (wake_at - now) / 1000, lambda: self._do(self._supervisor.tick(self._now()))
+            self._timer = asyncio.get_running_loop().call_later(
+                (wake_at - now) / 1000, lambda: self._apply(self._supervisor.tick(self._now()))
             )
 
-    def _carry_out(self, action: Action) -> None:
+    def _execute(self, action: Action) -> None:
         match action:
             case SetKillDeadline(at_ms):
                 supervisor = self._supervisor
                 self._processes.set_kill_deadline(at_ms, supervisor.margin_ms, supervisor.grace_ms)
-                self._set_will()
+                self._update_cleanup_command()
             case Start(grant):
                 self._prepare(self._role_context(grant))
-            case Stop(why):
-                log.info("stopping the program: %s", why)
-                self._checks.end()
+            case Stop(reason):
+                log.info("stopping the program: %s", reason)
+                self._checks.stop()
                 if self._program is not None:
                     self._processes.stop(self._program)
                 elif self._preparing is not None:
                     self._preparing.cancel()
             case ChangeRole(change, grant):
-                self._tell(change, self._role_context(grant, demoting=change == RoleChange.DEMOTE))
+                self._change_role(
+                    change, self._role_context(grant, demoting=change == RoleChange.DEMOTE)
+                )
             case Interrupt():
-                assert self._telling is not None
-                self._telling.cancel()
+                assert self._role_change is not None
+                self._role_change.cancel()
             case Stopped():
                 self._stopped.set()
             case StepDown(slot):
-                self._run_aside(self._member.step_down(slot))
-            case Report(fit, detail):
-                self._fit, self._detail = fit, detail
+                self._spawn(self._member.step_down(slot))
+            case Report(healthy, detail):
+                self._healthy, self._detail = healthy, detail
                 self._report()
-            case Log(text, bad):
-                log.log(logging.ERROR if bad else logging.INFO, text)
+            case Log(text, is_error):
+                log.log(logging.ERROR if is_error else logging.INFO, text)
             case _:
                 assert_never(action)
 
-    def _set_will(self) -> None:
-        """Leaves with the guardian what must happen if this process no longer can."""
-        working = self._supervisor.working
-        if working != self._willed:
-            self._willed = working
-            context = self._role_context(working, demoting=True)
+    def _update_cleanup_command(self) -> None:
+        """Stores in the guardian the command that demotes the host if this process cannot."""
+        active = self._supervisor.active_grant
+        if active != self._cleanup_grant:
+            self._cleanup_grant = active
+            context = self._role_context(active, demoting=True)
             self._processes.set_cleanup_command(
-                self._driver.cleanup_command(context) if working else (),
+                self._driver.cleanup_command(context) if active else (),
                 context.environment(),
-                WILL_MS,
+                CLEANUP_TIMEOUT_MS,
             )
 
     def _prepare(self, context: RoleContext) -> None:
@@ -391,15 +401,15 @@ class ManagedMember:
 
         def prepared(done: asyncio.Future[None]) -> None:
             self._preparing = None
-            why = _failure(done)
+            reason = _error_message(done)
             retry = self._must_retry(done, offline=not self._member.lease_left_ms())
             # A Stop that came after the task was done could not cancel it.
-            if why or self._supervisor.phase == Phase.STOPPING:
-                self._do(self._supervisor.exited(self._now(), why, retry=retry))
+            if reason or self._supervisor.phase == Phase.STOPPING:
+                self._apply(self._supervisor.exited(self._now(), reason, retry=retry))
             else:
                 self._launch(context)
 
-        # Not inside the task: one that is cancelled before it began would never say so.
+        # A callback, because a task that is cancelled before it starts runs none of its own code.
         preparing.add_done_callback(prepared)
 
     def _launch(self, context: RoleContext) -> None:
@@ -412,37 +422,39 @@ class ManagedMember:
         stop = (settings.program.stop_signal, settings.program.stop_timeout_ms)
         command = self._driver.command(context)
         log.info("starting the program as %s", context.role)
-        self._look_after(self._processes.run(command, environment, main=True, stop=stop))
+        self._monitor(self._processes.run(command, environment, main=True, stop=stop))
 
-    def _look_after(self, program: GuardedProcess) -> None:
+    def _monitor(self, program: GuardedProcess) -> None:
         self._program = program
 
         def started(pid: asyncio.Future[int]) -> None:
             if not pid.cancelled():
-                self._checks.begin(pid.result())
-                self._do(self._supervisor.started(self._now()))
+                self._checks.start(pid.result())
+                self._apply(self._supervisor.started(self._now()))
 
-        def ended(result: asyncio.Future[str]) -> None:
+        def ended(done: asyncio.Future[str]) -> None:
             self._program = None
-            self._checks.end()
-            self._do(self._supervisor.exited(self._now(), result.result()))
+            self._checks.stop()
+            self._apply(self._supervisor.exited(self._now(), done.result()))
 
         program.pid.add_done_callback(started)
         program.ended.add_done_callback(ended)
 
-    def _tell(self, change: RoleChange, context: RoleContext) -> None:
-        log.info("%s: telling the program", change.value)
-        telling = self._telling = asyncio.ensure_future(self._driver.change_role(change, context))
+    def _change_role(self, change: RoleChange, context: RoleContext) -> None:
+        log.info("%s: changing the program's role", change.value)
+        task = self._role_change = asyncio.ensure_future(self._driver.change_role(change, context))
 
-        def told(done: asyncio.Future[None]) -> None:
-            why = _failure(done)
+        def finished(done: asyncio.Future[None]) -> None:
+            reason = _error_message(done)
             retry = self._must_retry(done)
-            self._do(self._supervisor.told(self._now(), not why, why, retry=retry))
+            self._apply(
+                self._supervisor.role_change_finished(self._now(), not reason, reason, retry=retry)
+            )
 
-        telling.add_done_callback(told)
+        task.add_done_callback(finished)
 
     def _must_retry(self, done: asyncio.Future[None], *, offline: bool = False) -> bool:
-        """Whether a step of the role failed through no fault of the program."""
+        """Whether a driver call failed through no fault of the program."""
         error = None if done.cancelled() else done.exception()
         retry = isinstance(error, CoordError if offline else RetryLater)
         waiting = str(error) if retry else ""
@@ -451,17 +463,17 @@ class ManagedMember:
         self._waiting = waiting
         return retry
 
-    # ---- a database's driver ----
+    # ---- database drivers ----
 
-    def _restart(self, why: str) -> None:
-        self._do(self._supervisor.restart(self._now(), why))
+    def _restart(self, reason: str) -> None:
+        self._apply(self._supervisor.restart(self._now(), reason))
 
     def _replication(self) -> Replication | None:
         if self._database is None:
             return None
         ready = self._supervisor.phase == Phase.READY
-        known = (self._database.replication() or self._inherited) if ready else None
-        return known or Replication(state=ReplicationState.STARTING, detail=self._waiting)
+        current = (self._database.replication() or self._inherited) if ready else None
+        return current or Replication(state=ReplicationState.STARTING, detail=self._waiting)
 
     async def _poll_status(self, driver: DatabaseDriver) -> None:
         inherited_until_ms = self._now() + INHERITED_MS
@@ -487,9 +499,9 @@ class ManagedMember:
                 continue
             if progress is not None and progress != last:
                 last = progress
-                self._do(self._supervisor.progressed(self._now()))
+                self._apply(self._supervisor.progressed(self._now()))
 
-    # ---- small things ----
+    # ---- helpers ----
 
     def _role_context(self, grant: Grant | None, *, demoting: bool = False) -> RoleContext:
         primary = self._member.primary()
@@ -504,29 +516,29 @@ class ManagedMember:
         )
 
     def _report(self) -> None:
-        fit = self._fit and not self._driver.trouble
-        # Both: the role's has the advice for the operator.
+        healthy = self._healthy and not self._driver.trouble
+        # Report both texts: the driver's includes the remedy for the operator.
         advice = "" if self._driver.trouble in self._detail else self._driver.trouble
         detail = "; ".join(filter(None, (self._detail, advice)))
         self._member.report(
-            "healthy" if fit else "failed",
+            "healthy" if healthy else "failed",
             detail,
             progress=self._progress,
             replication=self._replication(),
         )
 
-    async def _ask_progress(self) -> None:
+    async def _update_progress(self) -> None:
         self._progress = await self._driver.progress()
         self._report()
 
-    def _run_aside(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
 
         def finished(done: asyncio.Task[None]) -> None:
             self._tasks.discard(done)
-            if why := _failure(done):
-                log.warning("%s", why)
+            if reason := _error_message(done):
+                log.warning("%s", reason)
 
         task.add_done_callback(finished)
         return task
@@ -535,24 +547,24 @@ class ManagedMember:
         return self._clock.member_ms()
 
 
-def _failure(done: asyncio.Future[None]) -> str:
-    """Why it failed; nothing if it did not."""
+def _error_message(done: asyncio.Future[None]) -> str:
+    """The task's error message, or an empty string if it succeeded."""
     if done.cancelled():
-        return "called off"
+        return "cancelled"
     error = done.exception()
     if error is None:
         return ""
     if not isinstance(error, CoordError):
-        log.error("a defect of the role", exc_info=error)
+        log.error("unexpected exception in the driver", exc_info=error)
     return str(error) or type(error).__name__
 
 
-def rules_of(settings: MemberConfig, role: Driver) -> Rules:
+def _build_rules(settings: MemberConfig, driver: Driver) -> Rules:
     program = settings.program
     return Rules(
         always=program.run == Run.ALWAYS,
-        role_changes=role.role_changes,
-        role_specific_start=role.role_specific_start,
+        role_changes=driver.role_changes,
+        role_specific_start=driver.role_specific_start,
         checks={
             check.name: CheckRule(rise=check.rise, fall=check.fall, host=check.about == About.HOST)
             for check in settings.checks
@@ -564,7 +576,7 @@ def rules_of(settings: MemberConfig, role: Driver) -> Rules:
     )
 
 
-def strike(
+def _run_drill(
     settings: MemberConfig,
     processes: GuardianClient,
     member: aio.Member,
@@ -572,18 +584,18 @@ def strike(
     duration_ms: int,
     drill_id: str,
 ) -> None:
-    """Does what a drill asks for, to this member only: others of the agent go on."""
+    """Injects a drill's fault into this member. The agent's other members are not affected."""
     if kind == "crash":
-        (settings.state / SESSION).unlink(missing_ok=True)
+        (settings.state / SESSION_FILE).unlink(missing_ok=True)
     elif kind == "freeze" and settings.shared:
         log.warning("drill %s: %s is cut off for %d ms", drill_id, settings.name, duration_ms)
         member.simulate_partition(duration_ms)
         return
-    processes.set_handoff(None)  # It shall be what it is called: nobody goes on from here.
+    processes.set_handoff(None)  # A drill must cause a real failover, so no agent may take over.
     drill.perform(kind, duration_ms, drill_id)
 
 
-def member_of(
+def _create_member(
     settings: MemberConfig,
     company: SharedConnection,
     keeper: LeaseTracker,
@@ -604,7 +616,7 @@ def member_of(
         on_promote=on_promote,
         on_demote=on_demote,
         witness=str(settings.socket),
-        state_file=settings.state / SESSION,
-        open_timeout_ms=JOIN_MS,
+        state_file=settings.state / SESSION_FILE,
+        open_timeout_ms=JOIN_TIMEOUT_MS,
         tracker=keeper,
     )

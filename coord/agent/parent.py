@@ -1,30 +1,33 @@
-"""The process that stays while agents come and go: `coord-agent` itself, as others see it.
+"""The parent: the long-lived `coord-agent` process, which starts agents and guardians.
 
-It is small, and does little: it starts the agent, and a guardian for each member (guardian.py); it
-has another agent go on when one has crashed, or when the operator asks for a new one (SIGHUP, or
-`coord-agent reload`), and brings each its guardians' sockets. After a crash that is a copy, which
-the agent has left behind when it began (`link.await_turn`). So neither a defect of the agent nor
-an upgrade ends a program. There is never a second agent: the next one gets nothing before the last
-one is dead, as the kernel says. One that was asked for first shows that it can start.
+It starts the agent and one guardian per member (process/guardian.py), and connects the two. It
+replaces the agent after a crash or on request (SIGHUP or `coord-agent reload`), so neither a bug in
+the agent nor an upgrade stops a program. After a crash the replacement is the spare, a copy that
+the agent forked at startup (`parent_client.wait_until_active`). On a reload, the new agent first
+has to load successfully. Only one agent is ever active: the next one is activated only after the
+kernel has reported the previous one's exit.
 
-When a guardian was killed, everything that ran under it becomes this process's, and is killed
-before another guardian begins. When this process is killed, the kernel ends the agent, and the
-guardians end all the rest. A guardian that misses its deadline is killed with its program.
+If a guardian is killed, its descendants become children of this process, which kills them before
+it starts another guardian. If this process is killed, the kernel kills the agent, and the guardians
+stop everything else. A guardian that misses its deadline is killed with its program.
 
-Packets between the agent and this process, in JSON, some with a file:
+This module runs without site-packages. It keeps running during an upgrade, so these JSON packets
+must stay compatible between releases. `->` is from the agent; some packets carry descriptors:
 
-    -> {"ready": true, "watchdog": {"device", "required"}}      it can start; waits for "go"
-    <- {"go": true}                        with a channel for its copy, and the state folder's lock
-                                           if an agent had it before
-    -> {"spare": PID}                      the copy is ready, too; waits for "go"
-    -> {"lock": true}                      with that lock
+    -> {"ready": true, "watchdog": {"device", "required"}}      it has loaded, and waits for "go"
+    <- {"go": true}                  with a channel for its spare, and the state directory's lock
+                                     if a previous agent acquired it
+    -> {"spare": PID}                the spare is ready, and waits for "go"
+    -> {"lock": true}                with the state directory's lock
     -> {"guard": MEMBER, "cgroup", "state", "last_word"}
-    <- {"guard": MEMBER}                   with a socket to its guardian
-    -> {"only": [MEMBER, ...]}             others are no longer wanted: their programs end
-    -> {"reload": true}
-    <- {"refused": CODE}                   the new agent ended before it was ready
-    <- {"ended": WARD}                     a guardian's program; the coordinator shall be told
-    -> {"over": CODE}                      it ends for good, and so shall this process
+                                     requests a guardian; see `guardian.main` for the options
+    <- {"guard": MEMBER}             with a socket to that guardian
+    -> {"only": [MEMBER, ...]}       stop all other guardians and their programs
+    -> {"reload": true}              replace the agent
+    <- {"refused": CODE}             the new agent exited before it was ready
+    <- {"ended": {"group", "member", "secret"}}
+                                     a guardian's program has exited; report it to the coordinator
+    -> {"over": CODE}                the agent is shutting down, and this process must exit too
 """
 
 import json
@@ -40,17 +43,17 @@ from typing import Any, NoReturn
 from coord.agent.process import guardian
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.linux import (
-    adopt_orphans,
-    came,
-    end_with,
-    ending,
-    forget_signals,
+    become_subreaper,
+    describe_exit,
+    die_with_parent,
     fork,
-    go_by,
     log,
+    open_signal_pipe,
+    read_signals,
     receive,
+    reset_signals,
+    set_process_name,
     unreaped,
-    wake_by_signals,
 )
 from coord.agent.process.procfs import kill_tree, orphans
 from coord.agent.process.watchdog import Watchdog
@@ -58,33 +61,36 @@ from coord.logqueue import stderr
 from coord.system import steady_ns
 
 CHANNEL = "COORD_AGENT_PARENT"
-"""The environment variable that names the agent's socket to this process."""
-LOOK_AGAIN_MS = 5
-DELAYS_MS = (0, 100, 300, 1000, 3000)
-"""Before an agent that crashed is replaced; the last one for all further ones in a row."""
+"""The environment variable with the descriptor of the agent's socket to this process."""
+POLL_MS = 5
+RESTART_DELAYS_MS = (0, 100, 300, 1000, 3000)
+"""The delays before replacing an agent after consecutive crashes. The last value repeats."""
 RETRY_MS = 500
-"""After a process could not be started."""
-STEADY_MS = 5_000
-"""An agent that lived so long starts a new row."""
-LAST_WORDS_MS = 5_000
+"""The delay after a failed fork."""
+STABLE_MS = 5_000
+"""An agent that has run this long resets the crash count."""
+EXIT_REPORT_TIMEOUT_MS = 5_000
+"""How long this process waits for pending exit reports before it exits."""
 
 
 @dataclass(slots=True)
 class AgentProcess:
     pid: int
     socket: socket.socket
-    born_ns: int
+    started_ns: int
     ready: bool = False
-    over: int | None = None
+    exit_code: int | None = None
+    """Set when the agent has announced its shutdown."""
 
 
 @dataclass(slots=True)
 class GuardianProcess:
-    """A guardian, and until when all under it must have ended."""
+    """A guardian, and the deadline by which its processes must be dead."""
 
     pid: int
     socket: socket.socket
     armed: tuple[tuple[int, int], int] | None = None
+    """The kill deadline and its margin in ms, as last reported by the guardian."""
     backstop: KillDeadline | None = None
     killed: bool = False
 
@@ -95,61 +101,63 @@ class Parent:
         self._poll = select.poll()
         self._agent: AgentProcess | None = None
         self._next: AgentProcess | None = None
+        """An agent that has been started but not yet activated."""
         self._spare: AgentProcess | None = None
-        """A copy of the agent that waits to go on for it."""
+        """A forked copy of the agent, which takes over if that crashes."""
         self._crashes = 0
         self._start_ns: int | None = None
         """When the next agent is due."""
-        self._guards: dict[str, GuardianProcess] = {}
-        self._asked: dict[str, dict[str, Any]] = {}
-        """Guardians that the agent waits for."""
-        self._epitaphs: list[dict[str, Any]] = []
-        """Of guardians that have ended: the coordinator should know."""
-        self._speaking: set[int] = set()
-        """Processes that tell it, where there is no agent to do so."""
+        self._guardians: dict[str, GuardianProcess] = {}
+        self._guardian_requests: dict[str, dict[str, Any]] = {}
+        """The agent's unanswered requests for guardians, by member."""
+        self._exit_reports: list[dict[str, Any]] = []
+        """Exit reports from finished guardians that have yet to be sent."""
+        self._reporters: set[int] = set()
+        """The pids of subprocesses that are sending exit reports."""
         self._lock: int | None = None
         self._watchdog = Watchdog()
-        self._code: int | None = None
-        """How this process shall end, once it shall."""
+        self._exit_code: int | None = None
+        """This process's exit code. Set when shutdown begins."""
 
     def run(self) -> int:
         """Returns the exit code."""
-        adopt_orphans()
-        woken = wake_by_signals()
-        self._poll.register(woken, select.POLLIN)
-        self._start()
-        while self._code is None or self._agent or self._next or self._guards:
-            for ready, _ in self._poll.poll(self._patience_ms()):
-                if ready == woken:
-                    self._signalled(came(woken))
+        become_subreaper()
+        signal_fd = open_signal_pipe()
+        self._poll.register(signal_fd, select.POLLIN)
+        self._start_agent()
+        while self._exit_code is None or self._agent or self._next or self._guardians:
+            for ready, _ in self._poll.poll(self._poll_timeout_ms()):
+                if ready == signal_fd:
+                    self._handle_signals(read_signals(signal_fd))
                 else:
-                    self._hear(ready)
+                    self._receive(ready)
             self._kill_late_guardians()
             self._reap()
-            self._settle()
-        ends_ns = steady_ns()[0] + LAST_WORDS_MS * 1_000_000
-        while self._speaking and steady_ns()[0] < ends_ns:
-            self._poll.poll(LOOK_AGAIN_MS * 10)
+            self._run_pending()
+        deadline_ns = steady_ns()[0] + EXIT_REPORT_TIMEOUT_MS * 1_000_000
+        while self._reporters and steady_ns()[0] < deadline_ns:
+            self._poll.poll(POLL_MS * 10)
             self._reap()
-        return self._code
+        return self._exit_code
 
     # ---- agents ----
 
-    def _replace(self) -> None:
-        """After a crash. What crashes again may be wrong itself: a new program is read then."""
+    def _replace_agent(self) -> None:
+        """Replaces a crashed agent. After repeated crashes the loaded code may be at fault, so the
+        agent is started from disk instead of from the spare."""
         self._start_ns = None
         spare = self._spare
-        # One that died with the agent may have been reaped before its socket was looked at.
+        # A spare that died with the agent may have been reaped before its socket was read.
         if spare is not None and spare.ready and self._crashes == 1 and unreaped(spare.pid):
             self._next, self._spare = spare, None
         else:
-            self._start()
+            self._start_agent()
 
-    def _start(self) -> None:
-        """A new agent, beside the last one if that still lives."""
+    def _start_agent(self) -> None:
+        """Starts a new agent, alongside the current one if that is still running."""
         parent, self._start_ns = os.getpid(), None
         try:
-            pid, near, far = self._fork()
+            pid, local, remote = self._fork()
         except OSError as error:
             log(f"cannot start an agent: {error.strerror}")
             if self._agent is None:
@@ -158,226 +166,239 @@ class Parent:
                 _send(self._agent.socket, {"refused": guardian.NOT_RUN}, [])
             return
         if pid:
-            far.close()
-            self._next = AgentProcess(pid, near, steady_ns()[0])
+            remote.close()
+            self._next = AgentProcess(pid, local, steady_ns()[0])
             return
         try:
-            end_with(parent)
-            forget_signals()
-            os.set_inheritable(far.fileno(), True)
-            environment = os.environ | {CHANNEL: str(far.fileno())}
+            die_with_parent(parent)
+            reset_signals()
+            os.set_inheritable(remote.fileno(), True)
+            environment = os.environ | {CHANNEL: str(remote.fileno())}
             os.execve(self._command[0], self._command, environment)
         finally:
             os._exit(guardian.NOT_RUN)
 
-    def _dismiss_spare(self) -> None:
+    def _stop_spare(self) -> None:
         if self._spare is not None:
             self._poll.unregister(self._spare.socket.fileno())
             self._spare.socket.close()
             self._spare = None
 
-    def _signalled(self, numbers: bytes) -> None:
-        # Whoever closes a terminal wants an end, not a new agent.
-        ends = {signal.SIGTERM, signal.SIGINT} | ({signal.SIGHUP} if os.isatty(0) else set())
-        if ends & set(numbers):
-            self._code = 0 if self._code is None else self._code
+    def _handle_signals(self, numbers: bytes) -> None:
+        # On a terminal, SIGHUP means that the terminal was closed: exit instead of reloading.
+        stop_signals = {signal.SIGTERM, signal.SIGINT} | (
+            {signal.SIGHUP} if os.isatty(0) else set()
+        )
+        if stop_signals & set(numbers):
+            self._exit_code = 0 if self._exit_code is None else self._exit_code
             self._start_ns = None
             if self._next is not None:
                 os.kill(self._next.pid, signal.SIGTERM)
             if self._agent is not None:
                 os.kill(self._agent.pid, signal.SIGTERM)
             else:
-                self._dismiss(set(self._guards))
+                self._stop_guardians(set(self._guardians))
         elif signal.SIGHUP in numbers:
             self._reload()
 
     def _reload(self) -> None:
-        if self._next is None and self._code is None:
-            self._start()
+        if self._next is None and self._exit_code is None:
+            self._start_agent()
 
-    def _ended(self, agent: AgentProcess, how: int) -> None:
-        """An agent is gone; `how`: its exit code, or minus the signal."""
-        while self._hear(agent.socket.fileno()):
+    def _handle_agent_exit(self, agent: AgentProcess, status: int) -> None:
+        """Handles an agent's exit. `status` is its exit code, or the negated signal number."""
+        while self._receive(agent.socket.fileno()):
             pass
         self._poll.unregister(agent.socket.fileno())
         agent.socket.close()
         if agent is self._next:
             self._next = None
             if self._agent is not None:
-                log(f"the new agent did not start (exit code {how}); the last one goes on")
-                _send(self._agent.socket, {"refused": how}, [])
+                log(f"the new agent did not start (exit code {status}); the old one keeps running")
+                _send(self._agent.socket, {"refused": status}, [])
                 return
-            if not self._guards and self._code is None:
-                agent.over = how if how > 0 else 1  # There is nothing to go on with.
+            if not self._guardians and self._exit_code is None:
+                agent.exit_code = status if status > 0 else 1  # There is no program to take over.
         else:
             self._agent = None
-            self._asked.clear()
-        if agent.over is not None or self._code is not None:
-            self._code = self._code or agent.over or 0
-            self._dismiss(set(self._guards))
-            self._dismiss_spare()
+            self._guardian_requests.clear()
+        if agent.exit_code is not None or self._exit_code is not None:
+            self._exit_code = self._exit_code or agent.exit_code or 0
+            self._stop_guardians(set(self._guardians))
+            self._stop_spare()
         elif self._next is None:
             now_ns = steady_ns()[0]
-            if agent.ready and now_ns - agent.born_ns > STEADY_MS * 1_000_000:
+            if agent.ready and now_ns - agent.started_ns > STABLE_MS * 1_000_000:
                 self._crashes = 0
-            delay_ms = DELAYS_MS[min(self._crashes, len(DELAYS_MS) - 1)]
+            delay_ms = RESTART_DELAYS_MS[min(self._crashes, len(RESTART_DELAYS_MS) - 1)]
             self._crashes += 1
             self._start_ns = now_ns + delay_ms * 1_000_000
-            log(f"the agent ended ({ending(how)}); another one takes over")
+            log(f"the agent exited ({describe_exit(status)}); starting a replacement")
 
-    def _hear(self, ready: int) -> bool:
+    def _receive(self, ready: int) -> bool:
         """Reads one packet; False if there was none."""
         for agent in (self._agent, self._next):
             if agent is not None and agent.socket.fileno() == ready:
-                told, files = receive(agent.socket)
-                if told:
-                    self._heed(agent, json.loads(told), files)
-                return bool(told)
+                message, files = receive(agent.socket)
+                if message:
+                    self._handle_agent_message(agent, json.loads(message), files)
+                return bool(message)
         if self._spare is not None and self._spare.socket.fileno() == ready:
-            told, _ = receive(self._spare.socket)
-            if told:
-                self._spare.pid, self._spare.ready = json.loads(told)["spare"], True
+            message, _ = receive(self._spare.socket)
+            if message:
+                self._spare.pid, self._spare.ready = json.loads(message)["spare"], True
             else:
-                self._dismiss_spare()
-            return bool(told)
-        for guard in self._guards.values():
-            if not guard.killed and guard.socket.fileno() == ready:
-                packet, _ = receive(guard.socket)
-                news = json.loads(packet) if packet else None
-                if packet and not isinstance(news, dict):
-                    guard.armed = news and ((news[0][0], news[0][1]), news[1])
-                    guard.backstop = guard.armed and KillDeadline(*guard.armed).backstop(
+                self._stop_spare()
+            return bool(message)
+        for process in self._guardians.values():
+            if not process.killed and process.socket.fileno() == ready:
+                packet, _ = receive(process.socket)
+                update = json.loads(packet) if packet else None
+                if packet and not isinstance(update, dict):
+                    process.armed = update and ((update[0][0], update[0][1]), update[1])
+                    process.backstop = process.armed and KillDeadline(*process.armed).backstop(
                         steady_ns()
                     )
                     return True
                 self._poll.unregister(ready)
-                guard.socket.close()
-                if news is None:
-                    guard.killed = True
+                process.socket.close()
+                if update is None:
+                    process.killed = True
                 else:
-                    self._epitaphs += [news[guardian.DONE]] if news[guardian.DONE] else []
-                    self._guards = {k: one for k, one in self._guards.items() if one is not guard}
+                    self._exit_reports += [update[guardian.DONE]] if update[guardian.DONE] else []
+                    self._guardians = {
+                        k: other for k, other in self._guardians.items() if other is not process
+                    }
                 return False
         return False
 
-    def _heed(self, agent: AgentProcess, told: dict[str, Any], files: list[int]) -> None:
-        match told:
+    def _handle_agent_message(
+        self, agent: AgentProcess, message: dict[str, Any], files: list[int]
+    ) -> None:
+        match message:
             case {"ready": _}:
                 agent.ready = True
-                self._watchdog = self._watchdog.reconfigured(**told["watchdog"])
+                self._watchdog = self._watchdog.reconfigured(**message["watchdog"])
                 if self._agent is not None:
                     os.kill(self._agent.pid, signal.SIGKILL)
             case {"lock": _}:
                 self._lock = files[0]
             case {"guard": name}:
-                self._asked[name] = told
+                self._guardian_requests[name] = message
             case {"only": names}:
-                self._dismiss(set(self._guards) - set(names))
+                self._stop_guardians(set(self._guardians) - set(names))
             case {"reload": _}:
                 self._reload()
             case {"over": code}:
-                agent.over = code
+                agent.exit_code = code
 
     # ---- guardians ----
 
-    def _dismiss(self, names: set[str]) -> None:
-        """Their programs end, and so do they."""
+    def _stop_guardians(self, names: set[str]) -> None:
+        """Has these guardians stop their programs and exit."""
         for name in names:
             with suppress(OSError):
-                self._guards[name].socket.shutdown(socket.SHUT_WR)
+                self._guardians[name].socket.shutdown(socket.SHUT_WR)
 
     def _kill_late_guardians(self) -> None:
         now = steady_ns()
-        for name, guard in list(self._guards.items()):
-            if guard.killed or guard.backstop is None or not guard.backstop.passed(now):
+        for name, process in list(self._guardians.items()):
+            if process.killed or process.backstop is None or not process.backstop.passed(now):
                 continue
-            if guard.socket.fileno() not in dict(self._poll.poll(0)):  # No newer deadline waits.
-                guard.backstop = None
-                kill_tree(guard.pid)
-                log(f"the guardian of {name} missed its deadline, and was killed with its program")
+            # No newer deadline is queued.
+            if process.socket.fileno() not in dict(self._poll.poll(0)):
+                process.backstop = None
+                kill_tree(process.pid)
+                log(f"the guardian of {name} missed its deadline and was killed with its program")
 
-    def _settle(self) -> None:
-        """Whatever could not be done before."""
+    def _run_pending(self) -> None:
+        """Does the work that is due: starts agents and guardians, sends reports, feeds the
+        watchdog."""
         if self._start_ns is not None and steady_ns()[0] >= self._start_ns:
-            self._replace()
+            self._replace_agent()
         if self._next is not None and self._next.ready and self._agent is None:
             self._agent, self._next = self._next, None
-            self._dismiss_spare()
-            near, far = self._channel()
-            self._spare = AgentProcess(0, near, steady_ns()[0])
-            with far:
-                files = [far.fileno(), *([] if self._lock is None else [self._lock])]
+            self._stop_spare()
+            local, remote = self._channel()
+            self._spare = AgentProcess(0, local, steady_ns()[0])
+            with remote:
+                files = [remote.fileno(), *([] if self._lock is None else [self._lock])]
                 _send(self._agent.socket, {"go": True}, files)
-        if any(guard.killed for guard in self._guards.values()):
-            self._clean_up()
-        while self._epitaphs:
-            with suppress(OSError):  # Without a report, the lease decides.
-                self._speak(self._epitaphs.pop())
-        for name in [name for name in self._asked if not self._killed(name)]:
+        if any(process.killed for process in self._guardians.values()):
+            self._kill_orphans()
+        while self._exit_reports:
+            with suppress(OSError):  # Without a report, the lease expires.
+                self._send_exit_report(self._exit_reports.pop())
+        for name in [name for name in self._guardian_requests if not self._is_killed(name)]:
             try:
-                self._bring(name, self._asked[name])
-                del self._asked[name]
+                self._connect_guardian(name, self._guardian_requests[name])
+                del self._guardian_requests[name]
             except OSError as error:
                 log(f"cannot start a guardian for {name}: {error.strerror}")
-        armed = [guard.armed for guard in self._guards.values() if guard.armed]
-        fuse, margin_ms = min(armed, key=lambda one: one[0][0] + one[1] * 10**6, default=(None, 0))
-        self._watchdog.look_after(fuse, margin_ms, armed=fuse is not None)
+        armed = [process.armed for process in self._guardians.values() if process.armed]
+        kill_at, margin_ms = min(
+            armed, key=lambda other: other[0][0] + other[1] * 10**6, default=(None, 0)
+        )
+        self._watchdog.feed(kill_at, margin_ms, armed=kill_at is not None)
 
-    def _speak(self, exit_report: dict[str, Any]) -> None:
-        """The agent is quick; without one, a process of its own does it."""
+    def _send_exit_report(self, exit_report: dict[str, Any]) -> None:
+        """Sends the exit report through the agent, which is faster, or through a subprocess if no
+        agent is running."""
         if self._agent is not None:
             _send(self._agent.socket, {"ended": exit_report["ward"]}, [])
         elif pid := fork():
-            self._speaking.add(pid)
+            self._reporters.add(pid)
         else:
             try:
-                forget_signals()
+                reset_signals()
                 command = [self._command[0], "-m", "coord.agent.last_word"]
                 environment = os.environ | {guardian.EXIT_REPORT_VARIABLE: json.dumps(exit_report)}
                 os.execve(command[0], command, environment)
             finally:
                 os._exit(guardian.NOT_RUN)
 
-    def _killed(self, name: str) -> bool:
-        return name in self._guards and self._guards[name].killed
+    def _is_killed(self, name: str) -> bool:
+        return name in self._guardians and self._guardians[name].killed
 
-    def _clean_up(self) -> None:
-        """What ran under a guardian that was killed is this process's now, and ends."""
+    def _kill_orphans(self) -> None:
+        """Kills the processes that this process has inherited from a killed guardian."""
         agents = (self._agent, self._next, self._spare)
-        running = {one.pid for one in agents if one is not None}
-        running |= {guard.pid for guard in self._guards.values() if not guard.killed}
-        left = orphans(running | self._speaking)
-        for pid in left or ():
+        running = {other.pid for other in agents if other is not None}
+        running |= {process.pid for process in self._guardians.values() if not process.killed}
+        remaining = orphans(running | self._reporters)
+        for pid in remaining or ():
             with suppress(OSError):
                 os.kill(pid, signal.SIGKILL)
-        if left == []:
-            self._guards = {name: one for name, one in self._guards.items() if not one.killed}
+        if remaining == []:
+            self._guardians = {
+                name: other for name, other in self._guardians.items() if not other.killed
+            }
 
-    def _bring(self, name: str, asked: dict[str, Any]) -> None:
-        """Connects the agent with a member's guardian."""
+    def _connect_guardian(self, name: str, request: dict[str, Any]) -> None:
+        """Connects the agent to a member's guardian, which is started if necessary."""
         assert self._agent is not None
-        if name not in self._guards:
-            self._guards[name] = self._start_guardian(asked)
-        near, far = socket.socketpair()
-        with near, far:
-            # One that is about to end closes it unread: the agent asks again.
-            _send(self._guards[name].socket, {}, [far.fileno()])
-            _send(self._agent.socket, {"guard": name}, [near.fileno()])
+        if name not in self._guardians:
+            self._guardians[name] = self._start_guardian(request)
+        local, remote = socket.socketpair()
+        with local, remote:
+            # A guardian that is exiting closes this unread, and the agent asks again.
+            _send(self._guardians[name].socket, {}, [remote.fileno()])
+            _send(self._agent.socket, {"guard": name}, [local.fileno()])
 
-    def _start_guardian(self, asked: dict[str, Any]) -> GuardianProcess:
-        pid, near, far = self._fork()
+    def _start_guardian(self, request: dict[str, Any]) -> GuardianProcess:
+        pid, local, remote = self._fork()
         if pid:
-            far.close()
-            return GuardianProcess(pid, near)
+            remote.close()
+            return GuardianProcess(pid, local)
         try:
             os.setsid()
-            kept = {0, 1, 2, far.fileno(), self._lock}
+            kept = {0, 1, 2, remote.fileno(), self._lock}
             for number in [int(name) for name in os.listdir("/proc/self/fd")]:
                 if number not in kept:
                     with suppress(OSError):
                         os.close(number)
-            options = {name: asked[name] for name in ("cgroup", "state", "last_word")}
-            guardian.main(json.dumps(options | {"parent": far.fileno(), "keep": self._lock}))
+            options = {name: request[name] for name in ("cgroup", "state", "last_word")}
+            guardian.main(json.dumps(options | {"parent": remote.fileno(), "keep": self._lock}))
         except BaseException as error:
             if not isinstance(error, SystemExit):
                 log(f"a guardian failed: {error!r}")
@@ -385,24 +406,24 @@ class Parent:
         finally:
             os._exit(0)
 
-    # ---- small things ----
+    # ---- helpers ----
 
     def _channel(self) -> tuple[socket.socket, socket.socket]:
-        """This process's end, and the other one."""
-        near, far = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        near.setblocking(False)
-        self._poll.register(near, select.POLLIN)
-        return near, far
+        """A new socket pair: this process's end, and the child's."""
+        local, remote = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        local.setblocking(False)
+        self._poll.register(local, select.POLLIN)
+        return local, remote
 
     def _fork(self) -> tuple[int, socket.socket, socket.socket]:
         """Forks with a new channel. Raises OSError."""
-        near, far = self._channel()
+        local, remote = self._channel()
         try:
-            return fork(), near, far
+            return fork(), local, remote
         except OSError:
-            self._poll.unregister(near)
-            near.close()
-            far.close()
+            self._poll.unregister(local)
+            local.close()
+            remote.close()
             raise
 
     def _reap(self) -> None:
@@ -413,33 +434,33 @@ class Parent:
                 return
             if pid == 0:
                 return
-            self._speaking.discard(pid)
+            self._reporters.discard(pid)
             for agent in (self._agent, self._next):
                 if agent is not None and agent.pid == pid:
-                    self._ended(agent, os.waitstatus_to_exitcode(status))
+                    self._handle_agent_exit(agent, os.waitstatus_to_exitcode(status))
 
-    def _patience_ms(self) -> int | None:
-        if any(guard.killed for guard in self._guards.values()):
-            return LOOK_AGAIN_MS
-        waits = self._watchdog.timeout_ms()
-        for guard in self._guards.values():
-            if guard.backstop is not None:
-                waits.append(guard.backstop.timeout_ms(steady_ns()) or 0)
-        if self._asked:
-            waits.append(RETRY_MS)
+    def _poll_timeout_ms(self) -> int | None:
+        if any(process.killed for process in self._guardians.values()):
+            return POLL_MS
+        timeouts = self._watchdog.timeout_ms()
+        for process in self._guardians.values():
+            if process.backstop is not None:
+                timeouts.append(process.backstop.timeout_ms(steady_ns()) or 0)
+        if self._guardian_requests:
+            timeouts.append(RETRY_MS)
         if self._start_ns is not None:
-            waits.append(max(0, (self._start_ns - steady_ns()[0]) // 1_000_000 + 1))
-        return min(waits, default=None)
+            timeouts.append(max(0, (self._start_ns - steady_ns()[0]) // 1_000_000 + 1))
+        return min(timeouts, default=None)
 
 
-def _send(link: socket.socket, told: dict[str, Any], files: list[int]) -> None:
-    with suppress(OSError):  # Whoever is gone is noticed elsewhere.
-        socket.send_fds(link, [json.dumps(told).encode()], files)
+def _send(channel: socket.socket, message: dict[str, Any], files: list[int]) -> None:
+    with suppress(OSError):  # A dead peer is detected by `_reap` or `_receive`.
+        socket.send_fds(channel, [json.dumps(message).encode()], files)
 
 
 def main(command: str) -> NoReturn:
-    """`command`: the agent's, as JSON."""
-    go_by("coord-agent")
+    """`command` is the agent's command line, as JSON."""
+    set_process_name("coord-agent")
     code = 1
     try:
         code = Parent(json.loads(command)).run()

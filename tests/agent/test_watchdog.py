@@ -35,15 +35,15 @@ def fuse(lease_left_ms: int) -> tuple[int, int]:
 def test_it_is_fed_only_while_it_would_bite_before_the_lease_ends(device: Path) -> None:
     dog = Watchdog(str(device))
     for lease_left_ms in (3000, 1000, 999, 500):
-        dog.look_after(fuse(lease_left_ms), MARGIN_MS, armed=True)
+        dog.feed(fuse(lease_left_ms), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0\0"
     assert dog.timeout_ms() == [100]
 
 
 def test_it_is_put_to_sleep_when_nothing_is_left_to_end(device: Path) -> None:
     dog = Watchdog(str(device))
-    dog.look_after(fuse(3000), MARGIN_MS, armed=True)
-    dog.look_after(None, 0, armed=False)
+    dog.feed(fuse(3000), MARGIN_MS, armed=True)
+    dog.feed(None, 0, armed=False)
     assert device.read_bytes() == b"\0V"
     assert dog.timeout_ms() == []
 
@@ -51,10 +51,10 @@ def test_it_is_put_to_sleep_when_nothing_is_left_to_end(device: Path) -> None:
 def test_one_that_is_too_slow_for_the_lease_is_not_used_and_required_it_ends_all(
     device: Path,
 ) -> None:
-    Watchdog(str(device)).look_after(fuse(900), MARGIN_MS, armed=True)
+    Watchdog(str(device)).feed(fuse(900), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"V"
     with pytest.raises(SystemExit):
-        Watchdog(str(device), required=True).look_after(fuse(900), MARGIN_MS, armed=True)
+        Watchdog(str(device), required=True).feed(fuse(900), MARGIN_MS, armed=True)
 
 
 WITH_A_FAKE_DEVICE = """
@@ -110,6 +110,6 @@ async def test_a_required_device_that_is_not_there_keeps_the_program_from_starti
 
 def test_a_new_agent_does_not_disarm_it(device):
     dog = Watchdog(str(device))
-    dog.look_after(fuse(3000), MARGIN_MS, armed=True)
-    dog.reconfigured(str(device), required=False).look_after(fuse(500), MARGIN_MS, armed=True)
+    dog.feed(fuse(3000), MARGIN_MS, armed=True)
+    dog.reconfigured(str(device), required=False).feed(fuse(500), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0"

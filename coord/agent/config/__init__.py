@@ -1,0 +1,1 @@
+"""Reads and validates agent.toml. Start with `load`; `member` reads one member's sections."""

@@ -1,6 +1,6 @@
-"""agent.toml as a whole: one member, or several, and what they share.
+"""Loads agent.toml: one or several members, and the settings that they share.
 
-`load` finds everything that is wrong at once, each with its line, before anything is started.
+`load` reports all errors at once, each with its line number, before anything is started.
 """
 
 import os
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from coord.client.channel import Tls
 
 SOCKET_PATH_MAX: Final = 107
-"""Bytes that the kernel has for a socket's path."""
+"""The kernel's limit for a Unix socket path, in bytes."""
 STATE_VARIABLE: Final = "STATE_DIRECTORY"
 """Set by systemd for units with StateDirectory=."""
 
@@ -26,54 +26,58 @@ STATE_VARIABLE: Final = "STATE_DIRECTORY"
 class WatchdogMode(IntEnum):
     OFF = 0
     AUTOMATIC = 1
-    """Used where there is one."""
+    """Use the watchdog if the device exists."""
     REQUIRED = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentConfig:
-    """All that an agent does."""
+    """The validated contents of agent.toml."""
 
     members: tuple[MemberConfig, ...]
-    """Those with a program. Without any, it is only the witness of others."""
+    """The members that have a program. If there are none, the agent is only a witness."""
     endpoints: tuple[str, ...]
     tls: "Tls | None"
     token: str
     state: Path
-    """A folder that only this agent uses."""
+    """The agent's private state directory."""
     socket: Path
-    """Where processes register with their witness, and `coord-agent status` asks."""
+    """The control socket, for witness registrations and `coord-agent status`."""
     watchdog: WatchdogMode
     watchdog_device: str
     warnings: tuple[str, ...]
 
 
 def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
-    """Reads and checks a file. `command`: the program of its only member, from the command line.
+    """Reads and validates a file. `command` is the program given after `--`, for a single member.
 
-    Raises ConfigError with every finding.
+    Raises ConfigError with all errors found.
     """
     path = Path(path)
     top, notes = parse_tables(read_text(path), path)
-    folder = path.absolute().parent
+    directory = path.absolute().parent
     several = top.has_tables("member")
     tables = top.tables("member") if several else [top.table("member")]
     agent, witness, watchdog = (top.table(name) for name in ("agent", "witness", "watchdog"))
-    state, socket = _places(agent, witness, folder, "" if several else _name(tables[0]))
-    connection = read_connection(agent if several else tables[0], folder)
-    found = []
+    state, socket = _state_and_socket(
+        agent, witness, directory, "" if several else _state_name(tables[0])
+    )
+    connection = read_connection(agent if several else tables[0], directory)
+    members = []
     for table in tables:
-        home = state / _name(table) if several else state
+        member_state = state / _state_name(table) if several else state
         sections = table if several else top
-        found.append(
-            read_member(table, sections, folder, tuple(command), connection, (home, socket))
+        members.append(
+            read_member(
+                table, sections, directory, tuple(command), connection, (member_state, socket)
+            )
         )
     if several:
         if command:
-            top.error("member", "each [[member]] has its own command: leave out the one after '--'")
-        _compare(tables, found)
-    plan = AgentConfig(
-        members=tuple(one for one in found if one.program.command),
+            top.error("member", "each [[member]] has its own command: remove the one after '--'")
+        _check_conflicts(tables, members)
+    config = AgentConfig(
+        members=tuple(member for member in members if member.program.command),
         **connection,
         state=state,
         socket=socket,
@@ -85,64 +89,66 @@ def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
         table.finish()
     if notes.errors:
         raise config_error(path, notes.errors)
-    return plan
+    return config
 
 
 def socket_of(path: str | Path) -> Path:
-    """Where the agent of this file listens. Raises ConfigError if the file cannot be read."""
+    """The control socket's path. Raises ConfigError if the file cannot be read."""
     top, _ = parse_tables(read_text(Path(path)), Path(path))
-    name = "" if top.has_tables("member") else _name(top.table("member"))
-    folder = Path(path).absolute().parent
-    return _places(top.table("agent"), top.table("witness"), folder, name)[1]
+    name = "" if top.has_tables("member") else _state_name(top.table("member"))
+    directory = Path(path).absolute().parent
+    return _state_and_socket(top.table("agent"), top.table("witness"), directory, name)[1]
 
 
-def _name(member: Table) -> str:
-    """For its folder."""
+def _state_name(member: Table) -> str:
+    """The name of the member's state directory."""
     return f"{member.text('group') or 'witness'}-{member.text('id') or 'agent'}"
 
 
-def _places(agent: Table, witness: Table, folder: Path, name: str) -> tuple[Path, Path]:
-    """The agent's own folder, and its socket. `name`: of its only member."""
+def _state_and_socket(
+    agent: Table, witness: Table, directory: Path, name: str
+) -> tuple[Path, Path]:
+    """The agent's state directory and socket. `name` is that of its only member, or empty."""
     default = os.environ.get(STATE_VARIABLE) or f"{name or 'agent'}.state"
-    state = folder / (agent.text("state") or default)
-    socket = folder / (witness.text("socket") or state / "agent.sock")
+    state = directory / (agent.text("state") or default)
+    socket = directory / (witness.text("socket") or state / "agent.sock")
     if len(os.fsencode(socket)) > SOCKET_PATH_MAX:
         witness.error(
             "socket",
-            f"{socket} has more than {SOCKET_PATH_MAX} bytes, the longest path of a socket",
-            'name a shorter one, such as "/run/coord/agent.sock"',
+            f"{socket} is longer than {SOCKET_PATH_MAX} bytes, the limit for a socket path",
+            'use a shorter path, such as "/run/coord/agent.sock"',
         )
     return state, socket
 
 
-def _compare(tables: Sequence[Table], found: Sequence[MemberConfig]) -> None:
-    """What members of one agent must not share."""
+def _check_conflicts(tables: Sequence[Table], members: Sequence[MemberConfig]) -> None:
+    """Reports members that share a name, an address, a data directory or a port."""
     names: set[str] = set()
     addresses: dict[str, str] = {}
     data: dict[Path, str] = {}
     groups: dict[str, str] = {}
     ports: dict[tuple[str, int], str] = {}
-    for table, one in zip(tables, found, strict=True):
-        identity = one.member
-        if not one.program.command:
-            table.error("process", "is missing: a member of several needs [member.process] command")
-        if one.name in names:
-            table.error("id", f"there are two members {one.name}; give each an id of its own")
+    for table, member in zip(tables, members, strict=True):
+        identity = member.member
+        if not member.program.command:
+            table.error("process", "is missing: each [[member]] needs [member.process] command")
+        if member.name in names:
+            table.error("id", f"there are two members {member.name}; give each a different id")
         elif identity.group in groups:
             table.warn(
                 "group",
-                f"{groups[identity.group]} and {one.name} are on one host, and are lost with it",
+                f"{groups[identity.group]} and {member.name} share a host and fail with it",
             )
         if identity.address and identity.address in addresses:
             other = addresses[identity.address]
-            table.error("address", f"{identity.address} is the address of {other}, too")
-        if one.database is not None and one.database.data in data:
-            other = data[one.database.data]
-            table.error("address", f"{one.database.data} is the data folder of {other}, too")
-        if one.http and (other := ports.setdefault(one.http, one.name)) != one.name:
-            table.error("http", f"{other} listens there, too; give each member its own port")
-        names.add(one.name)
-        groups.setdefault(identity.group, one.name)
-        addresses.setdefault(identity.address, one.name)
-        if one.database is not None:
-            data.setdefault(one.database.data, one.name)
+            table.error("address", f"{identity.address} is also the address of {other}")
+        if member.database is not None and member.database.data in data:
+            other = data[member.database.data]
+            table.error("address", f"{member.database.data} is also the data directory of {other}")
+        if member.http and (other := ports.setdefault(member.http, member.name)) != member.name:
+            table.error("http", f"{other} already listens there; give each member its own port")
+        names.add(member.name)
+        groups.setdefault(identity.group, member.name)
+        addresses.setdefault(identity.address, member.name)
+        if member.database is not None:
+            data.setdefault(member.database.data, member.name)

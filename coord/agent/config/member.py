@@ -1,6 +1,6 @@
-"""One member in agent.toml: who it is, how its program is kept, and what tells it its role.
+"""One member in agent.toml: its identity, program, health checks and hooks.
 
-The whole file, which may have several members, is read by `plan.py`.
+`load.py` reads the whole file, which may have several members.
 """
 
 import shutil
@@ -23,14 +23,14 @@ class Run(IntEnum):
     """When the program runs."""
 
     ALWAYS = 0
-    """On primary and standbys; hooks tell it its role."""
+    """On the primary and on standbys. Hooks notify the program of its role."""
     PRIMARY = 1
-    """Only where the member is primary."""
+    """Only while the member is primary."""
 
 
 class CheckKind(IntEnum):
     PROCESS = 0
-    """The program's process is there and not stopped."""
+    """The program's process exists and is not stopped by a signal."""
     TCP = 1
     HTTP = 2
     GRPC = 3
@@ -39,17 +39,17 @@ class CheckKind(IntEnum):
 
 
 class About(IntEnum):
-    """What a check tells of."""
+    """What a check tests (`about` in agent.toml)."""
 
     PROGRAM = 0
-    """Failed, it is started again."""
+    """A failure restarts the program."""
     HOST = 1
-    """Failed, the role goes to another host: a new process would mend nothing."""
+    """A failure moves the role to another host, because a restart would not help."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """The member, as `coord.Member` takes it."""
+    """The member's identity and connection settings, as passed to `coord.Member`."""
 
     group: str = ""
     id: str = ""
@@ -59,8 +59,7 @@ class Identity:
     priority: int = 0
     nofailover: bool = False
     drillable: bool = False
-    """An operator's drill may kill or freeze this agent, and with it the program: as if its host
-    had died."""
+    """A drill may kill or freeze this agent and its program, to simulate a host failure."""
     endpoints: tuple[str, ...] = ()
     tls: "Tls | None" = None
     token: str = ""
@@ -68,37 +67,39 @@ class Identity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Program:
-    """How the program is started, stopped, and started again. Times in ms."""
+    """How the program is started, stopped and restarted ([process] in agent.toml)."""
 
     command: tuple[str, ...] = ()
     run: Run = Run.ALWAYS
     stop_signal: signal.Signals = signal.SIGTERM
     stop_timeout_ms: int = 5000
-    """From the stop signal to SIGKILL. A lease that ends earlier cuts it short."""
+    """From the stop signal to SIGKILL. Shortened if the lease expires earlier."""
     start_timeout_ms: int = 30_000
-    """Until all checks must have passed."""
+    """How long the checks may take to pass after a start."""
     restarts: int = 3
-    """So many in a row are made in place; one more, and the role is given away."""
+    """Consecutive restarts in place. After one more failure, the member steps down."""
     within_ms: int = 60_000
-    """When all has gone well for so long, earlier failures are forgotten."""
+    """The failure count is reset after this long without a failure."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
+    """One health check ([[check]] in agent.toml)."""
+
     name: str
     kind: CheckKind
     target: tuple[str, ...] = ()
-    """An address, a URL, a host to ping, or a command's words."""
+    """An address, a URL, a host to ping, or a command with its arguments."""
     interval_ms: int = 1000
     timeout_ms: int = 1000
     rise: int = 1
-    """Passed so many times in a row: good."""
+    """Consecutive successes that make the check healthy."""
     fall: int = 3
-    """Failed so many times in a row: bad."""
+    """Consecutive failures that make the check unhealthy."""
     status: int = 0
-    """HTTP: the status that is good; 0: any below 400."""
+    """HTTP: the expected status; 0 accepts any status below 400."""
     body: str = ""
-    """HTTP: must be part of the answer."""
+    """HTTP: text that the response body must contain."""
     about: About = About.PROGRAM
     by_driver: bool = False
     """The database's driver logs in and runs a query."""
@@ -106,7 +107,7 @@ class Check:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hooks:
-    """Each a command's words, or one http(s) URL; empty: none."""
+    """Each hook is a command with its arguments, one http(s) URL, or empty."""
 
     on_promote: tuple[str, ...] = ()
     on_demote: tuple[str, ...] = ()
@@ -116,22 +117,22 @@ class Hooks:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberConfig:
-    """One member, and how it is kept."""
+    """All settings of one member."""
 
     member: Identity
     program: Program
     checks: tuple[Check, ...]
     hooks: Hooks
     state: Path
-    """A folder that only this member uses."""
+    """The member's private state directory."""
     socket: Path
-    """The agent's, where processes register with their witness."""
+    """The agent's control socket, where processes register with the witness."""
     database: DatabaseSettings | None = None
-    """The program is a server that the agent knows how to keep."""
+    """Set if the program is a database server with a built-in driver."""
     http: tuple[str, int] | None = None
     """Host and port of its endpoint for load balancers."""
     shared: bool = False
-    """The agent may have other members, too."""
+    """The file uses [[member]], so the agent may have other members."""
 
     @property
     def name(self) -> str:
@@ -141,52 +142,58 @@ class MemberConfig:
 def read_member(
     table: Table,
     sections: Table,
-    folder: Path,
+    directory: Path,
     command: tuple[str, ...],
     connection: Mapping[str, Any],
-    places: tuple[Path, Path],
+    paths: tuple[Path, Path],
 ) -> MemberConfig:
-    """`table`: who the member is; `sections`: what holds [process], [[check]] and so on; `command`:
-    from the command line; `connection`: as arguments for an `Identity`; `places`: the member's
-    folder and the agent's socket."""
+    """Reads one member and records errors in the tables.
+
+    `table` holds its identity, and `sections` holds [process], [[check]] and so on. `command` comes
+    from the command line. `connection` is the result of `read_connection`. `paths` is the member's
+    state directory and the agent's socket.
+    """
     kind = next((kind for kind in DATABASES if kind in sections), "")
     address = table.text("address")
     database, default = None, Program()
     if kind:
         section = sections.table(kind)
         if command:
-            section.error("data", "the server is the program: leave out the command after '--'")
+            section.error("data", "the server is the program: remove the command after '--'")
         spec = DATABASES[kind]
         default = Program(
             stop_signal=spec.stop_signal,
             stop_timeout_ms=spec.stop_timeout_ms,
             start_timeout_ms=spec.start_timeout_ms,
         )
-        database = spec.read(section, address, folder)
-        command = (kind,)  # The real one is known when the server starts.
-    program = _program(sections.table("process"), command, default, kept=bool(kind))
-    checks = _checks(sections)
+        database = spec.read(section, address, directory)
+        command = (kind,)  # A placeholder: the driver builds the real command.
+    program = _read_program(sections.table("process"), command, default, is_database=bool(kind))
+    checks = _read_checks(sections)
     if database is not None and all(check.name != kind for check in checks):
         check = Check(name=kind, kind=CheckKind.COMMAND, timeout_ms=3000, by_driver=True)
         checks = (*checks, check)
-    hooks = _hooks(sections.table("hooks"))
+    hooks = _read_hooks(sections.table("hooks"))
     if program.run == Run.PRIMARY and hooks.on_standby:
-        sections.table("hooks").warn("on_standby", "nothing runs on a standby: run = 'primary'")
-    state, socket = places
+        sections.table("hooks").warn(
+            "on_standby",
+            "has no program to notify: with run = 'primary', nothing runs on a standby",
+        )
+    state, socket = paths
     return MemberConfig(
-        member=_identity(table, address, connection, named=bool(program.command)),
+        member=_read_identity(table, address, connection, required=bool(program.command)),
         program=program,
         checks=checks,
         hooks=hooks,
         state=state,
         socket=socket,
         database=database,
-        http=_http(sections, has_program=bool(program.command)),
+        http=_read_http(sections, has_program=bool(program.command)),
         shared=sections is table,
     )
 
 
-def _http(sections: Table, *, has_program: bool) -> tuple[str, int] | None:
+def _read_http(sections: Table, *, has_program: bool) -> tuple[str, int] | None:
     if "http" not in sections:
         return None
     table = sections.table("http")
@@ -200,13 +207,13 @@ def _http(sections: Table, *, has_program: bool) -> tuple[str, int] | None:
     return host.strip("[]"), int(port)
 
 
-def _identity(
-    table: Table, address: str, connection: Mapping[str, Any], *, named: bool
+def _read_identity(
+    table: Table, address: str, connection: Mapping[str, Any], *, required: bool
 ) -> Identity:
-    """`named`: group and id must be there."""
+    """`required`: group and id must be set."""
     return Identity(
-        group=table.identifier("group", None if named else ""),
-        id=table.identifier("id", None if named else ""),
+        group=table.identifier("group", None if required else ""),
+        id=table.identifier("id", None if required else ""),
         address=address,
         zone=table.text("zone"),
         region=table.text("region"),
@@ -217,9 +224,9 @@ def _identity(
     )
 
 
-def read_connection(table: Table, folder: Path) -> dict[str, Any]:
-    """How the agent reaches the coordinator, and proves who it is."""
-    # Loads gRPC, which `plan.socket_of` must not.
+def read_connection(table: Table, directory: Path) -> dict[str, Any]:
+    """Reads the endpoints and credentials, as keyword arguments for `Identity`."""
+    # Imported here because it loads gRPC, which `load.socket_of` must avoid.
     from coord.client.channel import ENDPOINTS_VARIABLE, Tls, endpoints_or_default
 
     endpoints = table.texts("endpoints")
@@ -234,28 +241,32 @@ def read_connection(table: Table, folder: Path) -> dict[str, Any]:
         )
     ca, cert, key = (table.text(name) for name in ("ca", "cert", "key"))
     if (cert or key) and not (ca and cert and key):
-        table.error("cert", "ca, cert and key go together")
+        table.error("cert", "ca, cert and key must be set together")
     tls = None
     if ca:
         tls = Tls(
-            ca=folder / ca, cert=folder / cert if cert else None, key=folder / key if key else None
+            ca=directory / ca,
+            cert=directory / cert if cert else None,
+            key=directory / key if key else None,
         )
     return {"endpoints": endpoints, "tls": tls, "token": table.text("token")}
 
 
-def _program(table: Table, command: tuple[str, ...], default: Program, *, kept: bool) -> Program:
-    """`kept`: the command is a database server's."""
-    written = table.command("command")
-    if written and command:
-        other = "the server is the program" if kept else "there is one after '--', too"
-        table.error("command", f"{other}: leave one out")
-    command = command or written
-    if command and not kept and shutil.which(command[0]) is None:
-        table.error("command", f"'{command[0]}' is not there, or cannot be run")
+def _read_program(
+    table: Table, command: tuple[str, ...], default: Program, *, is_database: bool
+) -> Program:
+    """`is_database`: the driver supplies the command."""
+    configured = table.command("command")
+    if configured and command:
+        other = "the server is the program" if is_database else "a command is also given after '--'"
+        table.error("command", f"{other}: remove one of them")
+    command = command or configured
+    if command and not is_database and shutil.which(command[0]) is None:
+        table.error("command", f"'{command[0]}' was not found or is not executable")
     stop = table.text("stop_signal", default.stop_signal.name).upper().removeprefix("SIG")
     number = getattr(signal, f"SIG{stop}", None)
     if not isinstance(number, signal.Signals):
-        table.error("stop_signal", f"'{stop}' is no signal", 'such as "TERM", "INT" or "QUIT"')
+        table.error("stop_signal", f"'{stop}' is not a signal", 'such as "TERM", "INT" or "QUIT"')
         number = signal.SIGTERM
     program = Program(
         command=command,
@@ -277,20 +288,20 @@ _TARGETS: Final = {
     CheckKind.COMMAND: "command",
     CheckKind.PING: "host",
 }
-"""What each kind of check needs to know."""
+"""The key that each kind of check requires."""
 
 
-def _checks(top: Table) -> tuple[Check, ...]:
+def _read_checks(top: Table) -> tuple[Check, ...]:
     checks: dict[str, Check] = {}
     for table in top.tables("check"):
-        check = _check(table)
+        check = _read_check(table)
         if check.name in checks:
-            table.error("name", f"there are two checks '{check.name}'; give each a name of its own")
+            table.error("name", f"there are two checks '{check.name}'; give each a different name")
         checks[check.name] = check
     return tuple(checks.values())
 
 
-def _check(table: Table) -> Check:
+def _read_check(table: Table) -> Check:
     if "kind" not in table:
         table.error("kind", "is missing", "one of: process, tcp, http, grpc, command, ping")
     kind = table.choice("kind", CheckKind.PROCESS)
@@ -307,7 +318,9 @@ def _check(table: Table) -> Check:
         if kind == CheckKind.PING and shutil.which("ping") is None:
             table.error(key, "the program 'ping' is not installed")
         if kind == CheckKind.HTTP and not target[0].startswith(("http://", "https://")):
-            table.error(key, f"'{target[0]}' is no URL", 'such as "http://127.0.0.1:8080/healthz"')
+            table.error(
+                key, f"'{target[0]}' is not a URL", 'such as "http://127.0.0.1:8080/healthz"'
+            )
     default = About.HOST if kind == CheckKind.PING else About.PROGRAM
     check = Check(
         name=table.identifier("name", kind.name.lower()),
@@ -325,7 +338,7 @@ def _check(table: Table) -> Check:
     return check
 
 
-def _hooks(table: Table) -> Hooks:
+def _read_hooks(table: Table) -> Hooks:
     hooks = Hooks(
         on_promote=table.command("on_promote"),
         on_demote=table.command("on_demote"),
@@ -333,10 +346,10 @@ def _hooks(table: Table) -> Hooks:
         timeout_ms=table.duration("timeout", 10_000, least_ms=10),
     )
     for name in ("on_promote", "on_demote", "on_standby"):
-        words = getattr(hooks, name)
-        if words and "://" not in words[0] and shutil.which(words[0]) is None:
-            table.error(name, f"the command '{words[0]}' is not there, or cannot be run")
-        elif words and "://" in words[0] and not words[0].startswith(("http://", "https://")):
-            table.error(name, f"'{words[0]}' is neither a command nor an http URL")
+        argv = getattr(hooks, name)
+        if argv and "://" not in argv[0] and shutil.which(argv[0]) is None:
+            table.error(name, f"the command '{argv[0]}' was not found or is not executable")
+        elif argv and "://" in argv[0] and not argv[0].startswith(("http://", "https://")):
+            table.error(name, f"'{argv[0]}' is neither a command nor an http URL")
     table.finish()
     return hooks

@@ -1,8 +1,9 @@
-"""What a program is told of its role, and how.
+"""The interface between the supervisor and one kind of program.
 
-The supervisor knows turns: promote, demote, stand by. What they mean for a program is a `Driver`: the
-hooks of agent.toml are one, a database is another. A role starts processes through the guardian
-(`GuardianClient.call`) wherever they work under the lease, so that they end with it.
+The supervisor decides on role changes: promote, demote, follow a primary. A `Driver` applies them,
+by running the hooks of agent.toml or by reconfiguring a database. A driver must start every process
+that works under the lease through the guardian (`GuardianClient.call`), so that it is killed before
+the lease expires.
 """
 
 from abc import abstractmethod
@@ -18,7 +19,7 @@ from coord.errors import Unavailable
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoleContext:
-    """Where the member stands at this moment."""
+    """The member's role and its group's primary, at the time of a driver call."""
 
     group: str
     member: str
@@ -28,11 +29,11 @@ class RoleContext:
     term: int = 0
     """The fencing token; 0 on a standby."""
     primary: str = ""
-    """The member that is primary, as far as is known; empty: nobody."""
+    """The primary as last reported by the coordinator; empty if there is none."""
     primary_address: str = ""
 
     def environment(self) -> dict[str, str]:
-        """As the program and its hooks see it."""
+        """The environment variables for the program and its hooks."""
         return {
             "COORD_GROUP": self.group,
             "COORD_MEMBER": self.member,
@@ -45,22 +46,22 @@ class RoleContext:
 
 
 class Driver(Protocol):
-    """How one kind of program lives as a member. Methods raise CoordError to say that it failed."""
+    """Starts one kind of program and changes its role. Methods raise CoordError on failure."""
 
     role_changes: frozenset[RoleChange]
-    """What `tell` shall be called for. Without DEMOTE, a program that was primary is ended."""
+    """The changes that `change_role` supports. Without DEMOTE, a former primary is stopped."""
     role_specific_start: bool
-    """`prepare` does something, and not the same for a primary and a standby."""
+    """`prepare` does different work for a primary and a standby."""
     trouble: str
-    """Why this member cannot be primary now; empty: it can. Looked at once a heartbeat."""
+    """Why this member cannot be primary now; empty if it can. Read once per heartbeat."""
 
     async def prepare(self, context: RoleContext) -> None:
-        """Before each start of the program. May take long; the start timeout does not count it."""
+        """Called before each start. May take long: the start timeout does not include it."""
         ...
 
     def resume(self, context: RoleContext) -> None:
-        """In place of `prepare`: the program runs already, since before this agent. What it had
-        been told of its role, it is not told again."""
+        """Called instead of `prepare` if a previous agent has started the program. Role changes
+        that have been applied are not repeated."""
         ...
 
     def command(self, context: RoleContext) -> tuple[str, ...]:
@@ -68,26 +69,31 @@ class Driver(Protocol):
         ...
 
     async def change_role(self, change: RoleChange, context: RoleContext) -> None:
-        """Returns when the program works in its new role. Told again after each restart, and on a
-        standby whenever another member has become primary. Cancelled when it no longer counts."""
+        """Returns when the program works in its new role.
+
+        Called again after each restart, and on a standby whenever the primary changes. Cancelled
+        when the change becomes obsolete.
+        """
         ...
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
-        """What takes authority away if the agent cannot; empty: ending the program is enough."""
+        """The command that the guardian runs to demote the host if the agent cannot. Empty if
+        stopping the program is enough."""
         ...
 
     async def progress(self) -> int | None:
-        """How far the program's data is, in the group's units; asked about once a heartbeat."""
+        """The replication position, in the group's units. Polled about once per heartbeat."""
         ...
 
 
 class RetryLater(Unavailable):
-    """From `prepare` or `tell`: the program is not at fault, for example because no coordinator
-    answers. The call is repeated after a short delay and uses none of the restart budget."""
+    """Raised by `prepare` or `change_role` if the program is not at fault, for example because no
+    coordinator answers. The call is repeated after a short delay and uses none of the restart
+    budget."""
 
 
 class DatabaseDriver(Driver):
-    """The role of a database, which can examine its server.
+    """A driver for a database, which can also query its server.
 
     `prepare` without a term must not depend on the coordinator if there is data: the server starts
     read-only then. It may be called before the member has joined its group.
@@ -96,11 +102,11 @@ class DatabaseDriver(Driver):
     on_restart: Callable[[str], None] | None = None
     """Set by the agent."""
     keeper: LeaseTracker | None = None
-    """The member's; set by the agent."""
+    """The member's lease state. Set by the agent."""
 
     @abstractmethod
     async def check(self) -> str:
-        """Logs in on a new connection and runs a query. Returns what is wrong, or nothing. The
+        """Logs in on a new connection and runs a query. Returns the error, or an empty string. The
         agent applies the timeout; an exception is a failure."""
 
     @abstractmethod
@@ -113,10 +119,10 @@ class DatabaseDriver(Driver):
         return None
 
     def session(self) -> bytes | None:
-        """The member's present session id."""
+        """The member's current session id."""
         return self.keeper.session if self.keeper else None
 
-    def request_restart(self, why: str) -> None:
-        """Has the server stopped, prepared and started, outside the restart budget."""
+    def request_restart(self, reason: str) -> None:
+        """Has the server stopped, prepared and started again, without using the restart budget."""
         if self.on_restart is not None:
-            self.on_restart(why)
+            self.on_restart(reason)

@@ -42,16 +42,17 @@ __all__ = [
 
 T = TypeVar("T")
 
-ROOM: Final = 48 << 20
-"""Bytes that a server's disk should have left: three segments of PostgreSQL's log."""
-FULL: Final = "its disk is full"
+FREE_BYTES_MIN: Final = 48 << 20
+"""The minimum free space on a server's disk, in bytes: three PostgreSQL WAL segments."""
+DISK_FULL: Final = "its disk is full"
 
 
 class DataDirectory:
-    """The caller holds the `DataDirectoryLock` lock. Methods raise StorageError with a remedy for the operator.
+    """The caller holds the `DataDirectoryLock`. Methods raise StorageError with a remedy.
 
     `expendable` always means: it is proven that the primary has every acknowledged commit of the
-    data that are replaced."""
+    data that is replaced.
+    """
 
     def __init__(self, settings: Database, layout: Layout) -> None:
         self._settings = settings
@@ -59,7 +60,7 @@ class DataDirectory:
         # One thread: the work of a cancelled call ends before that of the next one begins.
         self._thread = ThreadPoolExecutor(1, "data-directory")
         self._too_small: dict[Path, int] = {}
-        """The free space with which a copy has filled a disk. The next one waits for more."""
+        """The free space of each disk that a failed copy filled. The next copy waits for more."""
 
     async def recover(self) -> None:
         """Call before looking at the data, while no server runs."""
@@ -72,9 +73,9 @@ class DataDirectory:
     async def stage(self, size: int = 0, *, expendable: bool = False) -> Path:
         """Returns an empty directory for a database of about `size` bytes."""
         new = await self._do(lambda disk: disk.stage(expendable=expendable))
-        await self.require_room({new: size})
+        await self.require_space({new: size})
         for path, free in self._too_small.items():
-            await self.require_room({path: free})
+            await self.require_space({path: free})
         return new
 
     async def stage_external(
@@ -84,9 +85,9 @@ class DataDirectory:
         that match the globs `only`. `link`: see `Volume`."""
         return await self._do(lambda disk: disk.stage_volume(path, link, only))
 
-    async def require_room(self, sizes: dict[Path, int]) -> None:
+    async def require_space(self, sizes: dict[Path, int]) -> None:
         """Deletes expendable data if these directories cannot take so many bytes otherwise."""
-        await self._do(lambda disk: disk.require_room(sizes))
+        await self._do(lambda disk: disk.require_space(sizes))
 
     async def scratch(self) -> Path:
         """Returns an empty temporary directory. `stage`, `install` and `recover` delete it."""
@@ -101,7 +102,7 @@ class DataDirectory:
         values["user"] = self._settings.role
         argv, variables = self._settings.clone_command, dict(environment)
         for name, value in values.items():
-            argv = tuple(word.replace(f"{{{name}}}", value) for word in argv)
+            argv = tuple(argument.replace(f"{{{name}}}", value) for argument in argv)
             variables[f"COORD_CLONE_{name.upper()}"] = value
         result = await run_tool(processes, self._settings.as_account(argv), variables)
         if result != "exit code 0":
@@ -168,57 +169,57 @@ class DataDirectory:
 
 
 class DataDirectoryLock:
-    """A data folder is one agent's alone: two would rewind, clone and delete under each other's
-    servers. Whoever copies or changes files there has taken it before."""
+    """Gives one agent exclusive use of a data directory. Two would rewind, clone and delete files
+    under each other's servers. Acquire it before copying or changing anything there."""
 
     def __init__(self, data: Path, pid_file: str) -> None:
-        """`pid_file`: in the folder, where a running server leaves its pid."""
+        """`pid_file` is the file in `data` to which a running server writes its pid."""
         self._data = data
         self._pid_file = data / pid_file
         self._locks: list[int] = []
 
-    def begin(self) -> None:
-        """Before anything is done to a folder without a server. Raises StorageError if there is
-        one, or if another agent keeps these data."""
-        if pid := self._server():
+    def acquire(self) -> None:
+        """Locks a directory in which no server runs. Raises StorageError if one does, or if another
+        agent holds the lock."""
+        if pid := self._server_pid():
             raise StorageError(
                 f"a server that this agent has not started (process {pid}) runs on {self._data}: "
-                f"stop it, and see to it that nothing but the agent starts it again",
+                f"stop it, and make sure that only the agent starts it",
                 directory=self._data,
                 pid=str(pid),
             )
         try:
-            self._take()
+            self._lock()
         except BlockingIOError:
             raise StorageError(
-                f"another agent keeps {self._data}: stop it, or name another folder: data = ...",
+                f"another agent manages {self._data}: stop it, or change the `data` setting",
                 directory=self._data,
             ) from None
         except OSError as error:
             raise StorageError(
-                f"the folder of {self._data} cannot be used: {error.strerror}. Make it "
+                f"cannot lock the data directory {self._data}: {error.strerror}. Make it "
                 f"writable for the agent",
                 directory=self._data,
             ) from None
 
     def resume(self) -> None:
-        """The server there is this agent's, though the last one has started it. Whoever else wants
-        the folder finds the server, so it does not matter if this fails."""
+        """Locks the directory of a server that the previous agent started. A failure is harmless,
+        because any other agent would detect the running server."""
         with suppress(OSError):
-            self._take()
+            self._lock()
 
     def server_runs(self) -> bool:
-        """False if that is unknown; `begin` then reports why."""
+        """False if that is unknown; `acquire` then reports why."""
         with suppress(StorageError):
-            return bool(self._server())
+            return bool(self._server_pid())
         return False
 
-    def _take(self) -> None:
-        """Until this process is gone."""
+    def _lock(self) -> None:
+        """The lock is held until this process exits."""
         if self._locks:
             return
         path = Path(f"{os.path.realpath(self._data)}.lock")
-        if not self._data.is_symlink():  # Else its disk may not be mounted.
+        if not self._data.is_symlink():  # A link's target disk may not be mounted.
             path.parent.mkdir(parents=True, exist_ok=True)
         locks = []
         try:
@@ -235,8 +236,10 @@ class DataDirectoryLock:
             raise
         self._locks = locks
 
-    def _server(self) -> int:
-        """Both kinds of server work in their data folder: the pid alone may be anybody's by now."""
+    def _server_pid(self) -> int:
+        """The running server's pid, or 0. The pid may have been reused, so this also checks that
+        the process's working directory is the data directory, as it is for all supported
+        servers."""
         try:
             pid, owner = int(self._pid_file.read_text().split()[0]), self._pid_file.stat().st_uid
         except (FileNotFoundError, NotADirectoryError, ValueError, IndexError):
@@ -252,19 +255,19 @@ class DataDirectoryLock:
 
 
 def check_disk_space(data: Path, trouble: str) -> str:
-    """The member's trouble, with or without that of a full disk: a server that can write no more
-    still answers, so no check would notice."""
+    """Returns `trouble` with the disk-full message added or removed. A server with a full disk
+    still answers queries, so no health check would notice."""
     try:
         disk = os.statvfs(data)
     except OSError:
         return trouble
-    if disk.f_bavail * disk.f_frsize < ROOM:
-        return trouble or f"{FULL}: less than {ROOM >> 20} MiB are left for {data}"
-    return "" if trouble.startswith(FULL) else trouble
+    if disk.f_bavail * disk.f_frsize < FREE_BYTES_MIN:
+        return trouble or f"{DISK_FULL}: less than {FREE_BYTES_MIN >> 20} MiB are left for {data}"
+    return "" if trouble.startswith(DISK_FULL) else trouble
 
 
 async def run_tool(processes: GuardianClient, argv: Sequence[str], env: Mapping[str, str]) -> str:
-    """As `GuardianClient.call`, but a cancelled tool has stopped writing when this returns."""
+    """Like `GuardianClient.call`, but a cancelled tool has stopped writing when this returns."""
     running = processes.run(argv, env)
     try:
         return await asyncio.shield(running.ended)

@@ -9,12 +9,12 @@ from coord.agent.drivers.base import RoleContext
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import Unavailable
 
-GOOD = ("exit code 0", "status 200", "status 201", "status 202", "status 204")
-JSON = {"Content-Type": "application/json"}
+SUCCESS_RESULTS = ("exit code 0", "status 200", "status 201", "status 202", "status 204")
+JSON_HEADERS = {"Content-Type": "application/json"}
 
 
 class HookDriver:
-    """Any program, told by the commands or URLs of agent.toml."""
+    """Implements `base.Driver` with the commands or URLs in [hooks]."""
 
     role_specific_start = False
     trouble = ""
@@ -48,8 +48,8 @@ class HookDriver:
                         hook, context.environment(), spared=change != RoleChange.PROMOTE
                     )
         except TimeoutError:
-            result = f"no end within {self._timeout_ms} ms; it was killed"
-        if result not in GOOD:
+            result = f"did not finish within {self._timeout_ms} ms and was killed"
+        if result not in SUCCESS_RESULTS:
             raise Unavailable(f"{' '.join(hook)}: {result}")
 
     def cleanup_command(self, context: RoleContext) -> tuple[str, ...]:
@@ -61,14 +61,17 @@ class HookDriver:
 
 
 async def _post(url: str, context: RoleContext) -> str:
-    """Tells a URL where the member stands, in JSON with the environment's names."""
-    import aiohttp  # A tenth of a second to load, for those who need it.
+    """Posts the context's environment variables as a JSON object. Returns the status or the
+    error."""
+    import aiohttp  # Takes a tenth of a second to import.
 
     try:
         async with (
             aiohttp.ClientSession() as http,
-            http.post(url, data=json.dumps(context.environment()), headers=JSON) as answer,
+            http.post(
+                url, data=json.dumps(context.environment()), headers=JSON_HEADERS
+            ) as response,
         ):
-            return f"status {answer.status}"
+            return f"status {response.status}"
     except aiohttp.ClientError as error:
         return str(error) or type(error).__name__

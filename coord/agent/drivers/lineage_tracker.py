@@ -159,7 +159,7 @@ class LineageTracker:
         )
         if not left.has_lineage:
             # These nodes cannot report an operator's override, so a wait might never end.
-            excluded = bool(left.heirs) and me.member not in left.heirs
+            excluded = bool(left.promotable) and me.member not in left.promotable
             me = replace(me, verified=True, forced=bool(term) and excluded)
         elif left.forced and left.owner_term == term != record.term:
             me = replace(me, forced=True)
@@ -186,7 +186,11 @@ class LineageTracker:
             peers[member] = history
 
         asked = [m for m, at in self.addresses.items() if at and (required or m not in without)]
-        tasks = {asyncio.create_task(ask(m)) for m in asked if m in left.heirs or not left.heirs}
+        tasks = {
+            asyncio.create_task(ask(m))
+            for m in asked
+            if m in left.promotable or not left.promotable
+        }
         try:
             while tasks:
                 waits = lineage.promotion(me, record, peers).action is Action.WAIT

@@ -1,4 +1,4 @@
-"""What [postgres], [mariadb] and [mysql] in agent.toml have in common."""
+"""The settings that [postgres], [mariadb] and [mysql] in agent.toml have in common."""
 
 import os
 import pwd
@@ -16,89 +16,91 @@ class SynchronousMode(IntEnum):
     """What a commit waits for (`synchronous` in agent.toml)."""
 
     OFF = 0
-    """This server's disk. A failover may lose the last moments."""
+    """The primary's disk only. A failover may lose the latest commits."""
     ON = 1
-    """The disks of all standbys that may follow. Where none is left, the primary goes on alone, and
-    nobody may follow it meanwhile."""
+    """The disks of all promotable standbys. If none is left, the primary continues alone, and no
+    standby can be promoted meanwhile."""
     STRICT = 2
-    """As ON, but never alone: commits wait until a standby is there."""
+    """Like ON, but the primary never continues alone: commits wait for a standby."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Database:
-    """A member's server, and how it is copied."""
+    """A member's database server and its replication settings."""
 
     data: Path
     programs: Path
-    """The folder with the server's programs."""
+    """The directory with the server's binaries."""
     account: str
-    """The system user that servers run as; empty: whoever runs the agent."""
+    """The system user that the server runs as; empty for the agent's own user."""
     role: str
-    """A database superuser, with which agents manage their servers and copy from each other's."""
+    """The database superuser with which agents manage their servers and clone other members."""
     password: str
     host: str
     port: int
-    """Where all members, and this agent, reach the server."""
+    """The address at which all members, including this agent, reach the server."""
     listen: str
     synchronous_mode: SynchronousMode
     options: tuple[str, ...] = ()
-    """Settings of the server: "shared_buffers=1GB". They win over its own files."""
+    """Server settings such as "shared_buffers=1GB". They override its configuration files."""
     first_sql: Path | None = None
-    """Run once in a new database."""
+    """A script that runs once in a new database."""
     nosync: bool = False
     """Commits never wait for this standby."""
     clone_command: tuple[str, ...] = ()
     """Fills an empty directory with a copy of the database, in place of the built-in method."""
     keep_replaced: int = KEEP_REPLACED
-    """How many replaced copies may be set aside; see set_aside.py."""
+    """How many replaced copies may be set aside; see storage/set_aside.py."""
 
     def as_account(self, argv: tuple[str, ...]) -> tuple[str, ...]:
-        """The command, run as the servers' user."""
+        """Wraps a command so that it runs as the server's user."""
         if not self.account or os.geteuid() != 0:
             return argv
         group = str(pwd.getpwnam(self.account).pw_gid)
-        # Changing the user would make it forget that it ends with its parent.
+        # Changing the user clears the parent-death signal, so setpriv sets it again.
         drop = ("--reuid", self.account, "--regid", group, "--init-groups")
         return ("setpriv", *drop, "--pdeathsig", "KILL", "--", *argv)
 
     def chown(self, path: Path) -> None:
-        """Makes it the servers' user's."""
+        """Makes the server's user the owner of `path`."""
         if self.account:
             owner = pwd.getpwnam(self.account)
             os.chown(path, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
 
 
-def read_database(table: Table, address: str, folder: Path, account: str) -> dict[str, Any]:
-    """All but the programs, as arguments for a `Database`. Notes what is wrong. `address`: the
-    member's; `folder`: paths are relative to it; `account`: the usual one."""
+def read_database(table: Table, address: str, directory: Path, account: str) -> dict[str, Any]:
+    """Returns the arguments for a `Database`, except `programs`, and records errors in `table`.
+
+    `address` is the member's. Paths are relative to `directory`. `account` is the default user.
+    """
     data = table.text("data")
     if not data:
         table.error("data", "is missing", 'such as "/var/lib/orders"')
     host, _, port = address.rpartition(":")
     if not host or not port.isdigit():
-        table.error("data", "[member] address must say where the server is reached (host:port)")
+        table.error("data", "[member] address must be the server's host:port")
         port = "0"
     account = table.text("account", account if os.geteuid() == 0 else "")
     if account:
         _check_account(table, account)
     first = table.text("first_sql")
-    if first and not (folder / first).is_file():
-        table.error("first_sql", f"there is no file {folder / first}")
+    if first and not (directory / first).is_file():
+        table.error("first_sql", f"there is no file {directory / first}")
     options = table.texts("options")
     for option in options:
         if "=" not in option:
             table.error("options", f"'{option}' is not NAME=VALUE")
     return {
-        "data": folder / data,
+        "data": directory / data,
         "account": account,
         "role": table.text("role", "coord"),
-        "password": _password(table, folder),
+        "password": _read_password(table, directory),
         "host": host.strip("[]"),
         "port": int(port),
         "listen": table.text("listen", "*"),
         "synchronous_mode": table.choice("synchronous", SynchronousMode.OFF),
         "options": options,
-        "first_sql": folder / first if first else None,
+        "first_sql": directory / first if first else None,
         "nosync": table.flag("nosync", False),
         "clone_command": table.command("clone_command"),
         "keep_replaced": table.integer("keep_replaced", KEEP_REPLACED, least=1),
@@ -117,8 +119,8 @@ def _check_account(table: Table, account: str) -> None:
         table.error("account", f"only root can start servers as '{account}'", "leave it out")
 
 
-def _password(table: Table, folder: Path) -> str:
-    """In a file of its own: agent.toml may be readable by many."""
+def _read_password(table: Table, directory: Path) -> str:
+    """Reads the password from a separate file, because agent.toml may be world-readable."""
     name = table.text("password_file")
     if not name:
         table.error(
@@ -126,10 +128,10 @@ def _password(table: Table, folder: Path) -> str:
         )
         return ""
     try:
-        password = (folder / name).read_text().strip()
+        password = (directory / name).read_text().strip()
     except OSError as error:
-        table.error("password_file", f"{folder / name} cannot be read: {error.strerror}")
+        table.error("password_file", f"{directory / name} cannot be read: {error.strerror}")
         return ""
     if not password or not password.isprintable():
-        table.error("password_file", f"{folder / name} must hold one line, the password")
+        table.error("password_file", f"{directory / name} must hold one line, the password")
     return password

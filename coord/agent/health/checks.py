@@ -1,7 +1,6 @@
-"""Looking after a program from outside, as its users would."""
+"""Health checks: probe a program from outside, as its clients would."""
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -12,89 +11,89 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from coord.agent.config.member import About, Check, CheckKind
 from coord.agent.process.guardian_client import GuardianClient
 
-log = logging.getLogger(__name__)
-
-STARTING_S = 0.05
-"""Between looks at a program that is not well yet: whoever waits for it should not wait for the
-interval as well."""
+STARTUP_INTERVAL_S = 0.05
+"""The check interval until a check first passes, so that a start is not delayed by the configured
+interval."""
 BODY_MAX = 1 << 20
 
-Heard = Callable[[str, bool, str], object]
+OnResult = Callable[[str, bool, str], object]
 
 
 class Checks:
-    """Runs the checks of one program, each in a task of its own."""
+    """Runs the checks of one member, each in its own task."""
 
     def __init__(
         self,
         checks: tuple[Check, ...],
         processes: GuardianClient,
-        heard: Heard,
+        on_result: OnResult,
         driver_check: Callable[[], Awaitable[str]] | None = None,
     ) -> None:
-        """`heard`: name, whether it is good, and if not, why."""
+        """`on_result` receives the check's name, whether it passed, and the error if it did not."""
         self._checks = checks
         self._processes = processes
-        self._heard = heard
+        self._on_result = on_result
         self._driver_check = driver_check
         self._pid = 0
-        self._host = self._begin(About.HOST)
-        self._program: list[asyncio.Task[None]] = []
+        self._host_tasks = self._spawn(About.HOST)
+        self._program_tasks: list[asyncio.Task[None]] = []
 
-    def begin(self, pid: int) -> None:
-        """The program was started."""
-        self.end()
+    def start(self, pid: int) -> None:
+        """Starts the program checks. Host checks run all the time."""
+        self.stop()
         self._pid = pid
-        self._program = self._begin(About.PROGRAM)
+        self._program_tasks = self._spawn(About.PROGRAM)
 
-    def end(self) -> None:
-        """The program is gone, or shall go."""
-        for task in self._program:
+    def stop(self) -> None:
+        """Stops the program checks."""
+        for task in self._program_tasks:
             task.cancel()
-        self._program = []
+        self._program_tasks = []
 
     def close(self) -> None:
-        for task in [*self._host, *self._program]:
+        for task in [*self._host_tasks, *self._program_tasks]:
             task.cancel()
 
-    def _begin(self, about: About) -> list[asyncio.Task[None]]:
+    def _spawn(self, about: About) -> list[asyncio.Task[None]]:
         return [
-            asyncio.create_task(self._go_on(check))
+            asyncio.create_task(self._repeat(check))
             for check in self._checks
             if check.about == about
         ]
 
-    async def _go_on(self, check: Check) -> None:
+    async def _repeat(self, check: Check) -> None:
         passed = 0
         while True:
             try:
                 async with asyncio.timeout(check.timeout_ms / 1000):
-                    why = await self._look(check)
+                    failure = await self._run_once(check)
             except TimeoutError:
-                why = f"no answer within {check.timeout_ms} ms"
+                failure = f"no answer within {check.timeout_ms} ms"
             except Exception as error:
-                why = str(error) or type(error).__name__
-            passed = passed + 1 if not why else passed
-            self._heard(check.name, not why, why)
+                failure = str(error) or type(error).__name__
+            passed = passed + 1 if not failure else passed
+            self._on_result(check.name, not failure, failure)
             interval_s = check.interval_ms / 1000
-            await asyncio.sleep(interval_s if passed >= check.rise else min(STARTING_S, interval_s))
+            await asyncio.sleep(
+                interval_s if passed >= check.rise else min(STARTUP_INTERVAL_S, interval_s)
+            )
 
-    async def _look(self, check: Check) -> str:
-        """What is wrong; nothing if all is well."""
+    async def _run_once(self, check: Check) -> str:
+        """Returns the error, or an empty string if the check passed."""
         if check.by_driver and self._driver_check is not None:
             return await self._driver_check()
         match check.kind:
             case CheckKind.PROCESS:
-                return "the process is stopped" if _stopped(self._pid) else ""
+                return "the process is stopped" if _is_stopped(self._pid) else ""
             case CheckKind.TCP:
                 host, _, port = check.target[0].rpartition(":")
                 _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
                 writer.close()
                 return ""
             case CheckKind.HTTP:
-                return await _http(check)
+                return await _check_http(check)
             case CheckKind.GRPC:
-                return await _grpc(check.target[0])
+                return await _check_grpc(check.target[0])
             case CheckKind.COMMAND:
                 result = await self._processes.call(check.target, {})
             case CheckKind.PING:
@@ -104,28 +103,28 @@ class Checks:
         return "" if result == "exit code 0" else result
 
 
-def _stopped(pid: int) -> bool:
+def _is_stopped(pid: int) -> bool:
     stat = Path(f"/proc/{pid}/stat").read_bytes()
     return stat.rpartition(b")")[2].split()[0] in (b"T", b"t")
 
 
-async def _http(check: Check) -> str:
-    import aiohttp  # A tenth of a second to load, for those who need it.
+async def _check_http(check: Check) -> str:
+    import aiohttp  # Takes a tenth of a second to import.
 
-    async with aiohttp.ClientSession() as http, http.get(check.target[0]) as answer:
-        if answer.status >= 400 if not check.status else answer.status != check.status:
-            return f"status {answer.status}"
-        body = await answer.content.read(BODY_MAX) if check.body else b""
-        return "" if check.body.encode() in body else f"'{check.body}' is not in the answer"
+    async with aiohttp.ClientSession() as http, http.get(check.target[0]) as response:
+        if response.status >= 400 if not check.status else response.status != check.status:
+            return f"status {response.status}"
+        body = await response.content.read(BODY_MAX) if check.body else b""
+        return "" if check.body.encode() in body else f"'{check.body}' is not in the response body"
 
 
-async def _grpc(address: str) -> str:
+async def _check_grpc(address: str) -> str:
     async with grpc.aio.insecure_channel(address) as channel:
         try:
-            answer = await health_pb2_grpc.HealthStub(channel).Check(
+            response = await health_pb2_grpc.HealthStub(channel).Check(
                 health_pb2.HealthCheckRequest()
             )
         except grpc.aio.AioRpcError as error:
             return error.details() or error.code().name
-    serving = answer.status == health_pb2.HealthCheckResponse.SERVING
-    return "" if serving else health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status)
+    serving = response.status == health_pb2.HealthCheckResponse.SERVING
+    return "" if serving else health_pb2.HealthCheckResponse.ServingStatus.Name(response.status)

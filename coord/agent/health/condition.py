@@ -1,4 +1,4 @@
-"""What a member can be used for at one instant, as its own agent sees it."""
+"""A snapshot of a member's role and health, as its own agent sees it."""
 
 from dataclasses import dataclass
 
@@ -8,23 +8,24 @@ from coord.core.replication import Replication
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Condition:
     leader: bool = False
-    """It holds a term, and its lease runs."""
+    """The member holds a term, and its lease has not expired."""
     serving: bool = False
     """It is the leader, and its program has been promoted."""
     standby: bool = False
-    """Nothing works under a term."""
+    """No process works under a term."""
     running: bool = False
     """The program has passed its checks."""
     connected: bool = False
     """The coordinator renews its lease, so `has_primary` is current."""
     has_primary: bool = False
     trouble: str = ""
+    """Why the member is unhealthy; empty if it is healthy."""
     replication: Replication | None = None
     """None: the program is not a database."""
 
     @property
     def unfit(self) -> str:
-        """Why it should get no clients as a standby."""
+        """Why this standby should receive no clients; empty if it may."""
         if self.trouble or self.replication is None:
             return self.trouble
         return self.replication.why_unfit(has_primary=self.has_primary or not self.connected)
@@ -41,7 +42,7 @@ class Condition:
         return self.standby and self.running and not self.replication.why_unfit(has_primary=False)
 
     def replication_fields(self) -> dict[str, object]:
-        """For JSON."""
+        """The replication status, as JSON fields."""
         status = self.replication
         if status is None:
             return {}

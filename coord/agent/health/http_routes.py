@@ -52,7 +52,7 @@ def passes(path: str, query: Mapping[str, str], condition: Condition) -> bool:
 
 
 def document(condition: Condition) -> dict[str, object]:
-    """The body of a GET. It has no error texts, because anybody may ask."""
+    """The body of a GET. It contains no error messages, because the endpoint is unauthenticated."""
     fields = condition.replication_fields()
     if fields:
         fields["replication_state"] = fields.pop("replication")
@@ -64,7 +64,7 @@ def document(condition: Condition) -> dict[str, object]:
 
 
 def _matches(query: Mapping[str, str], condition: Condition) -> bool:
-    """Whether a standby meets the query's conditions. What is unknown meets none."""
+    """Whether a standby meets the query's conditions. An unknown value meets none."""
     status = condition.replication
     if "lag" in query:
         limit = _parse_lag(query["lag"])

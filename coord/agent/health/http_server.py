@@ -1,4 +1,4 @@
-"""A member's HTTP port for load balancers. `health_api` decides the answers."""
+"""A member's HTTP endpoint for load balancers. `http_routes` decides the responses."""
 
 import asyncio
 import logging
@@ -7,12 +7,12 @@ from typing import Final
 
 from aiohttp import web
 
-from coord.agent.health.http_routes import document, passes
-from coord.agent.member import ManagedMember
 from coord.errors import InvalidArgument, NotFound
 from coord.limits.http import HttpGuards
 from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare
+from coord.agent.health.http_routes import document, passes
+from coord.agent.member import ManagedMember
 from coord.system import SystemClock
 
 log = logging.getLogger("coord.agent")
@@ -20,8 +20,8 @@ log = logging.getLogger("coord.agent")
 CONNECTIONS_MAX: Final = 128
 """One more closes the oldest, so idle clients cannot lock a load balancer out."""
 PARSING_SHARE: Final = 0.1
-"""Of the event loop, which also sends the heartbeats. Each connection gets one response, so the
-port's accept rate bounds the remaining work."""
+"""The share of event loop time for parsing; the same loop sends the heartbeats. Each connection
+gets one response, so the port's accept rate bounds the remaining work."""
 BIND_RETRY_S: Final = 1.0
 RESUME_S: Final = 1.0
 """How long a request waits for an agent that has just replaced another."""
@@ -29,9 +29,9 @@ METHODS: Final = ("GET", "HEAD", "OPTIONS")
 
 
 class HttpServer:
-    def __init__(self, address: tuple[str, int], agent: ManagedMember) -> None:
+    def __init__(self, address: tuple[str, int], member: ManagedMember) -> None:
         self._address = address
-        self._agent = agent
+        self._member = member
         self._clock = SystemClock()
         self._guards = HttpGuards(LoopShare(self._clock, PARSING_SHARE), log)
         self._http = web.Server(self._handle, **self._guards.server_options())
@@ -39,7 +39,7 @@ class HttpServer:
         """For `coord-agent status`."""
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Serves until cancelled."""
         listener = await self._listen()
         try:
             await asyncio.Future()
@@ -71,7 +71,7 @@ class HttpServer:
     async def _handle(self, request: web.BaseRequest) -> web.Response:
         with suppress(TimeoutError):
             async with asyncio.timeout(RESUME_S):
-                await self._agent.resumed.wait()
+                await self._member.resumed.wait()
         response = self._respond(request)
         response.headers["Cache-Control"] = "no-store"
         response.force_close()
@@ -81,7 +81,7 @@ class HttpServer:
         if request.method not in METHODS:
             text = "this endpoint is read-only; use coordctl to make changes\n"
             return web.Response(status=405, text=text, headers={"Allow": ", ".join(METHODS)})
-        condition = self._agent.condition()
+        condition = self._member.condition()
         try:
             status = 200 if passes(request.path, request.query, condition) else 503
         except (NotFound, InvalidArgument) as error:

@@ -1,8 +1,8 @@
-"""A control group of the program's own, where the system lets us make one.
+"""A dedicated cgroup for the program, if the system permits creating one.
 
-With it, all of a program's processes are killed in one stroke, also those that a guardian left
-behind when it was killed itself: they cannot leave the group. So an empty one proves that they have
-ended, even where nobody was there to see it.
+It allows killing all of a program's processes at once, including those that a killed guardian left
+behind, because they cannot leave the cgroup. An empty cgroup therefore proves that they have
+exited, even if no process observed it.
 """
 
 import hashlib
@@ -11,11 +11,11 @@ import select
 from contextlib import suppress
 from pathlib import Path
 
-NOTE = "cgroup"
-"""In the agent's folder: where the program's group is."""
+PATH_FILE = "cgroup"
+"""A file in the state directory that holds the cgroup's path."""
 TIMEOUT_MS = 2000
-"""For processes that were killed and have much memory to give back."""
-LOOK_AGAIN_MS = 10
+"""How long to wait for killed processes, which may have much memory to free."""
+POLL_MS = 10
 
 
 def name_for(state: Path) -> str:
@@ -24,30 +24,30 @@ def name_for(state: Path) -> str:
 
 class Cgroup:
     def __init__(self, name: str, state: Path) -> None:
-        """Kills whatever is in the group from before. `state`: the agent's folder."""
-        self._folder = _own_folder()
+        """Kills any processes left in the cgroup. `state` is the member's state directory."""
+        self._directory = _own_cgroup()
         self._kill: int | None = None
         """Opened in advance: no descriptor may be free at the deadline."""
-        if self._folder is not None:
-            self._folder /= name
+        if self._directory is not None:
+            self._directory /= name
             try:
-                self._folder.mkdir(exist_ok=True)
-                if not (os.access(self._folder / "cgroup.kill", os.W_OK) and self._opens()):
-                    self._folder.rmdir()
-                    self._folder = None
+                self._directory.mkdir(exist_ok=True)
+                if not (os.access(self._directory / "cgroup.kill", os.W_OK) and self._can_enter()):
+                    self._directory.rmdir()
+                    self._directory = None
             except OSError:
-                self._folder = None
-        (state / NOTE).unlink(missing_ok=True)
-        if self._folder is not None:
-            emptied(self._folder)
-            with suppress(OSError):  # Without the note, the next agent waits for the lease.
-                self._kill = os.open(self._folder / "cgroup.kill", os.O_WRONLY)
-                (state / NOTE).write_text(str(self._folder))
+                self._directory = None
+        (state / PATH_FILE).unlink(missing_ok=True)
+        if self._directory is not None:
+            kill_and_wait(self._directory)
+            with suppress(OSError):  # Without this file, the next agent waits for the lease.
+                self._kill = os.open(self._directory / "cgroup.kill", os.O_WRONLY)
+                (state / PATH_FILE).write_text(str(self._directory))
 
     def enter(self) -> None:
-        """Puts the calling process into the group. Raises OSError."""
-        if self._folder is not None:
-            (self._folder / "cgroup.procs").write_text("0")
+        """Moves the calling process into the cgroup. Raises OSError."""
+        if self._directory is not None:
+            (self._directory / "cgroup.procs").write_text("0")
 
     def kill(self) -> None:
         if self._kill is not None:
@@ -55,12 +55,12 @@ class Cgroup:
                 os.write(self._kill, b"1")
 
     def close(self) -> None:
-        if self._folder is not None:
+        if self._directory is not None:
             with suppress(OSError):
-                self._folder.rmdir()
+                self._directory.rmdir()
 
-    def _opens(self) -> bool:
-        """Whether a process can enter: there are rules about who may, best found out by one."""
+    def _can_enter(self) -> bool:
+        """Whether a process can enter. The permission rules are complex, so a child tries it."""
         pid = os.fork()
         if pid:
             return os.waitpid(pid, 0)[1] == 0
@@ -71,40 +71,45 @@ class Cgroup:
             os._exit(1)
 
 
-def left_empty(state: Path) -> bool:
-    """Whether all processes of the last agent's program have certainly ended: kills them if need
-    be, and waits for it. False also if the program had no group."""
+def kill_leftovers(state: Path) -> bool:
+    """Kills what is left of the previous agent's program, and waits for it.
+
+    Returns True if all of its processes have certainly exited. Returns False if it had no cgroup.
+    """
     try:
-        folder = Path((state / NOTE).read_text())
+        directory = Path((state / PATH_FILE).read_text())
     except (OSError, ValueError):
         return False
-    # Another name: the note is truncated, or was copied from an agent that may be running.
-    return folder.name == name_for(state) and emptied(folder)
+    # A different name means that the file is truncated, or was copied from an agent that may still
+    # be running.
+    return directory.name == name_for(state) and kill_and_wait(directory)
 
 
-def emptied(folder: Path, timeout_ms: int = TIMEOUT_MS) -> bool:
-    """Kills what is in a group. True: nothing is left. One that is gone was empty."""
-    _kill(folder)
-    for _ in range(0, timeout_ms, LOOK_AGAIN_MS):
+def kill_and_wait(directory: Path, timeout_ms: int = TIMEOUT_MS) -> bool:
+    """Kills a cgroup's processes. Returns True once it is empty or has been removed."""
+    _kill(directory)
+    for _ in range(0, timeout_ms, POLL_MS):
         try:
-            if "populated 0" in (folder / "cgroup.events").read_text():
+            if "populated 0" in (directory / "cgroup.events").read_text():
                 return True
         except FileNotFoundError:
             # Removed, unless the hierarchy is not mounted here.
-            return any(os.path.exists(above / "cgroup.controllers") for above in folder.parents)
+            return any(
+                os.path.exists(ancestor / "cgroup.controllers") for ancestor in directory.parents
+            )
         except OSError:
             return False
-        select.select([], [], [], LOOK_AGAIN_MS / 1000)
+        select.select([], [], [], POLL_MS / 1000)
     return False
 
 
-def _kill(folder: Path) -> None:
-    with suppress(OSError), open(folder / "cgroup.kill", "r+") as kill:
+def _kill(directory: Path) -> None:
+    with suppress(OSError), open(directory / "cgroup.kill", "r+") as kill:
         kill.write("1")
 
 
-def _own_folder() -> Path | None:
-    """Where this process is in the second version of cgroups."""
+def _own_cgroup() -> Path | None:
+    """This process's directory in the cgroup v2 hierarchy."""
     try:
         path = next(
             line[3:].strip()

@@ -18,7 +18,7 @@ NS_PER_MS = 1_000_000
 POLL_MAX_MS = 100
 """Timeouts pause while the host is suspended. The lease does not."""
 SILENCE_MS = 250
-"""How long a guardian has to show that it works, counted from news of a deadline already past."""
+"""How long a guardian has to respond after receiving a deadline that has already passed."""
 
 
 class Due(NamedTuple):
@@ -55,6 +55,7 @@ class KillDeadline:
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> Self | None:
+        """In the guardian protocol, the key "fuse" holds the kill deadline."""
         if (at := message["fuse"]) is None:
             return None
         return cls((at[0], at[1]), message.get("margin_ms", 0), message.get("grace_ms", 0))

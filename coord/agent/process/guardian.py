@@ -1,40 +1,41 @@
-"""The guardian: a small process beside the agent, under which a member's program runs.
+"""The guardian: a small process, separate from the agent, under which a member's program runs.
 
-It knows no roles, only processes and one deadline, the fuse. When the fuse burns down, everything
-is killed. Since this is a process of its own, it works when the agent is frozen, crashed, or has a
-defect. And since all processes are its descendants, wherever they fork themselves to, it can tell
-for sure when none is left.
+It knows nothing about roles, only processes and one kill deadline, at which it kills them. As a
+separate process it works even if the agent is frozen, has crashed or has a bug. It is a subreaper,
+so every process stays its descendant, however it forks, and the guardian knows when none is left.
 
-When its agent is gone, it keeps the program for the next one, for as long as the lease leaves room:
-what that must know has been left here, in `bequest`. If none comes in time, or there is no bequest,
-or nobody is there to start one (see `parent.py`), the program is ended in good order, and then the
-coordinator is told. An agent that hangs is killed a little before, so that there is a next one.
+If the agent exits, the guardian keeps the program and the handoff state for the next agent, for as
+long as the lease allows. If no agent connects in time, there is no handoff state, or the parent is
+gone (see `parent.py`), it stops the program gracefully and has its exit reported. It kills a hung
+agent shortly before the deadline, so that the parent replaces it.
 
-The decisions are in `jobs.py`. This file does the I/O, and waits nowhere but in its one `poll`.
+The logic is in `jobs.py`. This module does the I/O, and blocks only in its one `poll`.
 
-It speaks with the agent through a socket, a line of JSON each:
+The guardian runs without site-packages. It keeps running during an upgrade, so the keys of its
+protocol must stay the same between releases. Messages are lines of JSON; `->` is from the agent:
 
     -> {"run": ID, "argv": [...], "env": {...}, "main": bool, "spared": bool, "stop": [signal, ms]}
-    -> {"stop": ID}          the stop signal, then SIGKILL after `ms`
+    -> {"stop": ID}          send the stop signal, then SIGKILL after `ms`
     -> {"fuse": [boot_ns, raw_ns], "margin_ms": N, "grace_ms": N}
-          when it burns down (system.steady_ns); how much later the lease ends; how much earlier the
-          program is told to stop if there is no agent; null: none
+          the kill deadline (system.steady_ns), or null. The lease expires `margin_ms` later.
+          Without an agent, the program gets the stop signal `grace_ms` earlier.
     -> {"will": {"argv", "env", "patience_ms"}}
-          what to run after all has ended because the fuse burnt down or the agent was lost, or null
+          the cleanup command and its timeout, or null. It runs once all processes have exited
+          because the deadline passed or the agent was lost.
     -> {"bequest": {"agent": PID, ...}}
-          for the next agent; null: there shall be none, the program ends with this one
+          the handoff state for the next agent. With null, the program stops when this agent exits.
     -> {"epitaph": {...}}
-          what the coordinator is told when all has ended (`last_word.py`); null: it need not know
+          the exit report (witness/exit_report.py), or null if none is needed
     <- {"held": {"bequest", "fuse", "margin_ms", "epitaph", "main": [ID, PID], "how", "last": ID,
                  "guardian": PID, "version": N}}
-          the first line: what there is from the last agent; `result` the last program ended; the
-          highest ID so far
+          the first message: what the previous agent stored, the running program, the last
+          program's exit status ("how") and the highest ID so far ("last")
     <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
     <- {"ran": ID, "pid": PID}
     <- {"ended": ID, "how": "exit code 1"}
 
-The `main` program has ended when all that it left behind has ended, too. `spared` ones take
-authority away, so they are neither killed by the fuse nor kept from starting after it.
+The "main" program counts as ended only when all of its descendants have exited. "spared" processes
+are demotion hooks: the deadline neither kills them nor prevents them from starting.
 """
 
 import json
@@ -53,39 +54,41 @@ from coord.agent.process.cgroup import Cgroup
 from coord.agent.process.deadline import KillDeadline, Reading
 from coord.agent.process.jobs import Jobs
 from coord.agent.process.linux import (
-    adopt_orphans,
-    came,
-    end_with,
-    ending,
-    forget_signals,
+    become_subreaper,
+    describe_exit,
+    die_with_parent,
     fork,
-    go_by,
     log,
+    open_signal_pipe,
+    read_signals,
     receive,
+    reset_signals,
+    set_process_name,
     signal_group,
-    wake_by_signals,
 )
 from coord.logqueue import Output, stderr, stdout
 from coord.system import steady_ns
 
 LINE_MAX = 1 << 20
 NOT_RUN = 127
+"""The exit code of a child whose exec failed."""
 RESEND_MS = 50
 FLUSH_S = 0.25
 DONE = "done"
-"""To the parent, with the epitaph: nothing is left, and no agent can take over here any more."""
+"""The key of the last packet to the parent, whose value is the exit report. All processes have
+exited, and no agent can take over any more."""
 EXIT_REPORT_VARIABLE = "COORD_EPITAPH"
-"""The environment variable that `last_word.py` reads."""
+"""Passes the exit report to `python -m coord.agent.last_word`. The name is permanent."""
 
 
 class Guardian:
     """The event loop, and the real `jobs.Host`."""
 
     def __init__(self, parent: socket.socket, cgroup: Cgroup) -> None:
-        """`parent`: brings each agent's socket; silent when the parent is gone."""
+        """The parent passes each new agent's socket over `parent`. EOF means that it has exited."""
         self.pid = os.getpid()
         self._parent = parent
-        self._link: socket.socket | None = None
+        self._agent: socket.socket | None = None
         self._cgroup = cgroup
         self._poll = select.epoll()  # poll() fails if RLIMIT_NOFILE is lowered far enough.
         self._received = b""
@@ -95,21 +98,21 @@ class Guardian:
         self._jobs = Jobs(self)
         self._armed: KillDeadline | None = None
         self._unsent = False
-        """The parent's socket had no room for `_armed`."""
+        """`_armed` has yet to be sent, because the parent's socket buffer was full."""
 
     def serve(self) -> dict[str, Any] | None:
-        """Until nobody takes over and nothing is left to guard. Returns the epitaph, unless the
-        parent has taken it."""
-        adopt_orphans()
-        woken = wake_by_signals()
-        for ready in (woken, self._parent.fileno()):
+        """Runs until no agent can take over and all processes have exited. Returns the exit report
+        if it could not be passed to the parent."""
+        become_subreaper()
+        signal_fd = open_signal_pipe()
+        for ready in (signal_fd, self._parent.fileno()):
             self._poll.register(ready, select.EPOLLIN)
         try:
             while not self._jobs.finished:
-                self._wait(woken)
+                self._wait(signal_fd)
                 self._jobs.step()
                 if self._jobs.abandoned:
-                    self._close_link()
+                    self._close_agent()
         finally:
             for pid in self.orphans(()) or ():
                 self.kill(pid)
@@ -134,13 +137,13 @@ class Guardian:
         self._relayed[reader] = output
         return writer
 
-    def _wait(self, woken: int) -> None:
+    def _wait(self, signal_fd: int) -> None:
         timeout_ms = self._jobs.timeout_ms()
         if self._unsent and (timeout_ms is None or timeout_ms > RESEND_MS):
             timeout_ms = RESEND_MS
         for ready, _ in self._poll.poll(timeout_ms and timeout_ms / 1000):
-            if ready == woken:
-                came(woken)
+            if ready == signal_fd:
+                read_signals(signal_fd)
             elif ready == self._parent.fileno():
                 self._read_parent()
             elif ready in self._relayed:
@@ -153,32 +156,33 @@ class Guardian:
         for file in files:
             self._accept(socket.socket(fileno=file))
         if not packet:
-            # Without it nobody starts another agent. The one that lives ends with it.
+            # The parent is gone, so the current agent dies and no other will be started.
             self._poll.unregister(self._parent.fileno())
-            self._close_link()
+            self._close_agent()
             self._jobs.abandon()
 
-    def _accept(self, link: socket.socket) -> None:
-        """A new agent. The last one is dead, so all that it sent can be read without waiting."""
+    def _accept(self, connection: socket.socket) -> None:
+        """Accepts a new agent. The previous one is dead, so its messages can be read without
+        blocking."""
         while self._read_agent():
             pass
-        if self._link is not None:
-            self._close_link()
+        if self._agent is not None:
+            self._close_agent()
             self._jobs.disconnect()
         if self._jobs.abandoned:
-            link.close()  # It will ask for another guardian.
+            connection.close()  # The agent will request another guardian.
             return
-        link.setblocking(False)
-        self._link = link
-        self._poll.register(link, select.EPOLLIN)
+        connection.setblocking(False)
+        self._agent = connection
+        self._poll.register(connection, select.EPOLLIN)
         self._jobs.connect()
 
     def _read_agent(self) -> bool:
         """False if there was nothing to read."""
-        if self._link is None:
+        if self._agent is None:
             return False
         try:
-            data = self._link.recv(1 << 16)
+            data = self._agent.recv(1 << 16)
         except BlockingIOError:
             return False
         except OSError:
@@ -187,15 +191,15 @@ class Guardian:
         for line in lines:
             self._jobs.handle(json.loads(line))
         if not data or len(self._received) >= LINE_MAX:
-            self._close_link()
+            self._close_agent()
             self._jobs.disconnect()
         return bool(data)
 
-    def _close_link(self) -> None:
-        if self._link is not None:
-            self._poll.unregister(self._link.fileno())
-            self._link.close()
-            self._link, self._received = None, b""
+    def _close_agent(self) -> None:
+        if self._agent is not None:
+            self._poll.unregister(self._agent.fileno())
+            self._agent.close()
+            self._agent, self._received = None, b""
 
     # ---- jobs.Host ----
 
@@ -207,10 +211,10 @@ class Guardian:
             return pid
         try:
             os.setsid()
-            end_with(self.pid)
+            die_with_parent(self.pid)
             if guarded:
                 self._cgroup.enter()
-            forget_signals()
+            reset_signals()
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             if not main:
                 for number, pipe in enumerate(self._hook_output, 1):
@@ -236,16 +240,16 @@ class Guardian:
         exited = {}
         with suppress(ChildProcessError):
             while (child := os.waitpid(-1, os.WNOHANG))[0]:
-                exited[child[0]] = ending(os.waitstatus_to_exitcode(child[1]))
+                exited[child[0]] = describe_exit(os.waitstatus_to_exitcode(child[1]))
         return exited
 
     def orphans(self, running: Container[int]) -> list[int] | None:
         return procfs.orphans(running)
 
     def send(self, event: dict[str, object]) -> None:
-        if self._link is not None:
-            with suppress(OSError):  # Gone, or frozen for long: the deadline decides then.
-                self._link.send(json.dumps(event).encode() + b"\n")
+        if self._agent is not None:
+            with suppress(OSError):  # The agent is dead or frozen; the deadline still applies.
+                self._agent.send(json.dumps(event).encode() + b"\n")
 
     def arm(self, deadline: KillDeadline | None) -> None:
         # Repeated after the deadline, which shows the parent that this process still works.
@@ -261,18 +265,25 @@ class Guardian:
 
 
 def main(options: str) -> NoReturn:
-    """`options`: JSON with "parent" (a socket to it), "keep" (a file that stays open until the
-    end), "cgroup" (its name), "state" (the member's folder), "last_word" (what this process becomes
-    when it has an epitaph, and no parent to take it)."""
-    go_by("coord-guardian")
-    chosen = json.loads(options)
-    for descriptor in (chosen["parent"], chosen["keep"]):
+    """Runs a guardian.
+
+    `options` is a JSON object with these keys:
+
+        "parent"      the descriptor of a socket to the parent
+        "keep"        a descriptor to keep open until exit: the state directory's lock
+        "cgroup"      the name of the program's cgroup
+        "state"       the member's state directory
+        "last_word"   the command to exec if there is an exit report and the parent is gone
+    """
+    set_process_name("coord-guardian")
+    parsed = json.loads(options)
+    for descriptor in (parsed["parent"], parsed["keep"]):
         os.set_inheritable(descriptor, False)
-    parent = socket.socket(fileno=chosen["parent"])
-    guardian = Guardian(parent, Cgroup(chosen["cgroup"], Path(chosen["state"])))
+    parent = socket.socket(fileno=parsed["parent"])
+    guardian = Guardian(parent, Cgroup(parsed["cgroup"], Path(parsed["state"])))
     exit_report = guardian.serve()
     guardian.flush()
     if exit_report is None:
         sys.exit()
     os.environ[EXIT_REPORT_VARIABLE] = json.dumps(exit_report)
-    os.execv(chosen["last_word"][0], chosen["last_word"])
+    os.execv(parsed["last_word"][0], parsed["last_word"])

@@ -1,4 +1,7 @@
-"""The agent's end of a guardian: programs started, stopped and seen to end."""
+"""The agent's client for a guardian: starts and stops processes, and learns of their exit.
+
+`guardian.py` describes the protocol.
+"""
 
 import asyncio
 import itertools
@@ -18,10 +21,10 @@ from coord.system import steady_ns
 
 log = logging.getLogger("coord.agent")
 
-LOST = "its guardian was killed"
+GUARDIAN_KILLED = "its guardian was killed"
 POLL_S = 0.02
 READ_S = 0.005
-"""For reading what the guardian sent while this process was stalled."""
+"""Time allowed for reading what the guardian sent while this process was stalled."""
 LINE_MAX = 1 << 16
 
 
@@ -35,25 +38,25 @@ class GuardedProcess:
         self.pid: asyncio.Future[int] = loop.create_future()
         """Cancelled if it was never started."""
         self.ended: asyncio.Future[str] = loop.create_future()
-        """How it ended: "exit code 0"."""
+        """Its exit status, such as "exit code 0"."""
 
 
 @dataclass(frozen=True, slots=True)
 class Handoff:
-    """What the last agent has left with the guardian."""
+    """The state that the previous agent stored in the guardian."""
 
     state: dict[str, Any]
     until_ms: int
     """The end of the lease on this agent's clock; 0 if there was no kill deadline."""
     main: GuardedProcess | None
-    """Its program, if that still runs."""
+    """The program, if it is still running."""
     result: str
-    """How the last one ended."""
+    """The exit status of the last program that exited."""
     exit_report: dict[str, Any]
 
 
 class GuardianClient:
-    """Everything that the agent starts for one member."""
+    """Runs all of one member's processes through its guardian, and replaces a killed guardian."""
 
     def __init__(
         self,
@@ -61,8 +64,8 @@ class GuardianClient:
         connect: Callable[[], Awaitable[socket.socket]],
         kill_guardian: Callable[[int], None] = kill_tree,
     ) -> None:
-        """`connect`: to the guardian. If the last one was killed, nothing is left of what ran under
-        it when this returns."""
+        """`connect` returns a socket to the guardian. If the previous guardian was killed, all of
+        its processes have exited by then."""
         self._clock = clock
         self._connect = connect
         self._kill_guardian = kill_guardian
@@ -70,31 +73,31 @@ class GuardianClient:
         self._deadline: KillDeadline | None = None
         self._connected = False
         self._version = 1
-        self._names = itertools.count(1)
+        self._ids = itertools.count(1)
         self._running: dict[int, GuardedProcess] = {}
         self._writer: asyncio.StreamWriter | None = None
         self._listening: asyncio.Task[None] | None = None
-        self._standing: dict[str, dict[str, object]] = {}
-        """What holds until it is said otherwise: another guardian must be told it, too."""
+        self._state_messages: dict[str, dict[str, object]] = {}
+        """The latest message of each kind that sets state. They are replayed to a new guardian."""
         self.guardian = 0
-        """Its pid."""
+        """The guardian's pid."""
 
     async def open(self) -> Handoff | None:
-        """What there is to go on with, if anything."""
-        reader, held = await self._open()
+        """Connects. Returns the previous agent's state, if there is a session to take over."""
+        reader, stored = await self._open()
         self._listening = asyncio.create_task(self._listen(reader))
-        if held["bequest"] is None:
+        if stored["bequest"] is None:
             return None
         main = None
-        if held["main"] is not None:
-            name, pid = held["main"]
+        if stored["main"] is not None:
+            name, pid = stored["main"]
             main = self._running[name] = GuardedProcess(name)
             main.pid.set_result(pid)
         until_ms = 0
-        if deadline := KillDeadline.from_message(held):
+        if deadline := KillDeadline.from_message(stored):
             until_ms = deadline.lease_end_ms(member_ms=self._clock.member_ms(), now=steady_ns())
-            self._watch(deadline)
-        return Handoff(held["bequest"], until_ms, main, held["how"], held["epitaph"])
+            self._set_backstop(deadline)
+        return Handoff(stored["bequest"], until_ms, main, stored["how"], stored["epitaph"])
 
     def run(
         self,
@@ -105,73 +108,81 @@ class GuardianClient:
         spared: bool = False,
         stop: tuple[int, int] = (signal.SIGKILL, 0),
     ) -> GuardedProcess:
-        """Starts a program. `main`: it has ended when all that it left running has, too. `spared`:
-        the fuse does not hold for it. `stop`: which signal ends it, and after how many ms SIGKILL.
-        """
-        running = GuardedProcess(next(self._names), spared=spared)
-        self._running[running.name] = running
-        self._send(
-            run=running.name, argv=list(argv), env=dict(env), main=main, spared=spared, stop=stop
-        )
-        return running
+        """Starts a process.
 
-    def stop(self, running: GuardedProcess) -> None:
-        self._send(stop=running.name)
+        `main`: it counts as ended only when all of its descendants have exited. `spared`: it is
+        exempt from the kill deadline. `stop`: the stop signal, and the ms until SIGKILL.
+        """
+        process = GuardedProcess(next(self._ids), spared=spared)
+        self._running[process.name] = process
+        self._send(
+            run=process.name, argv=list(argv), env=dict(env), main=main, spared=spared, stop=stop
+        )
+        return process
+
+    def stop(self, process: GuardedProcess) -> None:
+        self._send(stop=process.name)
 
     async def call(
         self, argv: Sequence[str], env: Mapping[str, str], *, spared: bool = False
     ) -> str:
-        """Runs a program to its end, and says how that was. Cancelled, it is killed."""
-        running = self.run(argv, env, spared=spared)
+        """Runs a process to completion and returns its exit status. Cancellation kills it."""
+        process = self.run(argv, env, spared=spared)
         try:
-            if await asyncio.shield(running.ended) == LOST and spared:
-                running = self.run(argv, env, spared=True)  # A demotion hook must not be skipped.
-            return await asyncio.shield(running.ended)
+            if await asyncio.shield(process.ended) == GUARDIAN_KILLED and spared:
+                process = self.run(argv, env, spared=True)  # A demotion hook must not be skipped.
+            return await asyncio.shield(process.ended)
         except asyncio.CancelledError:
-            self.stop(running)
+            self.stop(process)
             raise
 
     def set_kill_deadline(self, at_ms: int | None, margin_ms: int = 0, grace_ms: int = 0) -> None:
-        """Everything shall be dead at this time of the member's clock; None: no longer. The lease
-        ends `margin_ms` later; without an agent the program is told to stop `grace_ms` earlier."""
+        """Has all processes killed at `at_ms` on the member's clock. None clears the deadline.
+
+        The lease expires `margin_ms` later. Without an agent, the program gets the stop signal
+        `grace_ms` earlier.
+        """
         if at_ms is None:
-            self._hold("fuse", fuse=None)
-            self._watch(None)
+            self._set("fuse", {"fuse": None})
+            self._set_backstop(None)
         else:
             deadline = KillDeadline.from_member_clock(
                 at_ms, margin_ms, grace_ms, now=steady_ns(), member_ms=self._clock.member_ms()
             )
-            self._hold("fuse", **deadline.to_message())
-            self._watch(deadline)
+            self._set("fuse", deadline.to_message())
+            self._set_backstop(deadline)
 
     def set_cleanup_command(
         self, argv: Sequence[str], env: Mapping[str, str], timeout_ms: int
     ) -> None:
-        """What takes authority away where the agent no longer can; no words: nothing."""
-        will = {"argv": list(argv), "env": dict(env), "patience_ms": timeout_ms}
-        self._hold("will", will=will if argv else None)
+        """Sets the command that demotes the host if the agent cannot. An empty `argv` clears it."""
+        cleanup = {"argv": list(argv), "env": dict(env), "patience_ms": timeout_ms}
+        self._set("will", {"will": cleanup if argv else None})
 
-    def set_handoff(self, bequest: dict[str, Any] | None) -> None:
-        """What the next agent must know to go on; None: nobody may, the program ends with this one.
-        It is in the guardian's hands when this returns."""
-        if bequest is not None and self._version == 1:
-            # Given the pid, such a guardian kills a hung agent and then blocks on a stalled log.
-            bequest = {key: value for key, value in bequest.items() if key != "agent"}
-        self._hold("bequest", bequest=bequest)
+    def set_handoff(self, state: dict[str, Any] | None) -> None:
+        """Stores the state for the next agent. With None, the program stops when this agent exits.
+
+        The message has been written to the guardian's socket when this returns.
+        """
+        if state is not None and self._version == 1:
+            # Given the pid, a version 1 guardian kills a hung agent and then blocks on a stalled
+            # log.
+            state = {key: value for key, value in state.items() if key != "agent"}
+        self._set("bequest", {"bequest": state})
 
     def set_exit_report(self, exit_report: dict[str, Any] | None) -> None:
-        """What the coordinator is told when all has ended and no agent is there to say so."""
-        self._hold("epitaph", epitaph=exit_report)
+        """Sets the report that is sent if all processes exit while no agent is running."""
+        self._set("epitaph", {"epitaph": exit_report})
 
     def close(self) -> None:
-        """The guardian ends whatever runs, then itself. It is not waited for."""
-        self._watch(None)
+        """Has the guardian stop all processes and exit. Does not wait for it."""
+        self._set_backstop(None)
         if self._listening is not None:
             self._listening.cancel()
         if self._writer is not None:
             self._writer.close()
 
-    def _watch(self, deadline: KillDeadline | None) -> None:
+    def _set_backstop(self, deadline: KillDeadline | None) -> None:
         """Enforces the deadline if the guardian does not."""
         now = steady_ns()
         if deadline is not None and self._deadline is not None and deadline.passed(now):
@@ -186,37 +197,38 @@ class GuardianClient:
         while (timeout_ms := backstop.timeout_ms(steady_ns())) is not None:  # noqa: ASYNC110
             await asyncio.sleep(timeout_ms / 1000)
         await asyncio.sleep(READ_S)
-        if self._connected and not all(one.spared for one in self._running.values()):
+        if self._connected and not all(process.spared for process in self._running.values()):
             self._kill_guardian(self.guardian)
-            log.error("the guardian missed its deadline, and was killed with its program")
+            log.error("the guardian missed its deadline and was killed with its program")
 
-    def _hold(self, name: str, **told: object) -> None:
-        self._standing[name] = told
-        self._send(**told)
+    def _set(self, name: str, message: dict[str, object]) -> None:
+        self._state_messages[name] = message
+        self._send(**message)
 
-    def _send(self, **told: object) -> None:
+    def _send(self, **message: object) -> None:
         assert self._writer is not None
         if not self._connected or self._writer.is_closing():
-            return  # The next guardian hears what still holds; programs have ended.
-        self._writer.write(json.dumps(told).encode() + b"\n")
+            return  # The state is replayed to the next guardian, and processes count as ended.
+        self._writer.write(json.dumps(message).encode() + b"\n")
         if self._writer.transport.get_write_buffer_size():
-            # It has not listened for a thousand messages: it guards nothing. The next one will.
+            # The guardian has left about a thousand messages unread, so it is stuck. Have it
+            # replaced.
             self._kill_guardian(self.guardian)
 
     async def _open(self) -> tuple[asyncio.StreamReader, dict[str, Any]]:
         while True:
-            link = await self._connect()
-            reader, self._writer = await asyncio.open_connection(sock=link, limit=LINE_MAX)
+            connection = await self._connect()
+            reader, self._writer = await asyncio.open_connection(sock=connection, limit=LINE_MAX)
             line = b""
             with suppress(ConnectionError):
                 line = await reader.readline()
             if line:
-                held: dict[str, Any] = json.loads(line)["held"]
-                self.guardian = held["guardian"]
-                self._connected, self._version = True, held.get("version", 1)
-                self._names = itertools.count(max(next(self._names), held["last"] + 1))
-                return reader, held
-            # It was about to end. There will be another one.
+                stored: dict[str, Any] = json.loads(line)["held"]
+                self.guardian = stored["guardian"]
+                self._connected, self._version = True, stored.get("version", 1)
+                self._ids = itertools.count(max(next(self._ids), stored["last"] + 1))
+                return reader, stored
+            # The guardian was exiting. The parent will start another.
             self._writer.close()
             await asyncio.sleep(POLL_S)
 
@@ -224,28 +236,28 @@ class GuardianClient:
         while True:
             with suppress(ConnectionError):
                 while line := await reader.readline():
-                    self._heed(json.loads(line))
+                    self._handle_event(json.loads(line))
             assert self._writer is not None
             self._writer.close()
             self._connected = False
             reader, _ = await self._open()
             lost, self._running = self._running, {}
-            for told in self._standing.values():
-                self._send(**told)
-            for running in lost.values():
-                _end(running, LOST)
+            for message in self._state_messages.values():
+                self._send(**message)
+            for process in lost.values():
+                _mark_ended(process, GUARDIAN_KILLED)
 
-    def _heed(self, event: dict[str, object]) -> None:
+    def _handle_event(self, event: dict[str, object]) -> None:
         match event:
-            case {"enforced": at} if at == self._standing.get("fuse", {"fuse": at})["fuse"]:
-                self._watch(None)
+            case {"enforced": at} if at == self._state_messages.get("fuse", {"fuse": at})["fuse"]:
+                self._set_backstop(None)
             case {"ran": int(name), "pid": int(pid)} if name in self._running:
                 self._running[name].pid.set_result(pid)
             case {"ended": int(name), "how": str(result)} if name in self._running:
-                _end(self._running.pop(name), result)
+                _mark_ended(self._running.pop(name), result)
 
 
-def _end(running: GuardedProcess, result: str) -> None:
-    if not running.pid.done():
-        running.pid.cancel()
-    running.ended.set_result(result)
+def _mark_ended(process: GuardedProcess, result: str) -> None:
+    if not process.pid.done():
+        process.pid.cancel()
+    process.ended.set_result(result)

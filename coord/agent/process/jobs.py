@@ -1,6 +1,7 @@
-"""What a guardian decides: which processes start, stop and are killed, and when.
+"""The guardian's logic: which processes start, stop and are killed, and when.
 
-No I/O: everything goes through a `Host`. `guardian.py` has the real one, and lists the messages.
+No I/O: everything goes through a `Host`. `guardian.py` has the real one, and explains the messages
+and their keys.
 """
 
 import signal
@@ -11,11 +12,12 @@ from typing import Any, Protocol
 from coord.agent.process.deadline import NS_PER_MS, Due, KillDeadline, Reading
 
 VERSION = 2
-"""Guardians that send none write to their log between killing a hung agent and the program."""
+"""The protocol version. Version 1 guardians, which send none, write to their log between killing a
+hung agent and killing the program."""
 RETRY_MS = 5
-"""While processes are being killed: new ones may have been forked meanwhile."""
+"""The poll interval while processes are being killed, because they may fork meanwhile."""
 SPARED_MS = 3000
-"""For a demotion hook that was running when the agent was lost."""
+"""The timeout for a demotion hook that was running when the agent was lost."""
 CLEANUP = -1
 """The job name of the cleanup command."""
 
@@ -43,7 +45,7 @@ class Host(Protocol):
         """All descendants but `running` and theirs; None if unknown."""
 
     def send(self, event: dict[str, object]) -> None:
-        """To the agent, if there is one."""
+        """Sends an event to the agent, if one is connected."""
 
     def arm(self, deadline: KillDeadline | None) -> None:
         """Informs the parent of the deadline; None while nothing runs under one."""
@@ -57,11 +59,12 @@ class Job:
     pid: int
     main: bool
     spared: bool
+    """A demotion hook, which is exempt from the kill deadline."""
     signal: int
     stop_timeout_ms: int
     kill_at_ns: int | None = None
     result: str = ""
-    """How its first process ended."""
+    """The exit status of its first process; empty while that runs."""
 
 
 class Jobs:
@@ -76,9 +79,9 @@ class Jobs:
         self._host = host
         self._connected = False
         self._jobs: dict[int, Job] = {}
-        self._last = 0
-        self._how = ""
-        """How the last program ended."""
+        self._last_id = 0
+        self._last_result = ""
+        """The exit status of the last main program."""
         self._deadline: KillDeadline | None = None
         self._enforced: KillDeadline | None = None
         self._leftovers = False
@@ -91,18 +94,18 @@ class Jobs:
     def connect(self) -> None:
         self._connected, self._enforced = True, None
         deadline = self._deadline
-        held = {
+        stored = {
             "version": VERSION,
             "bequest": self._handoff,
             "fuse": deadline.at if deadline else None,
             "margin_ms": deadline.margin_ms if deadline else 0,
-            "last": self._last,
+            "last": self._last_id,
             "main": next(([job.name, job.pid] for job in self._jobs.values() if job.main), None),
-            "how": self._how,
+            "how": self._last_result,
             "epitaph": self.exit_report,
             "guardian": self._host.pid,
         }
-        self._host.send({"held": held})
+        self._host.send({"held": stored})
 
     def handle(self, message: dict[str, Any]) -> None:
         match message:
@@ -120,7 +123,8 @@ class Jobs:
                 self.exit_report = exit_report
 
     def disconnect(self) -> None:
-        """Keeps the program for the next agent, if there can be one. That restarts all else."""
+        """Keeps the program for the next agent, if there is handoff state. Kills hooks and checks,
+        which the next agent runs again."""
         self._connected = False
         if self._handoff is None:
             self.abandon()
@@ -151,12 +155,12 @@ class Jobs:
             self._enforced = self._deadline
             self._host.send({"enforced": self._deadline and list(self._deadline.at)})
         if due.kill_agent and self._handoff and (agent := self._handoff.pop("agent", 0)):
-            self._host.kill(agent)  # As long as the link is open, this pid is the agent's.
-            self._host.log("the agent hung, and was killed")
+            self._host.kill(agent)  # While the socket is open, this pid is the agent's.
+            self._host.log("the agent hung and was killed")
         for job in list(self._jobs.values()):
             if job.result and not (job.main and self._leftovers):
                 del self._jobs[job.name]
-                self._how = job.result if job.main else self._how
+                self._last_result = job.result if job.main else self._last_result
                 self._host.send({"ended": job.name, "how": job.result})
         ended = not self._leftovers and all(job.spared for job in self._jobs.values())
         if ended and (due.kill_program or self.abandoned):
@@ -168,14 +172,14 @@ class Jobs:
         if self._leftovers:
             return RETRY_MS
         now = self._host.now()
-        waits = [
+        timeouts = [
             max((job.kill_at_ns - now[0]) // NS_PER_MS + 1, RETRY_MS)
             for job in self._jobs.values()
             if job.kill_at_ns is not None
         ]
         if self._deadline is not None and self._deadline != self._enforced:
-            waits.append(self._deadline.timeout_ms(now) or 0)
-        return min(waits, default=None)
+            timeouts.append(self._deadline.timeout_ms(now) or 0)
+        return min(timeouts, default=None)
 
     def _kill(self, *, expired: bool) -> None:
         """Signals come first: they need no descriptor, no memory and no /proc."""
@@ -203,7 +207,7 @@ class Jobs:
 
     def _run(self, message: dict[str, Any]) -> None:
         job = Job(message["run"], 0, message["main"], message["spared"], *message["stop"])
-        self._last = max(self._last, job.name)
+        self._last_id = max(self._last_id, job.name)
         if not job.spared:
             if self._due().kill_program:
                 result = "not started: the lease is about to end"

@@ -1,4 +1,4 @@
-"""What the guardian and the agent's parent ask of Linux, with nothing but the standard library."""
+"""Linux process and signal primitives for the guardian and the parent. Standard library only."""
 
 import ctypes
 import os
@@ -11,7 +11,7 @@ from coord.logqueue import stderr
 
 PR_SET_PDEATHSIG, PR_SET_NAME, PR_SET_CHILD_SUBREAPER = 1, 15, 36
 PACKET_MAX = 1 << 17
-HEEDED = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+HANDLED_SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -21,76 +21,79 @@ def log(text: str) -> None:
     stderr.write(f"coord-agent: {text}")
 
 
-def go_by(name: str) -> None:
-    """What `ps -o comm` and `top` call this process; 15 letters."""
+def set_process_name(name: str) -> None:
+    """Sets the name that `ps -o comm` and `top` show. At most 15 characters."""
     _libc.prctl(PR_SET_NAME, name.encode(), 0, 0, 0)
 
 
-def adopt_orphans() -> None:
-    """Descendants whose parents have ended become this process's children: none gets away."""
+def become_subreaper() -> None:
+    """Makes this process a subreaper: orphaned descendants become its children."""
     _libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     with suppress(OSError):
         children_file(os.getpid())
 
 
-def end_with(parent: int) -> None:
-    """The kernel kills this process when its parent, which must be `parent`, is gone."""
+def die_with_parent(parent: int) -> None:
+    """Has the kernel kill this process when `parent` exits. Exits if that has already happened."""
     _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
         os._exit(1)
 
 
-def wake_by_signals() -> int:
-    """A file that is readable after one of HEEDED has come."""
-    woken, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
-    # Handlers, since what is ignored stays ignored in the programs that are started.
-    for number in HEEDED:
+def open_signal_pipe() -> int:
+    """Returns a descriptor that becomes readable when one of HANDLED_SIGNALS arrives."""
+    reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+    # Use handlers instead of SIG_IGN, which child programs would inherit.
+    for number in HANDLED_SIGNALS:
         signal.signal(number, lambda number, frame: None)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, HEEDED)
-    return woken
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
+    return reader
 
 
-def came(woken: int) -> bytes:
-    """The signals, a byte each."""
+def read_signals(reader: int) -> bytes:
+    """The signals received, one byte each."""
     with suppress(BlockingIOError):
-        return os.read(woken, 4096)
+        return os.read(reader, 4096)
     return b""
 
 
 def fork() -> int:
-    """As os.fork. The child hears no signal before `forget_signals`: one that comes before it is
-    what it shall be must not be taken for its parent's."""
-    signal.pthread_sigmask(signal.SIG_BLOCK, HEEDED)
+    """Like os.fork, but signals stay blocked in the child until `reset_signals`.
+
+    Otherwise a signal for the child would reach the inherited wakeup descriptor, and the parent
+    would take it for its own.
+    """
+    signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)
     pid = -1
     try:
         pid = os.fork()
     finally:
         if pid:
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, HEEDED)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
     return pid
 
 
-def forget_signals() -> None:
-    for number in (*HEEDED, signal.SIGPIPE, signal.SIGXFSZ):
+def reset_signals() -> None:
+    for number in (*HANDLED_SIGNALS, signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, HEEDED)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
 
 
-def receive(link: socket.socket, most: int = 1) -> tuple[bytes, list[int]]:
-    """One packet with its files; nothing if there is none, or nobody to send one."""
+def receive(channel: socket.socket, max_fds: int = 1) -> tuple[bytes, list[int]]:
+    """One packet and its descriptors. Empty if there is none, or the peer has closed the socket."""
     for _ in range(2):
         try:
-            return socket.recv_fds(link, PACKET_MAX, most, socket.MSG_CMSG_CLOEXEC)[:2]
+            return socket.recv_fds(channel, PACKET_MAX, max_fds, socket.MSG_CMSG_CLOEXEC)[:2]
         except ConnectionResetError:
-            continue  # The other side went without reading all. What it had said is still there.
+            continue  # The peer closed with unread data. Its own packets are still queued.
         except OSError:
             break
     return b"", []
 
 
 def unreaped(pid: int) -> bool:
-    """Whether the process is there, or its end has yet to be heard of."""
+    """Whether the process is running, or has exited and not yet been reaped."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -98,8 +101,8 @@ def unreaped(pid: int) -> bool:
     return True
 
 
-def ending(code: int) -> str:
-    """`code`: as of `os.waitstatus_to_exitcode`."""
+def describe_exit(code: int) -> str:
+    """Describes an exit status, given as by `os.waitstatus_to_exitcode`."""
     if code >= 0:
         return f"exit code {code}"
     try:
@@ -109,7 +112,7 @@ def ending(code: int) -> str:
 
 
 def signal_group(pid: int, number: int) -> None:
-    # The process may not have made its group yet.
+    # The process may not have created its process group yet.
     for send in (os.killpg, os.kill):
         with suppress(OSError):
             send(pid, number)

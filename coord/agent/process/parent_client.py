@@ -1,4 +1,4 @@
-"""The agent's end of its parent (see `parent.py`): what outlives this process comes from there."""
+"""The agent's client for the parent. `parent.py` describes the protocol."""
 
 import asyncio
 import gc
@@ -11,39 +11,39 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from coord.agent.parent import CHANNEL
-from coord.agent.process.linux import end_with, receive
+from coord.agent.process.linux import die_with_parent, receive
 
 
 class Activation(NamedTuple):
-    """This process is the agent from now on, and the only one."""
+    """What the parent passes to a process when it becomes the active agent."""
 
     channel: socket.socket
-    """To the parent."""
+    """The socket to the parent."""
     lock: int | None
-    """Of the state folder, if an agent had it before."""
+    """The state directory's lock, if a previous agent acquired it."""
 
 
 def wait_until_active(*, watchdog: str, required: bool) -> Activation:
-    """Says that an agent can start here, and returns when it may.
+    """Announces that this agent has loaded, and returns when the parent activates it.
 
-    Leaves a copy of this process behind, which waits: when the agent crashes, it goes on at once,
-    however busy the machine is, without reading and loading everything first. To be called before
-    there are threads. The copy shares this process's memory as long as neither changes it.
+    Also forks a spare, which waits in this function. If the agent crashes, the spare takes over at
+    once, even on a busy host, because it has nothing to load. The two share memory copy-on-write.
+    Call this before any thread is started.
     """
-    # Ctrl-C reaches every process of a terminal; those that only wait have nothing to say to it.
+    # Ctrl-C reaches every process of a terminal. Waiting ones should exit without a traceback.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     gc.collect()
     gc.freeze()
     channel = socket.socket(fileno=int(os.environ.pop(CHANNEL)))
     _send(channel, {"ready": True, "watchdog": {"device": watchdog, "required": required}})
     while True:
-        told, files = receive(channel, 2)
-        if not told:
-            os._exit(0)  # It is not needed.
+        message, files = receive(channel, 2)
+        if not message:
+            os._exit(0)  # The parent no longer needs this process.
         spare, *locks = files
         if os.fork():
             os.close(spare)
-            end_with(os.getppid())
+            die_with_parent(os.getppid())
             channel.set_inheritable(False)
             channel.setblocking(False)
             return Activation(channel, locks[0] if locks else None)
@@ -55,62 +55,68 @@ def wait_until_active(*, watchdog: str, required: bool) -> Activation:
 
 
 class ParentClient:
-    """Must be made in a running event loop."""
+    """Must be created in a running event loop."""
 
     def __init__(self, channel: socket.socket) -> None:
         self._channel = channel
-        self.ended: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
-        """Wards whose programs ended without an agent; few: a member each."""
+        self.exited_members: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+        """Members whose programs exited while no agent was running. At most one entry each."""
         self.refused = 0
-        """Successors that did not start."""
+        """How many replacement agents failed to start."""
         self._guardians: dict[str, asyncio.Future[socket.socket]] = {}
-        asyncio.get_running_loop().add_reader(channel, self._hear)
+        asyncio.get_running_loop().add_reader(channel, self._receive)
 
-    def keep(self, lock: int) -> None:
-        """Has the state folder's lock kept for as long as anything of this agent runs."""
+    def hold_lock(self, lock: int) -> None:
+        """Passes the state directory's lock to the parent, which holds it as long as any of its
+        processes runs."""
         self._send({"lock": True}, [lock])
 
-    async def guardian(
-        self, name: str, *, cgroup: str, state: Path, last_word: Sequence[str]
+    async def connect_guardian(
+        self, name: str, *, cgroup: str, state: Path, exit_report_command: Sequence[str]
     ) -> socket.socket:
-        """A connection to a member's guardian. If the last one was killed, all that ran under it
-        has ended when this returns."""
-        coming: asyncio.Future[socket.socket] = asyncio.get_running_loop().create_future()
-        self._guardians[name] = coming
+        """Returns a socket to a member's guardian. If the previous guardian was killed, all of its
+        processes have exited by then."""
+        connected: asyncio.Future[socket.socket] = asyncio.get_running_loop().create_future()
+        self._guardians[name] = connected
         self._send(
-            {"guard": name, "cgroup": cgroup, "state": str(state), "last_word": list(last_word)}
+            {
+                "guard": name,
+                "cgroup": cgroup,
+                "state": str(state),
+                "last_word": list(exit_report_command),
+            }
         )
-        return await coming
+        return await connected
 
-    def only(self, names: Sequence[str]) -> None:
-        """Whoever else has a guardian is no longer a member here: that program ends."""
+    def retain_guardians(self, names: Sequence[str]) -> None:
+        """Stops the guardians and programs of all members other than these."""
         self._send({"only": list(names)})
 
     def reload(self) -> None:
-        """Has this agent replaced by another one, if that can start."""
+        """Has the parent replace this agent, if a new one can start."""
         self._send({"reload": True})
 
-    def over(self, code: int) -> None:
-        """This agent ends for good, with its parent."""
+    def announce_exit(self, code: int) -> None:
+        """Announces that this agent is shutting down, so the parent exits too."""
         self._send({"over": code})
 
-    def _send(self, told: dict[str, object], files: Sequence[int] = ()) -> None:
-        _send(self._channel, told, files)
+    def _send(self, message: dict[str, object], files: Sequence[int] = ()) -> None:
+        _send(self._channel, message, files)
 
-    def _hear(self) -> None:
-        told, files = receive(self._channel)
-        if not told:
-            # The kernel is about to end this process, too.
+    def _receive(self) -> None:
+        message, files = receive(self._channel)
+        if not message:
+            # The parent is gone, and the kernel is about to kill this process.
             asyncio.get_running_loop().remove_reader(self._channel)
             return
-        match json.loads(told):
-            case {"ended": ward}:
-                self.ended.put_nowait(ward)
+        match json.loads(message):
+            case {"ended": member}:
+                self.exited_members.put_nowait(member)
             case {"refused": _}:
                 self.refused += 1
             case {"guard": name} if name in self._guardians:
                 self._guardians.pop(name).set_result(socket.socket(fileno=files[0]))
 
 
-def _send(channel: socket.socket, told: dict[str, object], files: Sequence[int] = ()) -> None:
-    socket.send_fds(channel, [json.dumps(told).encode()], files)
+def _send(channel: socket.socket, message: dict[str, object], files: Sequence[int] = ()) -> None:
+    socket.send_fds(channel, [json.dumps(message).encode()], files)

@@ -1,4 +1,4 @@
-"""Which processes exist. An error while looking means "unknown", never "gone"."""
+"""Process inspection through /proc and pidfds. An error means "unknown", never "gone"."""
 
 import ctypes
 import errno
@@ -14,19 +14,20 @@ from coord.system import process_start_time
 SYS_PIDFD_OPEN = 434
 
 
-def open_process(pid: int, birth: int) -> int:
-    """A pidfd, which is readable once the process has exited. `birth`: see `system.process_start_time`.
+def open_process(pid: int, start_time: int) -> int:
+    """Returns a pidfd, which is readable once the process has exited.
 
-    Raises ProcessLookupError if that process is certainly gone, another OSError if unknown.
+    `start_time` is as from `system.process_start_time`. Raises ProcessLookupError if that process
+    is certainly gone, and another OSError if that is unknown.
     """
     pidfd = _pidfd_open(pid)
     try:
         _check_namespace()
         # Read after opening, so that it describes the process that the pidfd refers to.
         found = process_start_time(pid)
-        if found == birth:
+        if found == start_time:
             return pidfd
-        if (found and birth) or _exited(pidfd):
+        if (found and start_time) or _exited(pidfd):
             raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
         raise OSError(errno.EIO, f"cannot read /proc/{pid}/stat")
     except OSError:
@@ -34,10 +35,10 @@ def open_process(pid: int, birth: int) -> int:
         raise
 
 
-def alive(pid: int, birth: int) -> bool | None:
+def alive(pid: int, start_time: int) -> bool | None:
     """Whether a thread of this process runs; None if unknown. A zombie does not run."""
     try:
-        pidfd = open_process(pid, birth)
+        pidfd = open_process(pid, start_time)
         try:
             return not _exited(pidfd)
         finally:
@@ -48,10 +49,10 @@ def alive(pid: int, birth: int) -> bool | None:
         return None
 
 
-def may_work_in(pid: int, user: int, folder: os.PathLike[str]) -> bool:
-    """False only if `pid` is certainly no process of this user with this working directory."""
+def may_work_in(pid: int, user: int, directory: os.PathLike[str]) -> bool:
+    """False only if `pid` is certainly not a process of this user with this working directory."""
     with suppress(OSError):
-        return os.path.samefile(f"/proc/{pid}/cwd", folder)
+        return os.path.samefile(f"/proc/{pid}/cwd", directory)
     with suppress(OSError):
         if os.stat(f"/proc/{pid}").st_uid != user:
             return False
@@ -82,7 +83,7 @@ def orphans(running: Container[int]) -> list[int] | None:
 
 
 def kill_tree(root: int) -> None:
-    """Kills a guardian that has failed to act, and whatever can be found under it."""
+    """Kills a guardian that has failed to act, and all descendants that can be found."""
     for pid in _with_descendants([root]):
         with suppress(OSError):
             os.kill(pid, signal.SIGKILL)

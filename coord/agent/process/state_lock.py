@@ -13,21 +13,21 @@ LOCK_FILE = "lock"
 POLL_S = 0.02
 
 
-async def lock_state_directory(folder: Path, timeout_ms: int, owner: int) -> int:
-    """Makes the folder this agent's alone; returns the lock, a file to be kept open. `owner`: the
-    process that lives as long as agents go on here.
+async def lock_state_directory(directory: Path, timeout_ms: int, owner: int) -> int:
+    """Acquires the lock and returns its descriptor, which must stay open.
 
-    The last agent's guardian holds it until its program has ended, and is waited for. Raises
-    StorageError if the folder cannot be used, or another agent lives.
+    `owner` is the pid of the parent, which outlives individual agents. A previous guardian holds
+    the lock until its program has exited, so this waits for up to `timeout_ms`. Raises StorageError
+    if the directory is unusable, another agent is running, or the wait times out.
     """
     try:
-        os.makedirs(folder, mode=0o700, exist_ok=True)
-        lock = os.open(folder / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        os.makedirs(directory, mode=0o700, exist_ok=True)
+        lock = os.open(directory / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:
         raise StorageError(
-            f"the agent's state folder {folder} cannot be used: {error.strerror}. Make it writable "
-            f"for this user, or name another one: [agent] state = ...",
-            directory=folder,
+            f"cannot use the state directory {directory}: {error.strerror}. Make it writable "
+            f"for this user, or change [agent] state",
+            directory=directory,
         ) from None
     for _ in range(int(timeout_ms / 1000 / POLL_S) + 1):
         with suppress(BlockingIOError):
@@ -40,15 +40,15 @@ async def lock_state_directory(folder: Path, timeout_ms: int, owner: int) -> int
         if len(holder) == 2 and str(process_start_time(holder[0])) == holder[1]:
             os.close(lock)
             raise StorageError(
-                f"another agent (process {holder[0]}) runs with the state folder {folder}. Two "
-                f"agents must not be one member: stop that one, or give this one an id of its own",
-                directory=folder,
+                f"another agent (process {holder[0]}) uses the state directory {directory}. Two "
+                f"agents cannot run the same member: stop that one, or give this one another id",
+                directory=directory,
                 pid=holder[0],
             )
         await asyncio.sleep(POLL_S)
     os.close(lock)
     raise StorageError(
-        f"the program of the last agent in {folder} has not ended within {timeout_ms} ms; nothing "
-        f"is started beside it",
-        directory=folder,
+        f"the previous agent's program in {directory} has not exited within {timeout_ms} ms, so "
+        f"nothing was started. Stop it, then start the agent again",
+        directory=directory,
     )

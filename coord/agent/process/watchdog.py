@@ -1,9 +1,9 @@
-"""The last resort: a machine that cannot end its programs in time is reset.
+"""The last resort: resets a host that cannot kill its programs in time.
 
-Linux resets the machine when nobody has written to /dev/watchdog for a while. The parent opens it
-only while something works under a lease, and writes only as long as the reset would come before the
-lease ends. So whatever keeps it from killing (a process stuck in the kernel, a machine that swaps)
-ends with the machine.
+Linux resets the host if /dev/watchdog is not written to within a timeout. The parent opens it only
+while a process works under a lease, and writes only as long as the reset would come before the
+lease expires. If anything prevents the kill (a process stuck in the kernel, heavy swapping), the
+host is reset instead.
 """
 
 import fcntl
@@ -15,17 +15,17 @@ from coord.agent.process.linux import log
 from coord.system import steady_ns
 
 SET_TIMEOUT = 0xC0045706
-"""WDIOC_SETTIMEOUT: takes seconds, and answers with what the device made of them."""
+"""WDIOC_SETTIMEOUT: takes seconds, and returns the timeout that the device has accepted."""
 TIMEOUT_S = 1
-SHORTEST_MS = 10
-GOODBYE = b"V"
-"""Closing without it counts as a crash."""
+INTERVAL_MIN_MS = 10
+MAGIC_CLOSE = b"V"
+"""Closing the device without writing this byte leaves it armed."""
 
 
 class Watchdog:
     def __init__(self, device: str = "", *, required: bool = False) -> None:
-        """Without a device it does nothing. `required`: this process ends if there is none that can
-        be used, and so do the programs under it."""
+        """Does nothing without a device. With `required`, this process exits if the device is
+        unusable, which also stops its programs."""
         self._device = device
         self._required = required
         self._file: int | None = None
@@ -40,16 +40,16 @@ class Watchdog:
         self.close()
         return Watchdog(device, required=required)
 
-    def look_after(self, fuse: tuple[int, int] | None, margin_ms: int, *, armed: bool) -> None:
-        """Writes if a reset would still come in time. `margin_ms`: from the fuse's end to the
-        lease's."""
-        if not armed or fuse is None:
+    def feed(self, kill_at: tuple[int, int] | None, margin_ms: int, *, armed: bool) -> None:
+        """Writes to the device if a reset would still come before the lease expires, which is
+        `margin_ms` after the kill deadline `kill_at`."""
+        if not armed or kill_at is None:
             self.close()
             return
         if not self._device:
             return
-        self._interval_ms = max(SHORTEST_MS, margin_ms // 3)
-        left_ns = min(at - now for at, now in zip(fuse, steady_ns(), strict=True))
+        self._interval_ms = max(INTERVAL_MIN_MS, margin_ms // 3)
+        left_ns = min(at - now for at, now in zip(kill_at, steady_ns(), strict=True))
         left_ms = left_ns // 1_000_000 + margin_ms
         if self._file is None:
             self._open(left_ms)
@@ -57,28 +57,28 @@ class Watchdog:
             os.write(self._file, b"\0")
 
     def timeout_ms(self) -> list[int]:
-        """Until the next write is due."""
+        """The time until the next write is due; empty while disarmed."""
         return [] if self._file is None else [self._interval_ms]
 
     def close(self) -> None:
-        """Nothing is left that would have to be ended."""
+        """Disarms the watchdog. Call it when no process works under a lease."""
         if self._file is not None:
-            os.write(self._file, GOODBYE)
+            os.write(self._file, MAGIC_CLOSE)
             os.close(self._file)
             self._file = None
 
     def _open(self, left_ms: int) -> None:
         try:
             self._file = os.open(self._device, os.O_WRONLY | os.O_CLOEXEC)
-            answer = fcntl.ioctl(self._file, SET_TIMEOUT, struct.pack("i", TIMEOUT_S))
-            self._timeout_ms = struct.unpack("i", answer)[0] * 1000
+            accepted = fcntl.ioctl(self._file, SET_TIMEOUT, struct.pack("i", TIMEOUT_S))
+            self._timeout_ms = struct.unpack("i", accepted)[0] * 1000
             if self._timeout_ms <= left_ms:
                 return
-            why = f"it takes {self._timeout_ms} ms to act, longer than the lease of {left_ms} ms"
+            reason = f"it takes {self._timeout_ms} ms to act, longer than the lease of {left_ms} ms"
         except OSError as error:
-            why = str(error)
+            reason = str(error)
         self.close()
-        log(f"the watchdog {self._device} cannot be used: {why}")
+        log(f"the watchdog {self._device} cannot be used: {reason}")
         self._device = ""
         if self._required:
             sys.exit(1)

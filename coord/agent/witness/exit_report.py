@@ -1,4 +1,4 @@
-"""The exit report: tells the coordinator that a program has ended when no agent is running."""
+"""The exit report: notifies the coordinator that a program has exited when no agent is running."""
 
 from dataclasses import asdict
 from typing import Any
@@ -9,11 +9,14 @@ from coord.agent.witness.reporter import Reporter
 from coord.client.channel import Tls
 
 
-def build_exit_report(ward: MonitoredMember, plan: AgentConfig) -> dict[str, Any]:
-    """All that must be known to tell of it, for JSON."""
-    tls = plan.tls and {name: path and str(path) for name, path in asdict(plan.tls).items()}
-    known = {"group": ward.group, "member": ward.member, "secret": ward.secret}
-    return {"ward": known, "endpoints": plan.endpoints, "tls": tls, "token": plan.token}
+def build_exit_report(member: MonitoredMember, config: AgentConfig) -> dict[str, Any]:
+    """Everything that `send_exit_report` needs, as JSON.
+
+    The keys must stay compatible between releases. "ward" is the monitored member.
+    """
+    tls = config.tls and {name: path and str(path) for name, path in asdict(config.tls).items()}
+    fields = {"group": member.group, "member": member.member, "secret": member.secret}
+    return {"ward": fields, "endpoints": config.endpoints, "tls": tls, "token": config.token}
 
 
 async def send_exit_report(exit_report: dict[str, Any]) -> None:

@@ -1,9 +1,9 @@
-"""Who is watched by the witness on this host, as kept on disk.
+"""The witness's registrations, stored on disk.
 
-An agent that comes back must go on where the last one was: the members have named their witness for
-as long as their sessions live. A pid means something only together with its process's birth, on one
-boot of the machine, and in one pid namespace. A file from anywhere else proves nothing: after a
-reboot it looks the same as on a clone of a host that is still running.
+A restarted agent must keep its predecessor's registrations, because a session names its witness for
+its whole lifetime. A pid is meaningful only together with the process's start time, within one boot
+and one pid namespace. A file from anywhere else proves nothing: after a reboot it looks the same as
+on a clone of a host that is still running.
 """
 
 import json
@@ -17,33 +17,35 @@ from typing import Any
 from coord.agent.process import procfs
 
 FILE = "wards.json"
+"""The file name and its "wards" key are part of the format. A ward is a monitored member."""
 
 
 @dataclass(slots=True, kw_only=True)
 class MonitoredMember:
-    """A member whose death shall be told."""
+    """A member whose exit is reported. The field names are JSON keys: do not rename them."""
 
     group: str
     member: str
     secret: str
-    """In hex; its digest is what the member named. Whoever knows it can end the session."""
+    """In hex. The session names its digest, and presenting the secret ends the session."""
     holders: dict[int, int] = field(default_factory=dict)
-    """Processes with the session's authority, that have not ended yet: pid -> birth."""
+    """The live processes that hold the session's authority: pid -> start time."""
     guarded: bool = False
-    """The program of an agent: it has ended when its guardian says so, for it may have forked."""
+    """The agent's own program. It may have forked, so only its guardian can confirm its exit."""
     ended: bool = False
 
-    def over(self) -> bool:
-        """Whether, as the kernel says, every holder has ended."""
+    def has_exited(self) -> bool:
+        """Whether the kernel confirms that every holder has exited."""
         alive = any(procfs.alive(*holder) is not False for holder in self.holders.items())
         return self.ended or not (alive or self.guarded)
 
 
-def place(folder: Path) -> dict[str, str]:
-    """Where a file in this folder is valid. Raises OSError."""
+def host_identity(directory: Path) -> dict[str, str]:
+    """Identifies the boot, pid namespace and directory for which a file is valid. Raises
+    OSError."""
     boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     # Containers, and VMs restored from one memory snapshot, share a boot id.
-    stat = folder.stat()
+    stat = directory.stat()
     origin = [os.uname().nodename, f"{stat.st_dev}:{stat.st_ino}"]
     with suppress(OSError):
         origin.append(Path("/etc/machine-id").read_text().strip())
@@ -56,34 +58,41 @@ def place(folder: Path) -> dict[str, str]:
 def trusted(
     stored: Mapping[str, Any], here: Mapping[str, str], alive: Callable[[int, int], bool | None]
 ) -> list[MonitoredMember]:
-    """The wards of a file whose processes can be judged `here`."""
+    """The stored members whose processes can be checked in the environment `here`."""
     if (stored["boot"], stored["namespace"]) != (here["boot"], here["namespace"]):
         return []
-    wards = [_ward(dict(one)) for one in stored["wards"]]
+    members = [_member_from_json(dict(entry)) for entry in stored["wards"]]
     if "origin" in stored:
-        return wards if stored["origin"] == here["origin"] else []
-    # An older agent's file. Only a process that runs here shows that a ward belongs here.
-    return [ward for ward in wards if any(alive(*holder) for holder in ward.holders.items())]
+        return members if stored["origin"] == here["origin"] else []
+    # An older agent's file has no origin. Trust only entries with a process that runs here.
+    return [
+        member for member in members if any(alive(*holder) for holder in member.holders.items())
+    ]
 
 
-def read(folder: Path) -> list[MonitoredMember]:
-    """The last agent's wards, if it ran in this folder, on this host, since the last boot."""
+def read(directory: Path) -> list[MonitoredMember]:
+    """The previous agent's members, if it ran in this directory on this host since the last
+    boot."""
     try:
-        return trusted(json.loads((folder / FILE).read_text()), place(folder), procfs.alive)
+        return trusted(
+            json.loads((directory / FILE).read_text()), host_identity(directory), procfs.alive
+        )
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
-        return []  # Without them, leases run their full length: slower, and as safe.
+        return []  # Without registrations, leases expire normally: slower, but as safe.
 
 
-def write(folder: Path, wards: list[MonitoredMember]) -> None:
-    """Readable by the owner only: it has their secrets. Raises OSError."""
-    fresh = folder / f"{FILE}.new"
-    fresh.unlink(missing_ok=True)
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+def write(directory: Path, members: list[MonitoredMember]) -> None:
+    """The file contains secrets, so only its owner may read it. Raises OSError."""
+    temporary = directory / f"{FILE}.new"
+    temporary.unlink(missing_ok=True)
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     with open(descriptor, "w") as file:
-        json.dump({**place(folder), "wards": [asdict(ward) for ward in wards]}, file)
-    fresh.replace(folder / FILE)
+        json.dump(
+            {**host_identity(directory), "wards": [asdict(member) for member in members]}, file
+        )
+    temporary.replace(directory / FILE)
 
 
-def _ward(kept: dict[str, Any]) -> MonitoredMember:
-    holders = {int(pid): int(birth) for pid, birth in kept.pop("holders").items()}
-    return MonitoredMember(**kept, holders=holders)
+def _member_from_json(fields: dict[str, Any]) -> MonitoredMember:
+    holders = {int(pid): int(start_time) for pid, start_time in fields.pop("holders").items()}
+    return MonitoredMember(**fields, holders=holders)

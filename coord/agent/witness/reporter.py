@@ -1,4 +1,4 @@
-"""Telling the coordinator that a member's processes have ended."""
+"""Reports to the coordinator that a member's processes have exited."""
 
 import asyncio
 import logging
@@ -12,36 +12,38 @@ from coord.client.channel import MEMBER_OPTIONS, Tls, dial, metadata_for
 
 log = logging.getLogger("coord.agent.reports")
 
-CALL_S = 5.0
+RPC_TIMEOUT_S = 5.0
 RETRY_S = 0.2
 TIMEOUT_S = 120.0
-"""Twice the longest lease: then the session has ended without us."""
-AGAIN_S = 1.0
-"""The member may have been asking for a session when it died: a second word ends that one."""
+"""Twice the longest lease. By then the session has expired anyway."""
+REPEAT_S = 1.0
+"""The delay before a report is repeated. The member may have been opening a session when it died,
+and the second report ends that one."""
 
 
 class Reporter:
-    """Must be made in a running event loop."""
+    """Must be created in a running event loop."""
 
     def __init__(self, endpoints: Sequence[str], *, tls: Tls | None, token: str) -> None:
-        # As its members do: then they share a connection.
+        # The same options as the members use, so that gRPC shares the connection.
         self._channels = [dial(endpoint, tls, MEMBER_OPTIONS) for endpoint in endpoints]
         self._metadata = metadata_for(token)
         self._tasks: set[asyncio.Task[None]] = set()
 
     def warm_up(self) -> None:
-        """Connects, so that no time is lost when it counts."""
+        """Connects in advance, so that a report does not wait for a handshake."""
         for channel in self._channels:
             channel.get_state(try_to_connect=True)
 
-    def report(self, ward: MonitoredMember) -> None:
-        """Sees to it that the coordinator learns of it, whatever nodes do meanwhile."""
-        task = asyncio.create_task(self._see_through(ward))
+    def report(self, member: MonitoredMember) -> None:
+        """Sends the report in the background, retrying until a node accepts it or TIMEOUT_S
+        passes."""
+        task = asyncio.create_task(self._deliver(member))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def wait(self) -> None:
-        """Returns when everything has been told, or given up."""
+        """Returns when all reports have been accepted or have timed out."""
         if self._tasks:
             await asyncio.wait(self._tasks)
 
@@ -51,43 +53,46 @@ class Reporter:
         for channel in self._channels:
             await channel.close()
 
-    async def _see_through(self, ward: MonitoredMember) -> None:
+    async def _deliver(self, member: MonitoredMember) -> None:
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                ended = await self._until_heard(ward)
+                ended = await self._send_until_accepted(member)
                 log.info(
-                    "%s/%s has ended, its session %s",
-                    *(ward.group, ward.member, "too" if ended else "had ended before"),
+                    "%s/%s has exited; its session %s",
+                    *(member.group, member.member, "was closed" if ended else "had already ended"),
                 )
-                await asyncio.sleep(AGAIN_S)
-                await self._until_heard(ward)
+                await asyncio.sleep(REPEAT_S)
+                await self._send_until_accepted(member)
         except TimeoutError:
-            log.error("no node heard that %s/%s has ended", ward.group, ward.member)
+            log.error("no node accepted the exit report for %s/%s", member.group, member.member)
 
-    async def _until_heard(self, ward: MonitoredMember) -> bool:
-        """Asks all nodes at once: the quickest answer counts, and one request has one effect."""
+    async def _send_until_accepted(self, member: MonitoredMember) -> bool:
+        """Sends to all nodes at once; the first response counts, and the request is idempotent.
+        Returns whether the report ended a session."""
         request = member_pb2.WitnessRequest(
-            group=ward.group, member=ward.member, secret=bytes.fromhex(ward.secret)
+            group=member.group, member=member.member, secret=bytes.fromhex(member.secret)
         )
         while True:
-            calls = [asyncio.create_task(self._ask(one, request)) for one in self._channels]
+            calls = [
+                asyncio.create_task(self._send(channel, request)) for channel in self._channels
+            ]
             try:
-                for answered in asyncio.as_completed(calls):
-                    if (ended := await answered) is not None:
+                for finished in asyncio.as_completed(calls):
+                    if (ended := await finished) is not None:
                         return ended
             finally:
                 for call in calls:
                     call.cancel()
             await asyncio.sleep(RETRY_S)
 
-    async def _ask(
+    async def _send(
         self, channel: grpc.aio.Channel, request: member_pb2.WitnessRequest
     ) -> bool | None:
-        """None: this node could not say."""
+        """Returns None if the call failed."""
         stub = member_pb2_grpc.MemberServiceStub(channel)
         try:
-            answer = await stub.Witness(request, timeout=CALL_S, metadata=self._metadata)
+            response = await stub.Witness(request, timeout=RPC_TIMEOUT_S, metadata=self._metadata)
         except grpc.aio.AioRpcError as error:
-            log.debug("a node did not take a death: %s", error.details())
+            log.debug("a node did not accept an exit report: %s", error.details())
             return None
-        return bool(answer.ended)
+        return bool(response.ended)

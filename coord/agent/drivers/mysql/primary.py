@@ -95,8 +95,8 @@ class Primary:
         context, role_context = self._context, self._station
         self._peers = await context.peers()
         if left.record.primary == context.member:
-            names = set(left.heirs)  # Its standbys reconnect by themselves.
-        elif resumed or (not left.heirs and self._synchronous_mode == SynchronousMode.STRICT):
+            names = set(left.promotable)  # Its standbys reconnect by themselves.
+        elif resumed or (not left.promotable and self._synchronous_mode == SynchronousMode.STRICT):
             names = set(self._peers)  # Older agents kept no list.
         else:
             names = {

@@ -82,7 +82,7 @@ class SemisyncDriver(DatabaseDriver):
 
     async def prepare(self, role_context: RoleContext) -> None:
         self._stop_tasks()
-        self._lock.begin()
+        self._lock.acquire()
         await self._server.prepare()
         # On a full disk the server would wait too, but notice free space a minute late.
         while True:

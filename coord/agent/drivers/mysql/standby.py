@@ -119,7 +119,7 @@ class Standby:
             return
         self._source, self._waiting = source, ""
         self._lag = max(0, source.state.applied.progress - own.applied.progress)
-        self._listed = not left.heirs or context.member in left.heirs
+        self._listed = not left.promotable or context.member in left.promotable
         if server.directory.reinit_requested():
             self._reclone(Decision(Action.RECLONE, "an operator ran coord-agent reinit"))
             return

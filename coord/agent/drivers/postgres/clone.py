@@ -158,7 +158,7 @@ class Cloner:
                 staged = await self.directory.stage_external(local, f"pg_tblspc/{oid}", (version,))
                 found.append((oid, location, staged))
             sizes[staged] = sizes.get(staged, 0) + size
-        await self.directory.require_room(sizes)
+        await self.directory.require_space(sizes)
         return found
 
     def _local_tablespace(self, oid: str, location: Path, version: str) -> Path:
@@ -183,7 +183,7 @@ class Cloner:
         wal = self._server.data / "pg_wal"
         if await self.directory.in_thread(lambda: leads_elsewhere(wal)):
             staged = await self.directory.stage_external(wal, wal.name)
-            await self.directory.require_room({staged: 0})
+            await self.directory.require_space({staged: 0})
             argv += ["--waldir", str(staged)]
         for _, *paths in tablespaces:
             argv += ["-T", "=".join(str(path).replace("=", r"\=") for path in paths)]

@@ -150,7 +150,7 @@ class PostgresDriver(DatabaseDriver):
         self._health = HealthCheck(self._server, self._context.clock)
         await self._server.hang_up()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
-        self._lock.begin()
+        self._lock.acquire()
         try:
             await self._cloner.recover()
             await (

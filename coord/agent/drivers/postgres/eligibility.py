@@ -38,7 +38,7 @@ def obstacle(context: Context, left: GroupRecord) -> str:
             f"it is a standby of a server that coord does not manage yet; start the agent there, "
             f"or stop that server and run: {override}"
         )
-    if server.marked(REWIND) and me.id in left.heirs[1:]:
+    if server.marked(REWIND) and me.id in left.promotable[1:]:
         return (
             f"it has left the primary's timeline and must be rewound; start another member, or "
             f"accept data loss: {override}"

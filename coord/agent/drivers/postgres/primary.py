@@ -57,7 +57,7 @@ class Primary(Monitor):
         """Records this copy as the primary's. `runs`: it already accepts writes."""
         replaces = left.data if left.data != data else ""
         now = self._context.clock.member_ms()
-        promotable = self._sync.inherit(now, () if replaces else left.heirs)
+        promotable = self._sync.inherit(now, () if replaces else left.promotable)
         await self._context.lineage.open(
             self._slot, self.term, data, own, promotable=promotable, replaces=replaces
         )

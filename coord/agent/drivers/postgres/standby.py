@@ -245,7 +245,7 @@ class Standby(Monitor):
             self._objection = objection
             if not self.candidate:
                 # The coordinator chooses no unlisted member anyway, so that one may serve reads.
-                listed = not left.heirs or context.identity.id in left.heirs
+                listed = not left.promotable or context.identity.id in left.promotable
                 self.trouble = objection if listed else ""
         elif not self.candidate and own.in_recovery:
             self._objection = ""

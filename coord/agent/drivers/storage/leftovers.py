@@ -26,7 +26,7 @@ def adopt_leftovers(disk: Replacement) -> None:
         elif path == cloned and (path / "standby.signal").exists() and not (data / marker).exists():
             # The old data were being deleted. The original stays until the copy is in place.
             new = disk.stage(expendable=False)
-            disk.require_room({new: sum(one.stat().st_size for one in files.walk(path))})
+            disk.require_space({new: sum(one.stat().st_size for one in files.walk(path))})
             files.copy_tree(path, new, disk.settings)
             disk.install(REASON, expendable=False)
             _remove(path, marker)

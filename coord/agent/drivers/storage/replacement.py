@@ -21,7 +21,7 @@ from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.data_directory import ROOM
+from coord.agent.drivers.data_directory import FREE_BYTES_MIN
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files, journal
 from coord.agent.drivers.storage.layout import (
@@ -113,12 +113,12 @@ class Replacement:
         files.remove(self.work / SCRATCH)
         return self._directory(self._main, SCRATCH)
 
-    def require_room(self, sizes: dict[Path, int]) -> None:
+    def require_space(self, sizes: dict[Path, int]) -> None:
         needed = Counter[int]()
         for path, size in sizes.items():
             needed[path.stat().st_dev] += size
         for path in sizes:
-            size = needed[path.stat().st_dev] + ROOM
+            size = needed[path.stat().st_dev] + FREE_BYTES_MIN
             if files.free_bytes(path) < size:
                 self.aside.prune(keep_newest=False)
             if files.free_bytes(path) < size:
@@ -132,7 +132,7 @@ class Replacement:
     def full_disks(self) -> list[Path]:
         """The volumes that staging has filled."""
         used = (one.path for one in self._volumes() if files.entries(_at(one, NEW)))
-        return [path for path in used if files.free_bytes(path) < ROOM]
+        return [path for path in used if files.free_bytes(path) < FREE_BYTES_MIN]
 
     def seal(self) -> None:
         new = self.work / NEW
@@ -177,7 +177,7 @@ class Replacement:
         staged = self.work / NEW / volume.link
         if staged.is_dir() and not staged.is_symlink():
             target = self.stage_volume(volume.path, volume.link, volume.only)
-            self.require_room({target: sum(one.stat().st_size for one in files.walk(staged))})
+            self.require_space({target: sum(one.stat().st_size for one in files.walk(staged))})
             files.copy_tree(staged, target, self.settings)
         elif staged.is_symlink() and staged.resolve() != _at(volume, NEW):
             raise StorageError(
@@ -237,7 +237,7 @@ class Replacement:
                 return  # Kept by an earlier attempt.
         self.aside.check_limit(WAL, adding=not expendable)
         scratch = self.scratch()
-        self.require_room({scratch: sum(path.stat().st_size for path in paths)})
+        self.require_space({scratch: sum(path.stat().st_size for path in paths)})
         for path in paths:
             self.settings.chown(Path(shutil.copy(path, scratch)))
         files.sync_tree(scratch)
