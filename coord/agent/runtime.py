@@ -11,9 +11,6 @@ import sys
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
-from coord.client.shared_connection import SharedConnection
-from coord.errors import ConfigError, CoordError
-from coord.logqueue import stderr
 from coord.agent.config.load import AgentConfig, WatchdogMode
 from coord.agent.config.member import MemberConfig
 from coord.agent.control_socket import ControlSocket
@@ -28,6 +25,9 @@ from coord.agent.witness.exit_report import build_exit_report
 from coord.agent.witness.monitor import Witness
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
+from coord.client.shared_connection import SharedConnection
+from coord.errors import ConfigError, CoordError
+from coord.logqueue import stderr
 from coord.system import SystemClock, SystemRandomSource, process_start_time
 
 if TYPE_CHECKING:

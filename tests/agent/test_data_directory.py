@@ -12,7 +12,6 @@ import pytest
 from coord.agent.drivers.data_directory import (
     MYSQL,
     POSTGRES,
-    ROOM,
     DataDirectory,
     DataDirectoryLock,
 )
@@ -208,7 +207,7 @@ async def test_without_room_only_expendable_data_go(member):
 
 
 async def test_a_copy_that_filled_the_disk_waits_for_more_space(member, monkeypatch):
-    new, free = await member.directory.stage(), 2 * ROOM
+    new, free = await member.directory.stage(), 2 * files.FREE_BYTES_MIN
     put(new, ["huge"], "")
     monkeypatch.setattr(files, "free_bytes", lambda _: 0 if (new / "huge").exists() else free)
     await member.directory.discard_staged()

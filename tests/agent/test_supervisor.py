@@ -310,7 +310,7 @@ def test_whatever_happens_nothing_works_past_its_fuse_nor_after_the_slot_moved(s
                     stage.do("told", dice.random() < 0.8)
                 elif stage.stopping:
                     stage.exit()
-            assert supervisor.working != given
+            assert supervisor.active_grant != given
             assert not stage.alive or always
             given = None
         elif event == 5 and stage.alive:
@@ -321,7 +321,7 @@ def test_whatever_happens_nothing_works_past_its_fuse_nor_after_the_slot_moved(s
             stage.do("started")
         else:
             stage.do("tick")
-        if supervisor.working is not None:
+        if supervisor.active_grant is not None:
             assert stage.fuse is not None
             assert stage.fuse < lease_end
         if stage.alive and not always:

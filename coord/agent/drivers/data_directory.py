@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
+from coord.agent.drivers.storage.files import FREE_BYTES_MIN
 from coord.agent.drivers.storage.layout import (
     MYSQL,
     POSTGRES,
@@ -42,8 +43,6 @@ __all__ = [
 
 T = TypeVar("T")
 
-FREE_BYTES_MIN: Final = 48 << 20
-"""The minimum free space on a server's disk, in bytes: three PostgreSQL WAL segments."""
 DISK_FULL: Final = "its disk is full"
 
 

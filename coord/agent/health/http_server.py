@@ -7,12 +7,12 @@ from typing import Final
 
 from aiohttp import web
 
+from coord.agent.health.http_routes import document, passes
+from coord.agent.member import ManagedMember
 from coord.errors import InvalidArgument, NotFound
 from coord.limits.http import HttpGuards
 from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare
-from coord.agent.health.http_routes import document, passes
-from coord.agent.member import ManagedMember
 from coord.system import SystemClock
 
 log = logging.getLogger("coord.agent")

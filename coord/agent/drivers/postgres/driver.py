@@ -192,8 +192,8 @@ class PostgresDriver(DatabaseDriver):
         control = await self._check_data(left)
         if control is None and left.data:
             raise StorageError(
-                f"{server.data} is empty, but group {role_context.group} has a database: only a member "
-                f"with a copy can be primary. If all copies are lost, delete the group and create "
+                f"{server.data} is empty, but group {role_context.group} has a database: only a "
+                f"member with a copy can be primary. If all copies are lost, delete the group and create "
                 f"it again",
                 directory=server.data,
             )

@@ -9,6 +9,9 @@ from pathlib import Path
 
 from coord.agent.drivers.settings import Database
 
+FREE_BYTES_MIN = 48 << 20
+"""The minimum free space on a server's disk, in bytes: three PostgreSQL WAL segments."""
+
 
 def entries(directory: Path) -> list[Path]:
     try:

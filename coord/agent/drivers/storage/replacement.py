@@ -21,9 +21,9 @@ from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Final
 
-from coord.agent.drivers.data_directory import FREE_BYTES_MIN
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files, journal
+from coord.agent.drivers.storage.files import FREE_BYTES_MIN
 from coord.agent.drivers.storage.layout import (
     DISCARD,
     LOST_AND_FOUND,
