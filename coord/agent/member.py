@@ -67,7 +67,7 @@ class ManagedMember:
         processes: GuardianClient,
         handoff: Handoff | None,
         *,
-        company: SharedConnection,
+        connection: SharedConnection,
         clock: Clock,
     ) -> None:
         """`handoff` is the previous agent's state, if any. `connection` is shared by all
@@ -76,7 +76,7 @@ class ManagedMember:
         self._driver = driver
         self._database = driver if isinstance(driver, DatabaseDriver) else None
         self._processes = processes
-        self._company = company
+        self._connection = connection
         self._clock = clock
         self._supervisor = Supervisor(_build_rules(settings, driver))
         self._session: SessionHandoff | None = None
@@ -265,7 +265,7 @@ class ManagedMember:
         if self._database is not None:
             self._database.keeper = keeper
         return _create_member(
-            self._settings, self._company, keeper, self._on_promote, self._on_demote
+            self._settings, self._connection, keeper, self._on_promote, self._on_demote
         )
 
     def _on_promote(self, granted: records.Grant) -> None:
@@ -597,13 +597,13 @@ def _run_drill(
 
 def _create_member(
     settings: MemberConfig,
-    company: SharedConnection,
+    connection: SharedConnection,
     keeper: LeaseTracker,
     on_promote: Callback,
     on_demote: Callback,
 ) -> aio.Member:
     identity = settings.member
-    return company.member(
+    return connection.member(
         identity.group,
         identity.id,
         address=identity.address,

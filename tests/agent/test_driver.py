@@ -61,8 +61,8 @@ async def running(cluster, folder, driver, clock):
     processes = Mock(
         GuardianClient, run=start_process, stop=lambda one: one.ended.set_result("stopped")
     )
-    company, stop = SharedConnection(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
-    agent = ManagedMember(settings, driver, processes, None, company=company, clock=clock)
+    connection, stop = SharedConnection(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
+    agent = ManagedMember(settings, driver, processes, None, connection=connection, clock=clock)
     task = asyncio.create_task(agent.run(stop))
     try:
         yield agent

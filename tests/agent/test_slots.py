@@ -18,10 +18,10 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
     )
     (settings,) = load(config, ("sleep", "1000")).members
     clock, stop = SystemClock(), asyncio.Event()
-    company = SharedConnection(endpoints=cluster.endpoints, clock=clock)
+    connection = SharedConnection(endpoints=cluster.endpoints, clock=clock)
     async with guarded(tmp_path) as (processes, _):
         role = create_driver(settings, processes)
-        agent = ManagedMember(settings, role, processes, None, company=company, clock=clock)
+        agent = ManagedMember(settings, role, processes, None, connection=connection, clock=clock)
         running = asyncio.create_task(agent.run(stop))
         try:
             await until(lambda: agent.status()["role"] == "primary")

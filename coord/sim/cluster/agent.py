@@ -148,7 +148,7 @@ class SimAgent(SimMember):
         driver.member = self
         connection = cast(SharedConnection, self)  # The agent only calls `member`.
         agent = ManagedMember(
-            settings, driver, processes, handoff, company=connection, clock=self.clock
+            settings, driver, processes, handoff, connection=connection, clock=self.clock
         )
         await agent.run(self._stop)
         witness.forget(monitored)
