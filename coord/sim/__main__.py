@@ -1,4 +1,4 @@
-"""`python -m coord.sim`: looks for runs in which a cluster breaks its word."""
+"""Command-line interface of the simulator: `python -m coord.sim`."""
 
 import argparse
 import json
@@ -24,32 +24,48 @@ clock = SystemClock()
 def build_parser() -> argparse.ArgumentParser:
     options = argparse.ArgumentParser(
         prog=COMMAND,
-        description="Runs whole clusters on simulated clocks, links and disks, breaks whatever can "
-        "break, and checks that there are never two primaries, that nothing acknowledged is lost, "
-        "and that order returns. Exit: 0 all fine, 1 a promise was broken, 2 order did not return.",
+        description="Simulate clusters with injected clock, network, disk and process faults. "
+        "Checks safety (at most one primary, nothing acknowledged is lost) and liveness (the "
+        "cluster recovers once the faults stop). Exit status: 0 success, 1 safety violation "
+        "or undetected mutant, 2 liveness failure or invalid input.",
     )
-    options.add_argument("--seeds", type=int, metavar="N", help="so many runs (default: 20)")
     options.add_argument(
-        "--from", type=int, default=1, dest="first", metavar="K", help="first seed"
+        "--seeds", type=int, metavar="N", help="number of seeds to run (default: 20)"
     )
-    options.add_argument("--minutes", type=float, metavar="M", help="stop after so long")
-    options.add_argument("--jobs", type=int, default=1, metavar="J", help="processes (default: 1)")
-    options.add_argument("--json", action="store_true", help="print the figures as one object")
-    options.add_argument("--trace", action="store_true", help="tell what happens in each run")
     options.add_argument(
-        "--until", type=float, metavar="S", help="only the first S virtual seconds"
+        "--from", type=int, default=1, dest="first", metavar="K", help="first seed (default: 1)"
     )
-    options.add_argument("--config", type=Path, help="nodes, groups and times of a cluster.toml")
-    options.add_argument("--shrink", action="store_true", help="find fewer faults that still fail")
     options.add_argument(
-        "--faults", type=_numbers, metavar="1,5,9", help="of each seed's faults only these"
+        "--minutes", type=float, metavar="M", help="start no new run after M minutes"
+    )
+    options.add_argument(
+        "--jobs", type=int, default=1, metavar="J", help="worker processes (default: 1)"
+    )
+    options.add_argument("--json", action="store_true", help="print the results as JSON")
+    options.add_argument("--trace", action="store_true", help="print the events of each run")
+    options.add_argument(
+        "--until", type=float, metavar="S", help="stop each run after S simulated seconds"
+    )
+    options.add_argument(
+        "--config", type=Path, help="take nodes, groups and timing from this cluster.toml"
+    )
+    options.add_argument(
+        "--shrink",
+        action="store_true",
+        help="reduce a failing run to the few faults that reproduce it",
+    )
+    options.add_argument(
+        "--faults",
+        type=_numbers,
+        metavar="1,5,9",
+        help="inject only the faults with these numbers, as shown by --trace",
     )
     options.add_argument(
         "--mutants",
         nargs="*",
         metavar="NAME",
-        help="take safeguards out, one at a time, and show that this is noticed within "
-        f"{mutants.RUNS_MAX} runs, most of which take a second (default: all)",
+        help="mutation test: disable each named safeguard in turn (default: all) and require a "
+        f"failure within {mutants.RUNS_MAX} runs of about a second each",
     )
     return options
 
@@ -68,11 +84,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except ConfigError as error:
         print(error.message, file=sys.stderr)
         return 2
-    # Whoever ends this process ends those that it started, too.
+    # Exit normally on SIGTERM, so that the worker processes are terminated too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     summary = Summary()
     logged_s = clock.engine_s()
-    with suppress(KeyboardInterrupt):  # Whoever stops a campaign wants to know how far it came.
+    with suppress(KeyboardInterrupt):  # Print the summary after Ctrl-C too.
         for result in _results(args, campaign):
             summary.add(result)
             if result.failed:
@@ -89,17 +105,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
         }
         print(json.dumps(summary.stats() | spent))
     else:
-        print(f"{_format_summary(summary)}; {summary.faults_per_cpu_s:.0f} faults a second of CPU")
+        print(f"{_format_summary(summary)}; {summary.faults_per_cpu_s:.0f} faults per CPU second")
     return summary.exit_code
 
 
 def _run_mutants(args: argparse.Namespace) -> int:
-    """A line for each mutant. 1: one of them was not found."""
+    """Prints the result for each mutant. Returns 1 if one was not detected."""
     try:
         selected = mutants.select_mutants(args.mutants)
     except KeyError as error:
         names = ", ".join(mutant.name for mutant in mutants.MUTANTS)
-        print(f"there is no mutant {error}; there are: {names}", file=sys.stderr)
+        print(f"unknown mutant {error}; choose from: {names}", file=sys.stderr)
         return 2
     seeds = [str(args.first + number) for number in range(args.seeds or mutants.RUNS_MAX)]
     survivors, total_s, rows = 0, 0.0, []
@@ -112,12 +128,12 @@ def _run_mutants(args: argparse.Namespace) -> int:
         seed = outcome.result.seed if outcome.result else "-"
         rows.append({"name": mutant.name, "seed": seed, "seconds": round(seconds, 1)})
         print(
-            f"{mutant.name:26}  seed {seed:>4}  {seconds:6.1f} s  without: {mutant.safeguard}"
-            f"\n{'':26}  {outcome.violation}",
+            f"{mutant.name:26}  seed {seed:>4}  {seconds:6.1f} s  disabled: {mutant.safeguard}"
+            f"\n{'':26}  {outcome.description}",
             file=sys.stderr if args.json else sys.stdout,
             flush=True,
         )
-    total = f"{len(selected) - survivors} of {len(selected)} found, in {total_s:.0f} s of CPU"
+    total = f"{len(selected) - survivors} of {len(selected)} detected, in {total_s:.0f} s of CPU"
     print(json.dumps(rows) if args.json else total)
     return 1 if survivors else 0
 
@@ -145,9 +161,9 @@ def _seeds(args: argparse.Namespace) -> Iterator[str]:
 def _format_summary(summary: Summary) -> str:
     stats = summary.stats()
     return (
-        f"{stats['runs']} runs, {stats['faults']} faults, {stats['virtual_hours']} virtual "
-        f"hours: {stats['violations']} broke a promise, {stats['liveness_failures']} did not "
-        f"come to order"
+        f"{stats['runs']} runs, {stats['faults']} faults, {stats['virtual_hours']} simulated "
+        f"hours: {stats['violations']} safety violations, {stats['liveness_failures']} liveness "
+        "failures"
     )
 
 
@@ -162,11 +178,11 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: Result)
         command += f" --faults {','.join(map(str, kept))}"
     elif args.faults is not None:
         command += f" --faults {','.join(map(str, args.faults))}"
-    label = "A PROMISE WAS BROKEN" if result.violations else "NO ORDER"
+    label = "SAFETY VIOLATION" if result.violations else "LIVENESS FAILURE"
     print(f"seed {result.seed}: {label}", file=sys.stderr)
     for violation in result.violations or result.liveness_failures:
         print(f"  {violation}", file=sys.stderr)
-    print(f"  again: {command} --trace", file=sys.stderr, flush=True)
+    print(f"  reproduce: {command} --trace", file=sys.stderr, flush=True)
 
 
 if __name__ == "__main__":

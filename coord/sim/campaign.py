@@ -1,4 +1,4 @@
-"""Many runs, one after the other or in several processes, and what is left when one fails."""
+"""Runs many seeds, serially or in worker processes, and shrinks failing runs."""
 
 import gc
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -16,15 +16,15 @@ from coord.sim.runner import Result, Simulation
 from coord.system import process_cpu_s
 
 SHRINK_RUNS = 300
-"""Tries to make a failure smaller: some minutes."""
+"""The most runs spent on shrinking one failure: a few minutes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Campaign:
-    """What all runs of a campaign share."""
+    """The settings shared by all runs of a campaign."""
 
     config: Path | None = None
-    """A cluster.toml to take nodes, groups and times from."""
+    """A cluster.toml to take nodes, groups and timing from."""
 
     def options(self, seed: str) -> Options | None:
         if self.config is None:
@@ -41,7 +41,7 @@ class Campaign:
         until_s: float | None = None,
         trace: Callable[[str], None] | None = None,
     ) -> Result:
-        # A run makes much, and most of it lives as long as the run: looking for rubbish is waste.
+        # Most objects live as long as the run, so frequent garbage collection is wasted time.
         gc.set_threshold(200_000, 20, 100)
         started_s = process_cpu_s()
         simulation = Simulation(seed, self.options(seed), only=only, trace=trace)
@@ -50,19 +50,21 @@ class Campaign:
             result.cpu_s = process_cpu_s() - started_s
             return result
         except Exception:
-            return Result(seed=seed, violations=[f"the simulation itself broke: {format_exc()}"])
+            return Result(
+                seed=seed, violations=[f"internal error in the simulator: {format_exc()}"]
+            )
 
 
 @dataclass(slots=True)
 class Summary:
-    """What a campaign came to."""
+    """The totals of a campaign."""
 
     runs: int = 0
     faults: int = 0
     virtual_s: float = 0
     dense_faults: int = 0
     dense_cpu_s: float = 0
-    """Without the runs in which hours go by: those are for time, not for faults."""
+    """Excludes runs with `sparse_faults`, which exist to cover time rather than faults."""
     failed: list[Result] = field(default_factory=list)
 
     def add(self, result: Result) -> None:
@@ -94,16 +96,16 @@ class Summary:
 
     @property
     def exit_code(self) -> int:
-        """1: something happened that never may. 2: something that must happen did not."""
+        """1 for a safety violation, 2 for a liveness failure, otherwise 0."""
         return 1 if self.violations else 2 if self.failed else 0
 
 
 def run_all(campaign: Campaign, seeds: Iterable[str], jobs: int) -> Iterator[Result]:
-    """Results as they come. With several jobs each has a process of its own."""
+    """Yields results as they complete. With `jobs` > 1, runs use that many worker processes."""
     if jobs <= 1:
         yield from map(campaign.run, seeds)
         return
-    # The pool would take all seeds at once, and a campaign could not end after some minutes.
+    # Without a limit the pool would consume all seeds at once, and --minutes could not stop it.
     free, ended = Semaphore(2 * jobs), Event()
 
     def throttled_seeds() -> Iterator[str]:
@@ -124,8 +126,10 @@ def run_all(campaign: Campaign, seeds: Iterable[str], jobs: int) -> Iterator[Res
 
 
 def shrink(campaign: Campaign, result: Result, log: Callable[[str], None]) -> list[int]:
-    """The numbers of a few faults that still make this seed fail in the same way: parts of the list
-    are left out as long as the failure stays, larger ones first."""
+    """Returns the numbers of a small set of faults that still cause the same kind of failure.
+
+    Delta debugging: drops chunks of the list, largest first, as long as the run still fails.
+    """
     simulation = Simulation(result.seed, campaign.options(result.seed))
     end_us = result.virtual_s * 1e6
     kept = [fault.number for fault in simulation.planned if fault.at_us <= end_us]
@@ -138,7 +142,7 @@ def shrink(campaign: Campaign, result: Result, log: Callable[[str], None]) -> li
             runs += 1
             if tried.failed and bool(tried.violations) == bool(result.violations):
                 kept, shrunk = fewer, True
-                log(f"{len(kept)} faults are enough")
+                log(f"still fails with {len(kept)} faults")
             else:
                 start += part
         if part == 1 and not shrunk:

@@ -1,4 +1,4 @@
-"""What a run is like: drawn from its seed, or taken from somebody's cluster.toml."""
+"""The parameters of a run: drawn from its seed, or taken from a cluster.toml."""
 
 from dataclasses import dataclass, fields, replace
 
@@ -9,7 +9,7 @@ from coord.engine.settings import EngineSettings
 from coord.sim.env.rng import SimRandomSource
 
 FREE_BYTES_MIN = 8_000
-"""Simulated disks are small, and so is what must be left on them."""
+"""Simulated disks are small, so the free-space reserve is small too."""
 LEASE_MAX_MS = 600_000
 BRIEF_OUTAGE_FAULTS = (
     "lose_majority",
@@ -22,12 +22,13 @@ BRIEF_OUTAGE_FAULTS = (
     "step_wall_clock",
 )
 SPARSE_SHARE = 0.07
-"""The share of runs in which hours go by with a fault now and then, as in real life. All others are
-over within minutes, and there is always something wrong."""
+"""The fraction of runs that cover hours with occasional faults, as in production. The others cover
+minutes, with some fault always active."""
 RESTRICTED_SHARE = 0.35
-"""Of all runs. The others keep failing over freely, which tests the leases harder."""
+"""The fraction of runs with settings that restrict failover. The others fail over freely, which
+tests the leases harder."""
 FAULT_S = 2.5
-"""How long a fault lasts on average, where `fault_scale` is 1."""
+"""The mean duration of a fault at `fault_scale` 1."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,15 +50,15 @@ class Options:
     engine: EngineSettings = EngineSettings(tail_kept=30, free_bytes_min=FREE_BYTES_MIN)
     snapshot_every: int = 150
     time_scale: float = 1
-    """How slow this cluster is: leases and elections last so many times longer."""
+    """Multiplies leases, election timeouts and other intervals."""
     fault_scale: float = 1
-    """And so do the faults: at 1 most are over after some seconds."""
+    """Multiplies the duration of faults. At 1, most last a few seconds."""
     delay_ms: float = 0.5
     jitter_ms: float = 0.5
     duration_s: float = 60
     fault_every_s: float = 1
     faults: tuple[str, ...] = ()
-    """Kinds of faults that may happen; none: all of them."""
+    """The names of the faults that may be injected; empty means all."""
     witnessed: float = 0
     """The share of members on whose host a witness sees processes end."""
     agents: float = 0
@@ -65,19 +66,19 @@ class Options:
     spares: tuple[NodeName, ...] = ()
     """Machines on which operators may start further nodes."""
     reorder_rate: float = 0
-    """This share of the nodes' messages comes late, twice or out of turn."""
+    """The fraction of peer messages that are delayed, duplicated or reordered."""
     stale_replies: bool = False
-    """To each question comes the answer to the last one, too."""
+    """Each Raft request also triggers a replay of the previous reply."""
     excess_drift: bool = False
-    """Their rates differ by far more than was allowed for: then only terms keep two primaries
-    apart, and only where somebody checks them."""
+    """Clock rates differ by far more than the configured drift. Only fencing by term then separates
+    two primaries."""
     workload: bool = False
     """Members report progress and have limits; the run ends with a check for stability.
     Not with `agents`: the checkers rely on a report being sent with the next heartbeat."""
     sparse_faults: bool = False
-    """Hours in which little happens."""
+    """The run covers hours, with few faults."""
     brief_outages: bool = False
-    """Only coordinator nodes fail, and for less than a lease: then nobody may lose a session."""
+    """Only coordinator nodes fail, and for less than a lease, so no session may expire."""
 
     def __str__(self) -> str:
         changed = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -89,20 +90,20 @@ class Options:
             f"{len(self.nodes)} nodes; {groups}; drift {self.settings.drift_ppm} ppm; "
             f"{(changed['faults'] and len(self.faults)) or 'all'} kinds of faults, one every "
             f"{self.fault_every_s:.2f} s for {self.duration_s:.0f} s"
-            f"{'; clocks run wild' if self.excess_drift else ''}"
-            f"{'; messages come twice and out of turn' if self.reorder_rate else ''}"
-            f"{'; old answers come again' if self.stale_replies else ''}"
+            f"{'; excess clock drift' if self.excess_drift else ''}"
+            f"{'; duplicated and reordered messages' if self.reorder_rate else ''}"
+            f"{'; stale replies' if self.stale_replies else ''}"
         )
 
 
 def draw_options(rng: SimRandomSource, kinds: tuple[str, ...], time_scale: float = 0) -> Options:
-    """Each run leaves some kinds of faults out: what is left can then do more harm together.
-    `time_scale`: see `Options`; 0: any."""
+    """Draws the options of a run. Each run omits some kinds of faults, so that the rest interact
+    more often (swarm testing). A `time_scale` of 0 is drawn too."""
     drawn_scale = rng.weighted([0.5, 1.0, 5.0, 30.0], [1, 3, 1, 4])
     timing_rng = rng.child("tempo")
     sparse = timing_rng.happens(SPARSE_SHARE) and not time_scale
     time_scale = time_scale or (120.0 if sparse else drawn_scale)
-    # Faults come one by one, or many at a time; the closer together, the shorter they are.
+    # Faults are isolated or overlapping; the more frequent they are, the shorter.
     low, high = (3, 100) if sparse else timing_rng.weighted([(0.03, 0.3), (0.3, 3)], [12, 1])
     fault_every_s = time_scale * low * (high / low) ** rng.fraction()
     at_once = 0.5 * 12 ** rng.fraction()
@@ -184,7 +185,7 @@ def _restricted(plan: GroupOptions, time_scale: float, rng: SimRandomSource) -> 
 
 
 def draw_brief_outages(time_scale: float, rng: SimRandomSource) -> Options:
-    """Outages of a second at most, against a lease of six."""
+    """Draws options with node outages of at most a second and a lease of six seconds."""
     spec = GroupSpec(lease_ms=int(6000 * time_scale))
     return Options(
         groups=(GroupOptions(name=GroupName("a"), spec=spec, members=3),),
@@ -207,7 +208,7 @@ def draw_brief_outages(time_scale: float, rng: SimRandomSource) -> Options:
 
 
 def options_from_config(config: Config, rng: SimRandomSource, kinds: tuple[str, ...]) -> Options:
-    """Somebody's own nodes, groups and times; the accidents are drawn all the same."""
+    """Takes nodes, groups and timing from `config`. The faults are still drawn."""
     timing = config.timing
     plans = tuple(
         GroupOptions(name=name, spec=spec, members=rng.integer(2, 4))

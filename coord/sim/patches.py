@@ -1,22 +1,32 @@
-"""Code that is other than written, for a while."""
+"""Reversible monkey patches, for mutants and for binding the product to the simulator."""
 
 from collections.abc import Callable
 from typing import Any
 
 
+class PatchError(Exception):
+    """A patch no longer fits the code that it modifies."""
+
+
+def _lookup(owner: Any, name: str) -> Any:
+    if name not in vars(owner):
+        raise PatchError(f"cannot patch {owner.__name__}.{name}: it does not exist")
+    return vars(owner)[name]
+
+
 class Patches:
-    """Attributes that are other than written, until `undo`."""
+    """Replaces attributes until `undo`. Patching a missing attribute raises PatchError."""
 
     def __init__(self) -> None:
         self._originals: list[tuple[Any, str, Any]] = []
 
     def replace(self, owner: Any, name: str, new: Any) -> None:
-        self._originals.append((owner, name, owner.__dict__[name]))
+        self._originals.append((owner, name, _lookup(owner, name)))
         setattr(owner, name, new)
 
     def wrap(self, owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
-        """`wrapper(original, *arguments)` takes the place of a function or method."""
-        original = owner.__dict__[name]
+        """Replaces a function or method by `wrapper(original, *args, **kwargs)`."""
+        original = _lookup(owner, name)
         self.replace(owner, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
 
     def undo(self) -> None:

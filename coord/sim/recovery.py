@@ -1,4 +1,4 @@
-"""After the faults: everything is mended, and then everything has to come to order by itself."""
+"""The recovery phase: all faults are repaired, and the cluster must then converge in time."""
 
 from contextlib import suppress
 
@@ -21,8 +21,9 @@ BEHIND_MAX = 20
 
 
 def recovery_timeout_ms(sim: FaultContext) -> float:
-    """How long order may take: elections, the longest lease there was, a release that is not
-    answered, a second lease of whoever is refused for it, a third for the members after them."""
+    """The time allowed for recovery: elections, the longest lease, an unanswered release request, a
+    second lease for the member that is refused because of it, and a third for the members after it.
+    """
     longest_ms = max(plan.spec.lease_ms or 3000 for plan in sim.options.groups)
     lease_ms = max(longest_ms, 5000 * sim.options.time_scale)
     release_ms = max(plan.spec.release_timeout_ms for plan in sim.options.groups)
@@ -64,7 +65,7 @@ def repair_all(sim: FaultContext) -> None:
 
 
 def remove_duplicate(sim: FaultContext, duplicate: SimMember) -> None:
-    """Somebody has noticed that there are two of the same name."""
+    """Permanently stops the second process that uses a member's name."""
     if duplicate in sim.members:
         duplicate.crash()
         duplicate.retired = True
@@ -73,10 +74,10 @@ def remove_duplicate(sim: FaultContext, duplicate: SimMember) -> None:
 
 
 def find_unrecovered(sim: FaultContext) -> list[str]:
-    """What is not as it should be."""
+    """Lists what has not recovered yet. Empty if the cluster is healthy."""
     leader = sim.leader()
     if leader is None or sim.ready_leader is None:
-        return ["no node leads and judges"]
+        return ["no leader is ready"]
     nodes = [node for node in sim.nodes if node.status != SPARE]
     problems = [violation for node in nodes for violation in _lag(node, leader)]
     state = leader.replica.state
@@ -92,8 +93,8 @@ def find_unrecovered(sim: FaultContext) -> list[str]:
             if len(primaries) != 1 and group.spec.failover is FailoverMode.AUTOMATIC:
                 owner = state.sessions.get(slot.owner)
                 problems.append(
-                    f"{plan.name}/{index}: {' and '.join(primaries) or 'nobody'} works as primary, "
-                    f"the state names {owner.member if owner else 'nobody'}"
+                    f"{plan.name}/{index}: {' and '.join(primaries) or 'nobody'} acts as primary, "
+                    f"but the recorded owner is {owner.member if owner else 'nobody'}"
                 )
     for member in sim.members:
         if member.keeper.session not in state.handles:
@@ -103,13 +104,14 @@ def find_unrecovered(sim: FaultContext) -> list[str]:
 
 def _lag(node: SimNode, leader: SimNode) -> list[str]:
     if not node.alive:
-        return [f"{node.name} does not run"]
+        return [f"{node.name} is down"]
     behind = leader.replica.state.applied - node.replica.state.applied
     return [f"{node.name} is {behind} entries behind"] if behind > BEHIND_MAX else []
 
 
 def fill_vacant_slots(sim: FaultContext) -> None:
-    """Any other group must recover by itself."""
+    """Fails over the groups whose settings require an operator. All others must recover by
+    themselves."""
     leader = sim.ready_leader
     if leader is None:
         return

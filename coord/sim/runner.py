@@ -1,5 +1,4 @@
-"""One run: options from the seed, a while of faults, then peace, in which everything must
-settle."""
+"""One run: draw the options, inject faults, then repair everything and check recovery."""
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
@@ -23,9 +22,9 @@ from coord.sim.recovery import fill_vacant_slots, find_unrecovered, recovery_tim
 
 FIRST_FAULT_S = 2
 EXCESS_DRIFT_PPM = 250_000
-"""A clock that gains or loses a quarter of each second is broken, and nobody may die of it."""
+"""Up to a quarter of a second per second: a broken clock, which fencing must tolerate."""
 RECOVERY_POLL_MS = 500
-"""In peace, order must be found at two such looks in a row."""
+"""The cluster has recovered when two consecutive polls find no problem."""
 
 
 @dataclass(slots=True)
@@ -34,11 +33,11 @@ class Result:
     faults: int = 0
     virtual_s: float = 0
     violations: list[str] = field(default_factory=list)
-    """Something happened that never may."""
+    """Safety violations."""
     liveness_failures: list[str] = field(default_factory=list)
-    """Nothing wrong was said, but peace did not bring order."""
+    """What had not recovered by the end of the recovery phase."""
     recovery_s: float = 0
-    """How long peace took to bring it."""
+    """The duration of the recovery phase."""
     sparse_faults: bool = False
     cpu_s: float = 0
 
@@ -49,7 +48,7 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class PlannedFault:
-    """A fault: when, which kind. Its number names it, also when others are left out."""
+    """A scheduled fault. It keeps its number when other faults are omitted."""
 
     number: int
     at_us: int
@@ -57,7 +56,7 @@ class PlannedFault:
 
 
 class Simulation:
-    """Implements `trouble.FaultContext`."""
+    """One simulated cluster. Implements `faults.context.FaultContext`."""
 
     def __init__(
         self,
@@ -67,7 +66,7 @@ class Simulation:
         only: Collection[int] | None = None,
         trace: Callable[[str], None] | None = None,
     ) -> None:
-        """`only`: of all faults that the seed plans, just these happen."""
+        """`only`: inject just the planned faults with these numbers."""
         root = SimRandomSource(seed)
         self.options = options or maybe_restrict_failover(
             draw_options(root.child("options"), tuple(FAULTS)), root.child("settings")
@@ -79,7 +78,7 @@ class Simulation:
         self.machines: dict[str, MachineClock] = {}
         self.planned = [fault for fault in self._plan(root) if only is None or fault.number in only]
         self.faults = 0
-        """Those that did something."""
+        """The number of faults that were applicable and took effect."""
         self._requests = 0
         self._trace = trace
         self._root = root
@@ -112,7 +111,7 @@ class Simulation:
         self._workload = Workload(self, root.child("workload")) if self.options.workload else None
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:
-        """On a machine of its own."""
+        """Adds a member on its own machine."""
         host = host or name
         one_slot = any(plan.name == group and plan.spec.slots == 1 for plan in self.options.groups)
         agent = one_slot and self._root.child(f"agent of {name}").happens(self.options.agents)
@@ -146,7 +145,8 @@ class Simulation:
         return planned
 
     def _machine(self, name: str) -> MachineClock:
-        """Rates differ by less than the allowed drift between any two machines, or by far more."""
+        """Creates a machine's clock. Any two rates differ by less than the allowed drift, unless
+        `excess_drift` is set."""
         rng = self._root.child(f"clock of {name}")
         half_ppm = self.options.settings.drift_ppm * 49 // 100
         if self.options.excess_drift:
@@ -163,7 +163,7 @@ class Simulation:
     # ---- the run ----
 
     def start(self) -> None:
-        """Starts everybody."""
+        """Starts all nodes, and each member within two seconds."""
         if self._workload:
             self._workload.start()
         for node in self.nodes:
@@ -172,7 +172,7 @@ class Simulation:
             self.world.after(self.rng.between(0, 2) * SECOND, member.start)
 
     def run(self, until_s: float | None = None) -> Result:
-        """All of it, or only the beginning."""
+        """Runs to the end, or only until `until_s` and without the recovery phase."""
         self.trace(f"seed {self.seed}: {self.options}")
         self.start()
         for fault in self.planned:
@@ -196,7 +196,7 @@ class Simulation:
         if result.violations:
             result.liveness_failures = []
         for violation in result.violations + result.liveness_failures:
-            self.trace(f"WRONG: {violation}")
+            self.trace(f"VIOLATION: {violation}")
         self.world.close()
         return result
 
@@ -208,13 +208,13 @@ class Simulation:
             self.trace(f"[{fault.number}] {description}")
 
     def _recover(self, violations: Sequence[str]) -> list[str]:
-        """Everything is mended, and soon all must be in order."""
-        self.trace("peace")
+        """Repairs all faults and waits for recovery. Returns the problems that remain."""
+        self.trace("recovery phase")
         if self._workload:
             self._workload.stop()
         repair_all(self)
         end_us = self.world.now_us + recovery_timeout_ms(self) * MS
-        problems = previous = ["nothing was looked at"]
+        problems = previous = ["recovery has not been checked yet"]
         while not violations and self.world.now_us < end_us and (problems or previous):
             undo_admin_changes(self)
             fill_vacant_slots(self)
@@ -225,7 +225,7 @@ class Simulation:
         return problems or previous
 
     def _read(self) -> None:
-        """Somebody wants to know how things are, and to be sure."""
+        """Starts a linearizable read at a random node, and schedules the next one."""
         rng = self._root.child(f"read {self.world.now_us}")
         node = rng.one_of(self.nodes)
         node.read(1 << 62 | self.world.now_us, self.checker.last_applied)
@@ -234,13 +234,13 @@ class Simulation:
     # ---- for faults ----
 
     def leader(self) -> SimNode | None:
-        """Whoever leads by the newest Raft term."""
+        """The leader with the highest Raft term."""
         leaders = [node for node in self.nodes if node.alive and node.engine.leadership().leads]
         return max(leaders, key=lambda node: node.engine.leadership().raft_term, default=None)
 
     @property
     def ready_leader(self) -> SimNode | None:
-        """The leader, if it is ready to decide."""
+        """The leader, if it has caught up and makes decisions."""
         leader = self.leader()
         return leader if leader and leader.replica.leader.phase is Phase.ACTIVE else None
 
@@ -250,7 +250,7 @@ class Simulation:
 
     def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
         rng = self.rng
-        # Short troubles are as dangerous as long ones, and more of them fit into a run.
+        # Favour short faults: they are as dangerous as long ones, and more of them fit into a run.
         delay_s = (low_s + (high_s - low_s) * rng.fraction() ** 2) * self.options.fault_scale
 
         def run() -> None:

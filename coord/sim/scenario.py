@@ -1,13 +1,12 @@
-"""Accidents as text: what is done, and what came of it, in a transcript that people can read.
+"""Scripted runs: a text of commands, with the resulting events written below each.
 
     > a cluster of 3 nodes and 2 members, lease 2 s
     > wait 3 s
     > kill the primary
     > wait 4 s
 
-Lines that begin with `>` are commands; what happens is written below each. `node` and `member` may
-be named (n1, a1) or told by what they are at that moment: the leader, a follower, the primary, a
-standby; `it` is whoever was named last.
+Lines that start with `>` are commands. A node or member is given by name (n1, a1) or by its current
+role: the leader, a follower, the primary, a standby. `it` is the one mentioned last.
 """
 
 import re
@@ -19,6 +18,7 @@ from coord.core.planning.requests import switchover
 from coord.core.state import GroupSpec, Settings, State
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.segments import PREFIX
+from coord.sim.aliases import COMMAND_ALIASES
 from coord.sim.cluster.identity import DAMAGED
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SYNC_MS, SimNode
@@ -46,15 +46,17 @@ class Scenario:
         self._recorded: list[tuple[NodeName, Envelope]] = []
 
     def do(self, command: str) -> list[str]:
-        """Carries one command out and returns what happened meanwhile. ValueError: not a
-        command."""
+        """Executes one command and returns its output. Raises ValueError if it is invalid."""
         self.lines = []
+        for pattern, template in COMMAND_ALIASES.items():
+            if matched := re.fullmatch(pattern, command):
+                command = matched.expand(template)
         for pattern, method in COMMANDS:
             if matched := re.fullmatch(pattern, command):
                 method(self, *matched.groups())
                 return self.lines
         patterns = "\n".join(pattern for pattern, _ in COMMANDS)
-        raise ValueError(f"'{command}' is no command. There are:\n{patterns}")
+        raise ValueError(f"'{command}' is not a command. The commands are:\n{patterns}")
 
     def log(self, line: str) -> None:
         self.lines.append(line)
@@ -75,7 +77,7 @@ class Scenario:
         at_s, _, output = line.strip().partition("  ")
         self.log(f"{float(at_s):6.1f} s  {output}")
 
-    # ---- who ----
+    # ---- name resolution ----
 
     def process(self, name: str) -> Process:
         process = self._resolve(name.removeprefix("the ").removeprefix("a "))
@@ -104,16 +106,16 @@ class Scenario:
     def node(self, name: str) -> SimNode:
         process = self.process(name)
         if not isinstance(process, SimNode):
-            raise ValueError(f"{name} is no node")
+            raise ValueError(f"{name} is not a node")
         return process
 
-    # ---- what ----
+    # ---- commands ----
 
     def wait(self, seconds: str) -> None:
         sim = self.sim
         sim.world.run_until(sim.world.now_us + int(float(seconds) * SECOND))
         for violation in sim.checker.violations:
-            self.log(f"WRONG: {violation}")
+            self.log(f"VIOLATION: {violation}")
 
     def kill(self, name: str) -> None:
         process = self.process(name)
@@ -131,29 +133,29 @@ class Scenario:
     def freeze(self, what: str, name: str) -> None:
         process = self.process(name)
         process.freeze(machine=what == "suspend")
-        self.log(f"{process.name} stands still")
+        self.log(f"{process.name} is frozen")
 
     def thaw(self, name: str) -> None:
         process = self.process(name)
-        self.log(f"{process.name} goes on")
+        self.log(f"{process.name} resumes")
         process.thaw()
 
     def cut(self, one: str, other: str) -> None:
         first, second = self.process(one), self.process(other)
-        self.log(f"nothing passes between {first.name} and {second.name}")
+        self.log(f"the link between {first.name} and {second.name} is cut")
         self.sim.network.block(first.name, second.name)
         self.sim.network.block(second.name, first.name)
 
     def isolate(self, name: str) -> None:
         process = self.process(name)
-        self.log(f"{process.name} is alone")
+        self.log(f"{process.name} is isolated")
         for other in self.sim.machines:
             if other != process.name:
                 self.sim.network.block(process.name, other)
                 self.sim.network.block(other, process.name)
 
     def record(self, name: str) -> None:
-        """Keeps all that a node hears from others."""
+        """Records every message that the node receives from its peers."""
         node = self.node(name)
         receive, self._recorded = node.receive, []
 
@@ -163,11 +165,11 @@ class Scenario:
 
         node.receive = recorded  # type: ignore[method-assign]
 
-    def repeat(self, name: str) -> None:
+    def replay_messages(self, name: str) -> None:
         node = self.node(name)
-        before, self._recorded = self._recorded, []
-        self.log(f"{len(before)} messages of before reach {node.name} once more")
-        for peer, envelope in before:
+        messages, self._recorded = self._recorded, []
+        self.log(f"{len(messages)} recorded messages are delivered to {node.name} again")
+        for peer, envelope in messages:
             node.receive(peer, envelope)
 
     def heal(self) -> None:
@@ -176,7 +178,7 @@ class Scenario:
     def slow_disk(self, name: str, seconds: str) -> None:
         node = self.node(name)
         node.sync_ms = float(seconds) * 1000 or SYNC_MS
-        self.log(f"{node.name}'s disk needs {seconds} s for a sync")
+        self.log(f"{node.name}'s disk takes {seconds} s for a sync")
 
     def fill_disk(self, name: str) -> None:
         node = self.node(name)
@@ -192,7 +194,7 @@ class Scenario:
         self.log(f"{node.name}'s disk reports errors")
 
     def damage(self, name: str) -> None:
-        """One bit of its log, of long ago."""
+        """Flips one bit in an old part of the node's log."""
         node = self.node(name)
         node.crash(power=False)
         node.disk.flip(next(n for n in node.disk.names() if n.startswith(PREFIX)), 100)
@@ -204,12 +206,12 @@ class Scenario:
         node.crash(power=False)
         node.disk = MemoryDisk(capacity_bytes=1 << 30)
         node.identity.mark_emptied()
-        self.log(f"{node.name} is dead, and its disk is another one")
+        self.log(f"{node.name} is dead, and its disk is empty")
 
     def replace(self, name: str) -> None:
-        """As coordctl node replace does it."""
+        """Like `coordctl node replace`."""
         node = self.node(name)
-        self.log(f"{node.name} begins anew")
+        self.log(f"{node.name} is replaced")
         replace_node(self.sim, node)
 
     def cut_power(self, name: str) -> None:
@@ -227,7 +229,7 @@ class Scenario:
         node = self.node(name)
         node.crash(power=False)
         node.disk, node.status = self._copies[node.name], DAMAGED
-        self.log(f"{node.name} is dead, and its disk is the copy")
+        self.log(f"{node.name} is dead, and its disk is rolled back")
 
     def back_up(self) -> None:
         leader = self.sim.ready_leader
@@ -249,7 +251,7 @@ class Scenario:
         duplicate = self.sim.add_member(process.name, process.group, f"{process.name}'")
         duplicate.keeps_token = False
         duplicate.start()
-        self.log(f"somebody starts {process.name} once more, elsewhere")
+        self.log(f"a duplicate of {process.name} starts on another host")
 
     # ---- operators ----
 
@@ -278,17 +280,17 @@ class Scenario:
         command = PutGroup(request_id=request_id, name=GROUP, spec=spec)
         self.sim.nodes[0].submit(request_id, command, lambda _: None)
 
-    # ---- how it is ----
+    # ---- inspection ----
 
     def show(self) -> None:
-        """Who would call themselves primary now, and who leads."""
+        """Prints the current primary, the nodes that are down, and the leader."""
         claims = [
             f"{m.name} (term {m.primary_terms()[0]})" for m in self.sim.members if m.primary_terms()
         ]
         self.log(f"primary: {' AND '.join(claims) or 'nobody'}")
         for node in self.sim.nodes:
             if not node.alive:
-                self.log(f"{node.name} does not run")
+                self.log(f"{node.name} is down")
         leader = self.sim.leader()
         self.log(f"leader: {leader.name if leader else 'nobody'}")
 
@@ -302,28 +304,28 @@ COMMANDS: list[tuple[str, Callable[..., None]]] = [
     (rf"a cluster of (\d) nodes and (\d) members, lease {NUMBER} s", Scenario.cluster),
     (rf"wait {NUMBER} s", Scenario.wait),
     (r"kill (.+)", Scenario.kill),
-    (r"start (.+) once more", Scenario.duplicate),
+    (r"start a duplicate of (.+)", Scenario.duplicate),
     (r"start (.+)", Scenario.start),
     (r"(freeze|suspend) (.+)", Scenario.freeze),
     (r"thaw (.+)", Scenario.thaw),
-    (r"cut (.+) from everybody", Scenario.isolate),
+    (r"isolate (.+)", Scenario.isolate),
     (r"cut (.+) from (.+)", Scenario.cut),
-    (r"mend the network", Scenario.heal),
-    (rf"the disk of (.+) needs {NUMBER} s", Scenario.slow_disk),
+    (r"heal the network", Scenario.heal),
+    (rf"set the sync time of (.+) to {NUMBER} s", Scenario.slow_disk),
     (r"fill the disk of (.+)", Scenario.fill_disk),
-    (r"make room on the disk of (.+)", Scenario.free_disk),
+    (r"free the disk of (.+)", Scenario.free_disk),
     (r"the disk of (.+) fails", Scenario.fail_disk),
     (r"damage the disk of (.+)", Scenario.damage),
-    (r"exchange the disk of (.+)", Scenario.empty_disk),
+    (r"empty the disk of (.+)", Scenario.empty_disk),
     (r"replace (.+)", Scenario.replace),
     (r"cut the power of (.+)", Scenario.cut_power),
-    (r"record what (.+) hears", Scenario.record),
-    (r"let (.+) hear it once more", Scenario.repeat),
+    (r"record messages to (.+)", Scenario.record),
+    (r"replay messages to (.+)", Scenario.replay_messages),
     (r"copy the disk of (.+)", Scenario.copy_disk),
     (r"roll back the disk of (.+)", Scenario.roll_back),
     (r"back up the cluster", Scenario.back_up),
     (r"lose all nodes, and restore the backup", Scenario.restore),
-    (rf"set the clock of (.+) by {NUMBER} s", Scenario.set_clock),
+    (rf"step the clock of (.+) by {NUMBER} s", Scenario.set_clock),
     (r"switch over", Scenario.switch),
     (r"remove member (.+)", Scenario.remove),
     (r"delete the group", Scenario.delete),
@@ -334,7 +336,7 @@ COMMANDS: list[tuple[str, Callable[..., None]]] = [
 
 
 def replay(text: str) -> str:
-    """The same text, with what happens now below each command."""
+    """Runs a scenario and returns its text with the current output below each command."""
     scenario = Scenario()
     output: list[str] = []
     for line in text.splitlines():

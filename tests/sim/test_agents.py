@@ -65,10 +65,10 @@ def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
     new = next(m for m in sim.members if m is not old)
     new.freeze(machine=False)
     for target in (new, old):
-        judge, request_id = sim.ready_leader, sim.request_id("switch")
-        view = judge.replica.leader.view(judge.replica.state)
+        leader, request_id = sim.ready_leader, sim.request_id("switch")
+        view = leader.replica.leader.view(leader.replica.state)
         command = switchover(view, "a", 0, target.name, request_id=request_id)
-        judge.submit(request_id, command, lambda _: None)
+        leader.submit(request_id, command, lambda _: None)
         wait(sim, 300)
     new.thaw()
     wait(sim, 1000)

@@ -1,4 +1,4 @@
-"""Many runs, how they are told, and how a failure is made smaller."""
+"""Campaigns: their output, and shrinking a failure."""
 
 import json
 from collections.abc import Collection
@@ -23,25 +23,25 @@ class Broken(Campaign):
         )
 
 
-def test_only_the_faults_that_matter_are_left() -> None:
+def test_shrinking_keeps_only_the_necessary_faults() -> None:
     campaign = Broken()
     assert shrink(campaign, campaign.run("105"), lambda _: None) == [3, 7]
 
 
-def test_what_failed_is_told_with_the_command_that_repeats_it(
+def test_a_failure_prints_the_command_that_reproduces_it(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(program, "Campaign", Broken)
     assert program.main(["--seeds", "2", "--from", "5", "--json"]) == 1
-    told = capsys.readouterr()
-    assert "scripts/simulate --from 5 --seeds 1 --trace" in told.err
-    stats = json.loads(told.out)
+    output = capsys.readouterr()
+    assert "scripts/simulate --from 5 --seeds 1 --trace" in output.err
+    stats = json.loads(output.out)
     assert stats["runs"] == 2
     assert stats["faults"] == 40
     assert stats["virtual_hours"] == 1
     assert (stats["violations"], stats["liveness_failures"]) == (2, 0)
 
 
-def test_somebodys_own_cluster_can_be_simulated(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_cluster_toml_can_be_simulated(capsys: pytest.CaptureFixture[str]) -> None:
     assert program.main(["--seeds", "1", "--until", "5", "--config", "cluster.toml"]) == 0
     assert capsys.readouterr().out.startswith("1 runs")

@@ -1,10 +1,10 @@
-"""A simulated member hears what the SDK would hear, in the same order."""
+"""A simulated member receives the same messages as the real SDK, in the same order."""
 
 from coord.sim.env.clock import MS
 from coord.sim.scenario import Scenario
 
 
-def test_whoever_missed_the_first_answer_learns_its_roles_with_the_second() -> None:
+def test_a_member_that_missed_the_first_reply_gets_its_roles_with_the_second() -> None:
     scenario = Scenario()
     scenario.do("a cluster of 3 nodes and 1 members, lease 2 s")
     sim = scenario.sim
@@ -14,6 +14,6 @@ def test_whoever_missed_the_first_answer_learns_its_roles_with_the_second() -> N
     while not any(" -> a1, term 1" in line for line in scenario.lines):
         sim.world.run_until(sim.world.now_us + 10 * MS)
         assert sim.world.now_us < 10_000 * MS
-    scenario.do("mend the network")
+    scenario.do("heal the network")
     scenario.do("wait 1 s")
     assert member.primary_terms() == {0: 1}

@@ -1,27 +1,32 @@
-"""The checkers notice when a safeguard is missing. All of them: scripts/simulate --mutants."""
+"""The checkers detect a disabled safeguard. To run all mutants: scripts/simulate --mutants."""
+
+from dataclasses import replace
 
 import pytest
 
-from coord.sim.mutants.catalog import apply_mutant, run_mutant, select_mutants
+from coord.node.replica import Replica
+from coord.sim.aliases import MUTANT_ALIASES
+from coord.sim.mutants.catalog import MUTANTS, apply_mutant, run_mutant, select_mutants
 from coord.sim.mutants.host import HOST_MUTANTS
+from coord.sim.patches import PatchError
 from coord.sim.runner import Simulation
 
 QUICK = (
     *(mutant.name for mutant in HOST_MUTANTS),
     "lease-from-ack",
     "no-drift-margins",
-    "released-taken-up-again",
+    "released-term-resumed",
     "released-before-stopped",
     "lost-link-is-death",
     "drained-are-eligible",
-    "begun-by-everybody",
+    "schedule-runs-twice",
     "apply-reads-a-clock",
-    "damage-unnoticed",
-    "rolled-back-believed",
-    "appends-as-they-come",
-    "old-answers-count",
-    "anybody-stands",
-    "emptied-disks-take-part",
+    "corruption-undetected",
+    "rollback-undetected",
+    "appends-unchecked",
+    "stale-replies-count",
+    "no-leader-stickiness",
+    "emptied-disk-admitted",
     "restored-at-once",
     "no-leader-means-unchanged",
     "retry-forgets-attempt",
@@ -29,15 +34,39 @@ QUICK = (
 
 
 @pytest.mark.parametrize("name", QUICK)
-def test_it_is_missed_when_it_is_taken_out(name: str) -> None:
+def test_the_mutant_is_detected(name: str) -> None:
     (mutant,) = select_mutants([name])
     outcome = run_mutant(mutant, ["1", "2", "3", "4", "5"])
-    assert outcome.result is not None, f"nobody missed this: {mutant.safeguard}"
+    assert outcome.result is not None, f"not detected: {mutant.safeguard}"
     assert outcome.result.violations
 
 
-def test_afterwards_everything_is_back_in_its_place() -> None:
-    (mutant,) = select_mutants(["released-taken-up-again"])
+def test_a_mutation_is_undone_afterwards() -> None:
+    (mutant,) = select_mutants(["released-term-resumed"])
     with apply_mutant(mutant):
         pass
     assert not Simulation("1", mutant.options("1")).run().failed
+
+
+def test_every_mutant_patches_names_that_exist() -> None:
+    for mutant in MUTANTS:
+        with apply_mutant(mutant):
+            pass
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda patches: patches.replace(Replica, "renamed", None),
+        lambda patches: patches.wrap(Replica, "renamed", lambda original: None),
+        lambda patches: patches.wrap(Replica, "step", lambda original, self: self.renamed),
+    ],
+    ids=["replaced", "wrapped", "used"],
+)
+def test_a_mutant_with_an_outdated_name_is_an_error(change) -> None:
+    with pytest.raises(PatchError, match="renamed"):
+        run_mutant(replace(MUTANTS[0], change=change), ["1"])
+
+
+def test_former_names_select_the_renamed_mutants() -> None:
+    assert [m.name for m in select_mutants(MUTANT_ALIASES)] == list(MUTANT_ALIASES.values())

@@ -1,4 +1,4 @@
-"""What is seen at members' addresses is told with a transition, and decides nothing."""
+"""Probe results are recorded with a transition but never affect a decision."""
 
 from dataclasses import replace
 
@@ -18,17 +18,17 @@ def owners(seed: str) -> dict[tuple[str, int, int], str]:
     return simulation.checker.owners
 
 
-def test_whatever_probes_say_the_same_members_get_the_same_slots(
+def test_probe_results_do_not_change_slot_assignment(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     expected, rng, view = owners("105"), SimRandomSource("probes"), Leader.view
 
-    def probed(judge: Leader, state: State) -> View:
+    def probed(leader: Leader, state: State) -> View:
         seen = {
             handle: Probe(ok=rng.happens(0.5), detail=f"tcp took {rng.integer(1, 999)} ms")
             for handle in state.sessions
         }
-        return replace(view(judge, state), probes=seen)
+        return replace(view(leader, state), probes=seen)
 
     monkeypatch.setattr(Leader, "view", probed)
     assert owners("105") == expected

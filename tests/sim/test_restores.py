@@ -1,4 +1,4 @@
-"""A cluster that is lost and begun anew from a backup, while everything else goes wrong, too."""
+"""Restoring a lost cluster from a backup, combined with other faults."""
 
 from dataclasses import replace
 
@@ -8,8 +8,8 @@ from coord.sim.options import draw_options
 from coord.sim.runner import Simulation
 
 
-def test_members_outlive_their_cluster_and_never_meet_a_second_primary() -> None:
-    lost = ("restore_from_backup",) * 10  # It is rare by nature.
+def test_a_restore_never_causes_two_primaries() -> None:
+    lost = ("restore_from_backup",) * 10  # Its weight is low.
     kinds = ("isolate_member", "freeze_member", "kill_leader", *lost)
     options = draw_options(SimRandomSource("restores 1"), tuple(FAULTS), 1.0)
     options = replace(

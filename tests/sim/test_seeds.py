@@ -1,4 +1,4 @@
-"""A few seeds, always the same. Many more: scripts/simulate --seeds 1000 --jobs 2."""
+"""A few fixed seeds. To run more: scripts/simulate --seeds 1000 --jobs 2."""
 
 import pytest
 
@@ -8,14 +8,14 @@ from coord.sim.runner import Simulation
 
 
 @pytest.mark.parametrize("seed", ["105", "109", "112", "126", "134"])
-def test_no_promise_is_broken_and_order_returns(seed: str) -> None:
+def test_the_run_is_safe_and_recovers(seed: str) -> None:
     result = Simulation(seed).run()
     assert result.violations == []
     assert result.liveness_failures == []
     assert result.faults > 50
 
 
-def test_nobody_loses_a_role_while_only_nodes_fail() -> None:
+def test_brief_node_outages_expire_no_session() -> None:
     result = Simulation("1", draw_brief_outages(1.0, SimRandomSource("1"))).run()
     assert not result.failed
     assert result.faults > 10

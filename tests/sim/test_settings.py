@@ -18,7 +18,7 @@ SEEDS = [str(number) for number in range(1, 21)]
         ("max-lag-forgotten", "max_lag"),
         ("switchover-ignores-capacity", "capacity"),
         ("endless-handover", "max_lag"),
-        ("restored-heirs-trusted", "heirs"),
+        ("restored-standbys-trusted", "the promotable standbys"),
         ("hold-ignored", "hold"),
         ("failback-hold-ignored", "failback_hold"),
         ("manual-ignored", "failover = manual"),
@@ -27,15 +27,15 @@ SEEDS = [str(number) for number in range(1, 21)]
 )
 def test_an_ignored_setting_is_reported(name, setting):
     outcome = run_mutant(select_mutants([name])[0], SEEDS)
-    assert outcome.result is not None, outcome.violation
-    assert f"despite {setting}" in outcome.violation
+    assert outcome.result is not None, outcome.description
+    assert f"despite {setting}" in outcome.description
 
 
 def test_the_cooldown_check_alone_finds_an_endless_handover(monkeypatch):
     monkeypatch.setattr(checked_planner, "check_decision", lambda *_: ())
     outcome = run_mutant(select_mutants(["endless-handover"])[0], SEEDS)
-    assert outcome.result is not None, outcome.violation
-    assert "despite the cooldown" in outcome.violation
+    assert outcome.result is not None, outcome.description
+    assert "despite the cooldown" in outcome.description
 
 
 def test_the_stability_check_alone_finds_an_endless_handover(monkeypatch):
@@ -47,7 +47,7 @@ def test_the_stability_check_alone_finds_an_endless_handover(monkeypatch):
         return Simulation(seed, replace(mutant.options(seed), duration_s=1)).run().violations
 
     with apply_mutant(mutant):
-        seed = next(seed for seed in SEEDS if "calm cluster" in str(violations(seed)))
+        seed = next(seed for seed in SEEDS if "fault-free cluster" in str(violations(seed)))
     assert not violations(seed)
 
 

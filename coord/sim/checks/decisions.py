@@ -1,7 +1,7 @@
-"""Checks the settings that bind the leader when it decides, against what it knew at that moment.
+"""Checks each planner decision against the group's settings and the leader's view at that time.
 
-A pause or a report that arrives between a decision and its log entry does not void the decision,
-so these cannot be judged from the log. Nothing here calls the planner's eligibility rules.
+A pause or a report that arrives between a decision and its log entry does not void the decision, so
+these settings cannot be checked from the log. Nothing here calls the planner's eligibility rules.
 """
 
 from collections.abc import Iterator

@@ -1,12 +1,15 @@
-"""Leaders who fall without need: nobody loses a role by it, but every change of leader costs a
-pause, and one cut link must not cause one after the other (D9).
+"""Checks that a leader with a responsive majority is not deposed.
 
-Whoever may vote refuses while he has heard from a leader within the shortest election timeout. The
-leader counts whose answers he has from that very time. If they are a majority, and their links have
-stood all the while, then no majority can have elected another: the two have a node in common.
+A needless election costs no member its role, but it pauses the cluster, and one cut link must not
+cause repeated elections (D9).
 
-Unless he handed over, or learned of a newer term that nobody leads: a node that stood for election,
-and was cut off before it could win, brings that back with it.
+A voter refuses to vote if it has heard from a leader within the minimum election timeout. The
+checker counts the voters that replied to the leader in that same period. If they form a majority,
+and their links were up throughout, no other node can have been elected, because any two majorities
+overlap.
+
+There are two exceptions: the leader transferred leadership, or it learned of a newer term that has
+no leader. A candidate that was partitioned before it could win returns with such a term.
 """
 
 from collections.abc import Callable
@@ -15,10 +18,10 @@ from coord.sim.cluster.node import SimNode
 from coord.sim.env.clock import SECOND
 
 RECENT_FRACTION = 0.9
-"""This part of the shortest election timeout, so that clocks may differ."""
+"""The fraction of the minimum election timeout that counts, to allow for clock drift."""
 STEADY_TIMEOUTS = 10
-"""Links count that have stood for so many of those; a leader who handed over is left alone for as
-many."""
+"""In election timeouts: how long a link must have been up to count, and how long a leader is exempt
+after a leadership transfer."""
 
 
 class ElectionChecker:
@@ -26,9 +29,9 @@ class ElectionChecker:
         self._fail = fail
         self._leaders: dict[int, str] = {}
         self._deposed: dict[int, str] = {}
-        """Raft term -> who led well until he heard of it."""
+        """Raft term -> the leader that still had a quorum when it learned of that term."""
         self._since_s: dict[str, float] = {}
-        """When each leader won, on his clock. He counts all others as if they had answered then."""
+        """When each leader won, on its own clock. It treats all peers as having replied then."""
 
     def leads(self, node: SimNode, raft_term: int) -> None:
         self._leaders[raft_term] = node.name
@@ -36,7 +39,7 @@ class ElectionChecker:
         self._compare(raft_term)
 
     def deposed(self, node: SimNode, raft_term: int, now_us: int) -> None:
-        """This node has just heard of a newer term, or given up."""
+        """The leader has just learned of a newer term, or stepped down."""
         if _had_quorum(node, now_us, self._since_s.get(node.name, 0)):
             self._deposed[raft_term] = node.name
             self._compare(raft_term)
@@ -45,8 +48,8 @@ class ElectionChecker:
         old, new = self._deposed.get(raft_term), self._leaders.get(raft_term)
         if old is not None and new is not None:
             self._fail(
-                f"{new} was elected in raft term {raft_term}, though {old} led, and a majority "
-                f"had just answered him"
+                f"{new} was elected in raft term {raft_term}, although a majority had just "
+                f"replied to leader {old}"
             )
 
 
@@ -59,7 +62,7 @@ def _had_quorum(node: SimNode, now_us: int, won_s: float) -> bool:
         return False
     since_us = now_us - steady_s * SECOND
     if node.thawed_us > since_us:
-        return False  # The clock that his answers are measured by may have stood still.
+        return False  # The clock that times the replies may have been suspended.
     answering = [
         peer
         for peer in replicator.membership.voters

@@ -15,7 +15,7 @@ class OutcomeChecker:
         self._applied: set[str] = set()
 
     def answered(self, request_id: str, answer: Outcome | CoordError) -> None:
-        """What a caller got. After a definite error it must not send the request again."""
+        """Records a caller's result. After a definite error it must not resend the request."""
         if isinstance(answer, Rejected | Unavailable):
             self._denied[request_id] = answer
             self._check(request_id)

@@ -1,9 +1,14 @@
-"""What must never happen, checked by someone who knows the true time and every node's state.
+"""The safety invariants, checked with access to true time and the state of every node.
 
-The names I1 to I9 are those of the invariants in the operator's guide to safety: one owner a term,
-growing terms, no two beliefs at once, nothing acknowledged is lost, equal logs give equal states,
-expiries judge the newest renewal, a state is its log replayed, nothing given up is taken up again,
-no name of authority recurs.
+- I1: each term of a slot has one owner.
+- I2: terms increase.
+- I3: at most one member acts as primary of a slot at any time.
+- I4: nothing that was acknowledged is lost.
+- I5: equal logs give equal states.
+- I6: an expiry is based on the latest renewal.
+- I7: a state equals the replay of its log.
+- I8: a term that was given up is never resumed.
+- I9: terms, session IDs and handles are never reused.
 """
 
 from collections.abc import Callable, Sequence
@@ -26,52 +31,52 @@ from coord.sim.env.clock import World
 from coord.wire.states import decode_state, encode_state
 
 FULL_COMPARE_EVERY = 100
-"""At every so manieth index whole states are compared: that costs as much as a state is large."""
+"""Full states are compared only at every nth index, because the cost grows with the state."""
 
 
 @dataclass(slots=True)
 class SafetyChecker:
-    """Findings are sentences; the first one ends a run."""
+    """Collects violations as messages. The first one ends the run."""
 
     world: World
     members: Sequence[SimMember]
     brief_outages: bool = False
     """See `Options.brief_outages`."""
     excess_drift: bool = False
-    """See `Options.excess_drift`. Then nobody promises that only one member believes in itself; what
-    is promised is that terms tell them apart (G2), and all that the log says."""
+    """See `Options.excess_drift`. Two members may then act as primary at once. Fencing by term (G2)
+    and all invariants of the log must still hold."""
     violations: list[str] = field(default_factory=list)
     trace: Callable[[str], None] | None = None
-    """Who wants to read what happens."""
+    """Receives a message for each notable event, if set."""
     last_applied: int = 0
-    """The highest index that was applied anywhere: anybody may have been told of it."""
+    """The highest index applied on any node. Clients may have seen it."""
     _last_term: int = 0
-    """It was committed in this raft term at the latest."""
+    """An upper bound for the Raft term in which that index was committed."""
     expired: int = 0
-    """Sessions that ended because nothing was heard of them."""
+    """The number of sessions that expired."""
     _log: dict[int, tuple[int, bytes]] = field(default_factory=dict)
-    """Every committed entry, from whoever had it first: raft term and command."""
+    """Index -> Raft term and command, as first applied on any node."""
     digests: dict[int, bytes] = field(default_factory=dict)
     """The state's digest at every index."""
     _encoded_states: dict[int, bytes] = field(default_factory=dict)
     _leaders: dict[int, str] = field(default_factory=dict)
     owners: dict[tuple[str, int, int], str] = field(default_factory=dict)
-    """Who was given what: group, slot, term -> member and session."""
+    """(group, slot, term) -> the member and session that it was granted to."""
     _started_operations: dict[tuple[str, int], str] = field(default_factory=dict)
-    """Appointments that somebody began: id and time -> node."""
+    """Scheduled operations that were started: (ID, due time) -> node."""
     _sessions: dict[SessionId, int] = field(default_factory=dict)
-    """Every session id there ever was, with its handle."""
+    """Every session ID ever opened, with its handle."""
     _handles: dict[int, SessionId] = field(default_factory=dict)
     _outcomes: dict[str, Outcome] = field(default_factory=dict)
-    """Every request that was carried out, with what came of it."""
+    """The outcome of every applied request."""
     _committed_heartbeats: dict[int, int] = field(default_factory=dict)
     """Handle -> the newest heartbeat that was committed."""
     _last_authority: dict[str, tuple[int, dict[int, int]]] = field(default_factory=dict)
-    """What each member believed last, and until when."""
+    """Host -> the end of its last lease, and the terms that it held under it."""
     _used_terms: set[tuple[str, int, int]] = field(default_factory=set)
-    """Terms that somebody worked under."""
+    """Terms under which a member has acted as primary."""
     _written: dict[tuple[str, int], int] = field(default_factory=dict)
-    """What a resource that checks terms has seen as the highest one."""
+    """(group, slot) -> the highest term that a fenced resource has seen."""
 
     grants: GrantChecker = field(init=False)
     outcomes: OutcomeChecker = field(init=False)
@@ -86,8 +91,8 @@ class SafetyChecker:
         self.violations.append(f"at {self.world.now_us / 1e6:.6f} s: {violation}")
 
     def restored(self) -> None:
-        """A new cluster begins with a backup: its log is another one, and whoever waited for an
-        answer asks it again. What was granted, and what members believe, still counts."""
+        """Resets the log records when a new cluster is restored from a backup. Pending requests
+        will be sent again. Past grants and the members' leases still count."""
         self.grants.restored()
         self.last_applied = self._last_term = 0
         self._log, self.digests, self._encoded_states = {}, {}, {}
@@ -101,16 +106,16 @@ class SafetyChecker:
         if self.trace is not None:
             self.trace(f"{node.name} stops: {reason.split('. ')[0]}")
         if "rolled back" in reason and node.status not in (DAMAGED, ROLLED_BACK):
-            self.fail(f"{node.name} has lost what it had acknowledged, and its disk was sound")
+            self.fail(f"{node.name} lost acknowledged entries although its disk was intact")
 
     def started(self, node: SimNode) -> None:
-        """The state that a node finds on its disk, or was sent, was true once (I7)."""
+        """A state loaded from disk or from a snapshot must match the log at its index (I7)."""
         if self.trace is not None and node.replica.state.applied:
-            self.trace(f"{node.name} has the state up to entry {node.replica.state.applied}")
+            self.trace(f"{node.name} loaded the state at index {node.replica.state.applied}")
         self._compare(node, node.replica.state)
 
     def leads(self, node: SimNode, raft_term: int) -> None:
-        """One leader a term, and he has everything that anybody was told of (I4)."""
+        """Each Raft term has one leader, and that leader has every committed entry (I4)."""
         if self.trace is not None:
             self.trace(f"{node.name} leads in raft term {raft_term}")
         first = self._leaders.setdefault(raft_term, node.name)
@@ -119,7 +124,7 @@ class SafetyChecker:
         self._elections.leads(node, raft_term)
         journal = node.journal
         if raft_term <= self._last_term:
-            return  # It won an election that is over already; its word counts for nothing.
+            return  # It won a term that is already superseded and cannot commit.
         entry = entry_at(journal, self.last_applied)
         has_it = entry is not None and entry[2] == self._log[self.last_applied][0]
         if self.last_applied >= journal[0][1] and not has_it:
@@ -130,13 +135,13 @@ class SafetyChecker:
             self._elections.deposed(node, raft_term, self.world.now_us)
 
     def applied(self, node: SimNode, entry: Entry, events: Sequence[Event]) -> None:
-        """Equal index, equal entry, equal state: on all nodes, over crashes and leaderships
+        """An index has the same entry and state on all nodes, across crashes and leader changes
         (I4, I5)."""
         content = (entry.raft_term, entry.command)
         if self._log.setdefault(entry.index, content) != content:
             self.fail(
-                f"{node.name} applied another entry {entry.index} than was applied before: "
-                f"something committed was lost"
+                f"{node.name} applied a different entry at index {entry.index} than was applied "
+                "before: a committed entry was lost"
             )
         state = node.replica.state
         self._compare(node, state)
@@ -148,49 +153,46 @@ class SafetyChecker:
 
     def _compare(self, node: SimNode, state: State) -> None:
         if self.digests.setdefault(state.applied, state.digest) != state.digest:
-            self.fail(f"{node.name} has another state at index {state.applied} than there was")
+            self.fail(f"{node.name} has a different state digest at index {state.applied}")
         if state.applied % FULL_COMPARE_EVERY == 0:
             encoded = encode_state(state)
             first = self._encoded_states.setdefault(state.applied, encoded)
-            if first is not encoded:  # What is the same was looked at already.
+            if first is not encoded:  # An equal state has been checked already.
                 if first != encoded:
-                    self.fail(
-                        f"{node.name} came to index {state.applied} another way, and has another "
-                        f"state"
-                    )
+                    self.fail(f"{node.name} has a different encoded state at index {state.applied}")
                 return
             for violation in invariants.check(state):
                 self.fail(f"{node.name}: {violation}")
             if encode_state(decode_state(encoded)) != encoded:
-                self.fail(f"{node.name}: the state does not survive being written down")
+                self.fail(f"{node.name}: the state changes when it is encoded and decoded")
 
     def _check_new_events(self, events: Sequence[Event], state: State) -> None:
-        """Nobody has applied these before: now is when they become true."""
+        """Checks the events of an entry that no node has applied before."""
         for event in events:
             if self.trace is not None:
                 self._trace_event(event)
             match event:
                 case Renewed(_, handles, sequences, _):
                     for handle, sequence in zip(handles, sequences, strict=True):
-                        # A new leader may write down again what his predecessor had.
+                        # A new leader may commit a heartbeat of its predecessor again.
                         self._committed_heartbeats[handle] = max(
                             sequence, self._committed_heartbeats.get(handle, 0)
                         )
                 case Opened(session):
                     if self._sessions.setdefault(session.id, session.handle) != session.handle:
-                        self.fail(f"session id {session.id.hex()} began twice")  # I9
+                        self.fail(f"session id {session.id.hex()} was opened twice")  # I9
                     if self._handles.setdefault(session.handle, session.id) != session.id:
                         self.fail(f"handle {session.handle} was given to a second session")
                 case Answered(request_id, outcome):
                     self.outcomes.applied(request_id, outcome)
                     if self._outcomes.setdefault(request_id, outcome) != outcome:
-                        self.fail(f"request '{request_id}' was carried out twice")
+                        self.fail(f"request '{request_id}' was applied twice")
                 case Ended(session, Cause.EXPIRED, _):
                     self.expired += 1
                     if self.brief_outages:
                         self.fail(
-                            f"{session.group}/{session.member} lost its session, though only nodes "
-                            f"failed, and for less than its lease"
+                            f"{session.group}/{session.member} lost its session, although only "
+                            "nodes failed, and for less than its lease"
                         )
                     self._expired(session.id)
                 case SlotsChanged(name, slots) if name in state.groups:
@@ -217,26 +219,25 @@ class SafetyChecker:
                 pass
 
     def _expired(self, session: SessionId) -> None:
-        """Whoever is declared dead has stopped believing before (I6, and with it I3)."""
+        """A member's own lease must have ended before its session expires (I6, and thus I3)."""
         if self.excess_drift:
             return
         for member in self.members:
             if member.keeper.session == session and member.lease_end_us() > self.world.now_us:
                 self.fail(
-                    f"the session of {member.key} was ended by expiry, and {member.name} may "
-                    f"believe in it for another "
-                    f"{(member.lease_end_us() - self.world.now_us) / 1000:.1f} ms"
+                    f"the session of {member.key} expired, but the lease of {member.name} runs "
+                    f"for another {(member.lease_end_us() - self.world.now_us) / 1000:.1f} ms"
                 )
 
     def _granted(self, state: State, group: GroupName, index: SlotIndex) -> None:
-        """One owner for each term, for ever (I1, I9), and the last one has let go (I3)."""
+        """A term has one owner forever (I1, I9), and the previous owner has stopped (I3)."""
         slots = state.groups[group].slots
         if index >= len(slots) or not slots[index].owner:
             return
         slot = slots[index]
         owner = f"{slot.last_member} (session {slot.owner})"
         if self.owners.setdefault((group, index, slot.term), owner) != owner:
-            self.fail(f"term {slot.term} of {group}/{index} names two owners")
+            self.fail(f"term {slot.term} of {group}/{index} has two owners")
         for member in () if self.excess_drift else self.members:
             if member.group == group and member.primary_terms().get(index, slot.term) != slot.term:
                 self.fail(
@@ -246,21 +247,24 @@ class SafetyChecker:
                 )
 
     def operation_started(self, node: SimNode, operation: Appointment) -> None:
-        """What is due is begun once: it may be a drill, which kills somebody."""
+        """A scheduled operation starts at most once: it may be a drill that kills a member."""
         if (first := self._started_operations.get((operation.id, operation.due_ms))) is not None:
-            self.fail(f"appointment {operation.id} was begun by {first}, and again by {node.name}")
+            self.fail(
+                f"scheduled operation {operation.id} was started by {first}, and again by "
+                f"{node.name}"
+            )
         self._started_operations[operation.id, operation.due_ms] = node.name
 
     # ---- members ----
 
     def acked(self, session: SessionId, sequence: int) -> None:
-        """Nobody hears that a heartbeat counts before it does (I4)."""
+        """A heartbeat is acknowledged only after it is committed (I4)."""
         if self._committed_heartbeats.get(self._sessions.get(session, 0), -1) < sequence:
-            self.fail(f"heartbeat {sequence} was acknowledged, and is in no committed entry")
+            self.fail(f"heartbeat {sequence} was acknowledged but is in no committed entry")
 
     def authority_changed(self, member: SimMember) -> None:
-        """Never two members that truthfully call themselves primary (I3). Beliefs end by themselves
-        as time goes by, so a second one can only begin when somebody's belief changes."""
+        """At most one member acts as primary of a slot (I3). Leases only end as time passes, so an
+        overlap can start only when a member's authority changes."""
         terms = member.primary_terms()
         ended_us, before = self._last_authority.get(member.host, (0, {}))
         if not terms:
@@ -269,7 +273,7 @@ class SafetyChecker:
             return
         self._last_authority[member.host] = (member.lease_end_us(), terms)
         if ended_us <= self.world.now_us and (resumed := before.items() & terms.items()):
-            self.fail(f"{member.name} took {sorted(resumed)} up again after its lease had run out")
+            self.fail(f"{member.name} resumed {sorted(resumed)} after its lease had expired")
         for other in () if self.excess_drift else self.members:
             if other is member or other.group != member.group:
                 continue
@@ -283,27 +287,27 @@ class SafetyChecker:
                 )
 
     def promoted(self, member: SimMember, slot: int, term: int) -> None:
-        """No term is taken up twice, nor below one that somebody worked under (I2, I8)."""
+        """No term is used twice, and none is lower than a term that was used before (I2, I8)."""
         if (member.group, slot, term) in self._used_terms:
-            self.fail(f"term {term} of {member.group}/{slot} was taken up twice")
+            self.fail(f"term {term} of {member.group}/{slot} was used for two promotions")
         self._used_terms.add((member.group, slot, term))
         highest = self._written.get((member.group, slot), 0)
         if term < highest and not self.excess_drift:
             self.fail(
-                f"{member.name} took up term {term} of {member.group}/{slot}, but term {highest} "
-                f"had been taken up before"
+                f"{member.name} was promoted under term {term} of {member.group}/{slot} after "
+                f"term {highest} had been used"
             )
         self.wrote(member, slot, term)
 
     def wrote(self, member: SimMember, slot: int, term: int) -> None:
-        """A write reaches a resource that checks terms, perhaps long after it was begun: it is
-        taken unless a higher term was seen. Then no other member may be primary (G2)."""
+        """A write, possibly much delayed, reaches a fenced resource. It is accepted unless the
+        resource has seen a higher term. If it is accepted, no other member may be primary (G2)."""
         key = (member.group, slot)
         if term < self._written.get(key, 0):
             return
         self._written[key] = term
         if not self.owners.get((member.group, slot, term), "").startswith(f"{member.name} "):
-            self.fail(f"{member.name} wrote under term {term} of {key}, which it was never given")
+            self.fail(f"{member.name} wrote under term {term} of {key}, which it was never granted")
         for other in () if self.excess_drift else self.members:
             if (
                 other is not member
@@ -311,6 +315,7 @@ class SafetyChecker:
                 and slot in other.primary_terms()
             ):
                 self.fail(
-                    f"a write of {member.name} under term {term} was taken, though {other.name} is "
-                    f"primary of {member.group}/{slot} under term {other.primary_terms()[slot]}"
+                    f"a write of {member.name} under term {term} was accepted, although "
+                    f"{other.name} is primary of {member.group}/{slot} under term "
+                    f"{other.primary_terms()[slot]}"
                 )

@@ -33,7 +33,7 @@ def _observe(sim: FaultContext, *, allow_regrants: bool) -> None:
     """For one lease. Each member's new report may move each slot once."""
     checker, leader = sim.checker.grants, sim.leader()
     if leader is None:
-        sim.checker.fail("a calm cluster lost its leader")
+        sim.checker.fail("a fault-free cluster lost its leader")
         return
     checker.grants.clear()
     checker.regrants.clear()
@@ -47,6 +47,8 @@ def _observe(sim: FaultContext, *, allow_regrants: bool) -> None:
         for plan in sim.options.groups:
             group = leader.replica.state.groups.get(plan.name)
             if group and (count := checker.grants[plan.name]) > len(group.slots) * plan.members:
-                sim.checker.fail(f"{plan.name} had {count} grants in a calm cluster")
+                sim.checker.fail(f"{plan.name} had {count} grants in a fault-free cluster")
             if checker.regrants[plan.name] and not allow_regrants:
-                sim.checker.fail(f"{plan.name} demoted an owner for nobody in a calm cluster")
+                sim.checker.fail(
+                    f"{plan.name} demoted an owner without a successor in a fault-free cluster"
+                )

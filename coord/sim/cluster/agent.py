@@ -1,7 +1,7 @@
 """A member that is a program under the real agent, supervisor and guardian logic.
 
-The checkers judge it by when its program works as primary, not by what its agent believes.
-This file models `agent.parent` and `agent.keep`, which start and connect the real parts.
+The checkers look at when its program acts as primary, not at the lease that its agent holds. This
+module models `agent.parent` and `agent.runtime`, which start and connect the real parts.
 """
 
 from functools import cached_property
@@ -29,11 +29,11 @@ SETUPS: tuple[tuple[Run, tuple[str, ...], tuple[str, ...]], ...] = (
 )
 """When the program runs, on_promote and on_demote. Each host draws one."""
 RESTART_MAX_S = 1.0
-"""Until the next agent runs. Mostly it is much sooner."""
+"""The longest delay before an agent is restarted. Most restarts are much faster."""
 
 
 class _ReportingDriver(HookDriver):
-    """Reports health and progress the way a database's role does."""
+    """Reports health and progress the way a database driver does."""
 
     member: SimMember
 
@@ -98,7 +98,7 @@ class SimAgent(SimMember):
         return self.clock.true_us_at_member_ms(self._until_ms)
 
     def check_program(self) -> None:
-        """The program may have begun to work as primary."""
+        """Called when the program may have started to act as primary."""
         self.watcher.authority_changed(self)
         for slot, term in self.primary_terms().items():
             if term == self._highest_term:
@@ -126,7 +126,7 @@ class SimAgent(SimMember):
             self._parent.call_later(delay_s, self._start_process)
 
     def _send_report(self) -> None:
-        """The agent asks its role."""
+        """Does nothing: the agent polls its driver."""
 
     async def _connect(self) -> Any:
         if self.guardian is None or not self.guardian.process.alive:
@@ -139,7 +139,7 @@ class SimAgent(SimMember):
         self.kernel.witness = current(), witness
         processes = GuardianClient(self.clock, self._connect, self.kernel.kill)
         handoff = await processes.open()
-        self.kernel.read("settings")  # A role may read its files here.
+        self.kernel.read("settings")  # A driver may read its files here.
         holders = {current().pid: START_TIME, processes.guardian: START_TIME}
         secret = handoff.exit_report["ward"]["secret"] if handoff else ""
         monitored = witness.guard(self.group, self.name, holders, secret)

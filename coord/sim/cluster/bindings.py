@@ -1,6 +1,7 @@
-"""Connects the real client and agent to the simulated kernel while the world runs.
+"""Connects the real client and agent to the simulated kernel while events run.
 
-`bind_to_simulator` lists every name that is replaced. All other code of these modules runs unchanged.
+`bind_to_simulator` lists every name that is replaced. All other code of these modules runs
+unchanged.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ INTERVALS = (
     (guardian_client, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
 )
-"""Stretched by the run's pace, like leases and elections."""
+"""Multiplied by `Options.time_scale`, like leases and election timeouts."""
 
 
 class SimLog:
@@ -48,7 +49,7 @@ class SimLog:
         return lambda *args, **kwargs: None if self._queued else current().kernel.write_log()
 
     def exception(self, message: str, *args: object) -> None:
-        """The product logs a callback's exception and continues. Here it is a finding."""
+        """The product logs a callback's exception and continues. Here it is a violation."""
         raise
 
 

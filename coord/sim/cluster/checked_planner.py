@@ -1,7 +1,6 @@
-"""What a leader decides, checked at that moment by what it knew: who gets a dead member's slots,
-and how many slots the living are asked for.
+"""The real planner, with each decision checked against the leader's view at that time.
 
-The log alone cannot tell: between a decision and its entry somebody may have died, or come back.
+The log alone is not enough: a member can die or return between a decision and its entry.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -18,7 +17,7 @@ from coord.sim.checks.waits import WaitChecker
 
 
 class CheckedPlanner(Planner):
-    """The real one, with somebody looking at each decision."""
+    """Reports a violation through `fail` for each decision that breaks a rule."""
 
     fail: Callable[[str], None]
 
@@ -55,7 +54,7 @@ class CheckedPlanner(Planner):
 
 
 def _check_slots_reassigned(view: View, command: Transfer) -> Iterator[str]:
-    """The entry that ends a member gives all its slots to those who live, if any of them is fit."""
+    """The entry that ends a session reassigns all its slots if any live member is eligible."""
     state = view.state
     ended = {ending.handle for ending in command.endings if ending.handle in state.sessions}
     granted = {(grant.group, grant.slot) for grant in command.grants}
@@ -73,13 +72,15 @@ def _check_slots_reassigned(view: View, command: Transfer) -> Iterator[str]:
                 continue
             healthy = view.reports.get(session.handle, NO_REPORT).health != FAILED
             if healthy and is_eligible(state, session):
-                yield f"{name}/{vacant} were left without owner, though {session.member} is fit"
+                yield (
+                    f"{name}/{vacant} were left without an owner, although {session.member} is "
+                    "eligible"
+                )
                 break
 
 
 def _may_wait(view: View, group: Group) -> bool:
-    """Whether the group's operators want slots to stay free for a while, or not everybody may have
-    any number of them."""
+    """Whether the settings allow slots to stay vacant, or limit which members may take them."""
     spec = group.spec
     return bool(
         view.state.quiet_ms
@@ -94,7 +95,7 @@ def _may_wait(view: View, group: Group) -> bool:
 
 
 def _check_max_moves(view: View, command: Command) -> Iterator[str]:
-    """Sharing out anew never takes more slots from the living at a time than the group allows."""
+    """Rebalancing never moves more slots at a time than `max_moves` allows."""
     if not isinstance(command, AskRelease) or command.cause is not Cause.REBALANCED:
         return
     for name in {release.group: None for release in command.asked}:
@@ -102,4 +103,7 @@ def _check_max_moves(view: View, command: Command) -> Iterator[str]:
         moving = sum(1 for slot in group.slots if slot.release is not None)
         moving += sum(1 for release in command.asked if release.group == name)
         if moving > group.spec.max_moves > 0:
-            yield f"{moving} slots of {name} are asked for at a time, not {group.spec.max_moves}"
+            yield (
+                f"{moving} slots of {name} are being moved at once, but max_moves is "
+                f"{group.spec.max_moves}"
+            )

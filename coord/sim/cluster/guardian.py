@@ -1,4 +1,4 @@
-"""A guardian process: the real `agent.jobs.Jobs` on a simulated host."""
+"""A guardian process: the real `agent.process.jobs.Jobs` on a simulated host."""
 
 import asyncio
 import json
@@ -47,7 +47,7 @@ class Link:
 
 
 class SimGuardian:
-    """Implements `jobs.Host`, in place of `agent.guardian`."""
+    """Implements `jobs.Host`, in place of `agent.process.guardian`."""
 
     def __init__(self, member: SimMember, programs: Programs, parent: SimLoop) -> None:
         self.process = member.kernel.fork()

@@ -1,4 +1,4 @@
-"""Who a simulated node is, and whom it lets in: the daemon's own rules, on its simulated disk."""
+"""A simulated node's identity and peer admission: the daemon's code on a simulated disk."""
 
 from collections.abc import Sequence
 
@@ -16,17 +16,17 @@ CLUSTER = "sim"
 ACTIVE = -1
 """`SimNode.status` of a node that is, or is becoming, a normal part of the cluster."""
 REMOVING = -2
-"""`SimNode.status` of a node that shall be removed: until then another loss is too many."""
+"""The node is being removed. Until that is done, no other node may be lost."""
 DAMAGED = -3
-"""Of a node that may have to be replaced: it depends on whether it starts."""
+"""Its disk was tampered with. It is replaced if it refuses to start."""
 SPARE = -4
-"""Of a machine on which no node was ever started."""
+"""A machine on which no node has been started yet."""
 ROLLED_BACK = -5
-"""Of a node that started from a copy of its disk: whoever restored that watches it."""
+"""It was started from an old copy of its disk, and the fault is watching the result."""
 
 
 class SimIdentity:
-    """Of one machine, until it gets another node."""
+    """The identity of one node incarnation. Replacing the node creates a new one."""
 
     admission: JoinGuard
     stored: Identity
@@ -39,46 +39,46 @@ class SimIdentity:
         joins: bool,
         cluster_id: str = CLUSTER,
     ) -> None:
-        """`joins`: an operator says that this node is new to a cluster that runs."""
+        """`joins`: the operator starts this node as a new member of a running cluster."""
         self._name = name
         self._cluster_id = cluster_id
         self._peers = [other for other in initial_nodes if other != name]
         self._joins = joins
         self._started = False
         self.observer = False
-        """It shall never vote."""
+        """The node joins as an observer and never votes."""
         self.emptied = False
-        """The disk was, and nobody said so."""
+        """The disk was emptied without a `node replace`."""
 
     @property
     def incarnation(self) -> bytes:
         return self.stored.incarnation if self._started else b""
 
     def incarnation_of(self, node: Node) -> bytes:
-        """The incarnation that this node knows another one by."""
+        """The incarnation that this node has on record for another node."""
         return self.admission.incarnation(node) if self._started else b""
 
     def open(self, disk: Disk, rng: RandomSource) -> None:
-        """Raises StorageError if the node may not take part with this disk."""
+        """Raises StorageError if the node may not join the cluster with this disk."""
         self.stored = open_identity(
             disk, rng, cluster_id=self._cluster_id, node=self._name, create=True
         )
-        # Whoever installs a cluster vouches for its nodes once.
+        # Only at the first start does the operator confirm that an empty disk is expected.
         self.admission = JoinGuard(
             disk, self._peers, first_start=not self._started, joins=self._joins
         )
         if not self.admission.admitted.is_set():
-            raise StorageError(f"{self._name} is new, and waits until it has met all others")
+            raise StorageError(f"{self._name} is new and must first connect to all its peers")
         self._started = True
 
     def replacement(self) -> "SimIdentity":
-        """For the node that takes this one's place, on a new disk."""
+        """The identity of the node that replaces this one, on a new disk."""
         successor = SimIdentity(self._name, self._peers, joins=True, cluster_id=self._cluster_id)
         successor.observer = self.observer
         return successor
 
     def mark_emptied(self) -> None:
-        """Somebody exchanged the disk."""
+        """The disk was swapped for an empty one."""
         self._joins, self.emptied = False, True
 
     def hello(self) -> peer_pb2.Hello:
@@ -91,7 +91,7 @@ class SimIdentity:
         )
 
     def check_peer(self, hello: peer_pb2.Hello, state: State) -> str | None:
-        """Why there is no link with whoever says this."""
+        """Returns the reason to reject the peer that sent `hello`, or None."""
         self.admission.update_roster(state, Roster)
         if hello.incarnation in state.roster.removed:
             return "it was removed from the cluster"

@@ -1,4 +1,4 @@
-"""Members: the real SDK in a simulated process that crashes, freezes, and loses its node."""
+"""A member: the real SDK in a simulated process that can crash, freeze and be partitioned."""
 
 import asyncio
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ HEALTH = ("healthy", "degraded", "failed")
 
 
 class MemberWatcher(Protocol):
-    """Who sees everything that members believe and do."""
+    """Receives every change of a member's authority, and every write."""
 
     def fail(self, violation: str) -> None: ...
 
@@ -41,7 +41,7 @@ class MemberWatcher(Protocol):
 
 
 class SimMember:
-    """One service that uses `coord.Member`, over all its restarts."""
+    """One service that uses `coord.Member`, across all its restarts."""
 
     under_agent = False
 
@@ -69,7 +69,7 @@ class SimMember:
         self.watcher = watcher
         self.time_scale = time_scale
         self.alive = False
-        self.retired = False  # Nobody starts it any more.
+        self.retired = False  # It is never started again.
         self.frozen = False
         self.left = False
         """It was asked to leave its group."""
@@ -92,7 +92,8 @@ class SimMember:
         self._nodes = nodes
         self._report = Report()
         self._pending_writes: dict[int, int] = {}
-        """Writes that had been checked, and not sent, when the process froze: slot -> term."""
+        """Writes that passed the lease check but were unsent when the process froze: slot -> term.
+        """
         self._generation = 0
         self._last_authority: Authority | None = None
         self._thawed_ms = 0
@@ -172,17 +173,17 @@ class SimMember:
 
     def _forget_process(self) -> None:
         self._member = None
-        self.keeper = LeaseTracker()  # What it believed died with it.
+        self.keeper = LeaseTracker()  # Its lease state is lost with the process.
 
-    # ---- what it believes ----
+    # ---- authority ----
 
     def primary_terms(self) -> dict[int, int]:
-        """Slots of which it would truthfully call itself primary at this instant."""
+        """Slot -> term for the slots of which it considers itself primary at this instant."""
         authority = self.keeper.authority
         return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
 
     def lease_end_us(self) -> int:
-        """The true time at which it stops believing, if nothing comes."""
+        """The true time at which its lease ends unless it is renewed."""
         return self.clock.true_us_at_member_ms(self.keeper.authority.until_ms)
 
     def check_ack(self, session: SessionId, sequence: int) -> None:

@@ -1,4 +1,4 @@
-"""A coordinator node as a process on a machine: the real replica, engine and journal."""
+"""A simulated coordinator node: the real replica, engine and journal in a modelled I/O loop."""
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
@@ -27,21 +27,21 @@ from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import encode_state
 
 UNREAD_MAX = 10_000
-"""What a frozen process's sockets hold; more is not accepted."""
+"""The number of messages that a frozen process's sockets buffer. Further ones are dropped."""
 SLEEP_MS = 10_000
-"""An idle node looks at its clocks every `tick_ms` and does nothing else. A simulated one sleeps
-longer, and takes all those looks when it wakes."""
+"""A real idle node only reads its clock every `tick_ms`. A simulated one sleeps up to this long and
+replays those readings when it wakes."""
 NOTICE_US = 200
-"""Until a process notices what came in, at pace 1: what comes together is read together."""
+"""The delay before a node handles input, at time scale 1. Input within it is batched."""
 READ_MS = 3
-"""Until a process that stood still has read all that came meanwhile."""
+"""The time a thawed process takes to read its backlog."""
 STEPS_MAX = 400
-"""More steps than this within a second, without anything coming in, are a loop that burns CPU."""
+"""More steps than this in one second without any input count as a busy loop."""
 SYNC_MS = 0.5
 
 
 class NodeWatcher(Protocol):
-    """Who sees everything that nodes do."""
+    """Receives the lifecycle events and applied entries of all nodes."""
 
     def fail(self, violation: str) -> None: ...
 
@@ -57,14 +57,14 @@ class NodeWatcher(Protocol):
 
 
 class WatchedReplica(Replica):
-    """The real one, with somebody looking at each entry that it applies."""
+    """The real replica, with a callback for each applied entry."""
 
     on_applied: Callable[[Entry, Sequence[Event]], None]
-    # All nodes apply the same entries, and a command never changes: one reading serves them all.
+    # All nodes apply the same entries, and commands are immutable, so they share one decode cache.
     decode = staticmethod(lru_cache(10_000)(decode_command))
 
     def scale_timeouts(self, time_scale: float) -> None:
-        """Where messages take seconds, nothing is asked for again every second."""
+        """Lengthens the resend interval for runs in which messages take seconds."""
         self._pending.resend_ms = int(self._pending.resend_ms * max(1, time_scale))
 
     def _apply(self, entry: Entry) -> list[Event]:
@@ -74,7 +74,7 @@ class WatchedReplica(Replica):
 
 
 class CrashOnError:
-    """An exception is the end of the process, not of the simulation."""
+    """Context for code in a node's process: an exception ends the process, not the run."""
 
     __slots__ = ("_node",)
 
@@ -111,9 +111,10 @@ class SimNode:
         self.frozen = False
         self.starts = 0
         self.status = ACTIVE if name in options.nodes else SPARE
-        """The epoch at which the one came that had this name, and is gone for good; -1: nobody."""
+        """ACTIVE or another constant of `identity`. A value >= 0 means that the previous node of
+        this name is lost, and is the configuration epoch at which that node had joined."""
         self.roster = Roster()
-        """The newest one that this machine ever applied, whatever became of its disk."""
+        """The newest cluster configuration that this machine applied. It survives disk loss."""
         self.identity = SimIdentity(name, options.nodes, joins=name not in options.nodes)
         self.settings = options.settings
         self.sync_ms = SYNC_MS
@@ -124,7 +125,7 @@ class SimNode:
         self._notice_us = int(NOTICE_US * options.time_scale)
         self._watcher = watcher
         self._generation = 0
-        """Whatever was planned in an earlier life does not happen."""
+        """Incremented at each start and exit, which cancels the events scheduled before."""
         self._busy = False
         self._next_step_us = -1
         self._idle_since_ms = -1
@@ -134,7 +135,7 @@ class SimNode:
         self._unread: list[Callable[[], None]] = []
         self._callbacks: dict[str, Callable[[Outcome | CoordError], None]] = {}
         self._reads: dict[int, int] = {}
-        """Reads that wait: token -> the index that their answer must contain."""
+        """Pending reads: token -> the lowest index that the result must reflect."""
         network.add(self)
 
     @property
@@ -145,13 +146,13 @@ class SimNode:
     def journal(self) -> Journal:
         return self.engine._journal
 
-    # ---- life and death ----
+    # ---- process lifecycle ----
 
     def start(self) -> None:
-        """Starts the process; it dies at once if its disk says so."""
+        """Starts the process. It exits at once if its disk is rejected."""
         if self.alive or self.status == SPARE:
             return
-        self.clock.resume()  # A machine on which something starts is awake.
+        self.clock.resume()  # Starting a process implies that the machine is awake.
         self._generation += 1
         self.starts += 1
         self.frozen = self._busy = False
@@ -198,12 +199,12 @@ class SimNode:
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
         self.replica.leader.planner = planner = CheckedPlanner()
-        planner.fail = self._watcher.found
+        planner.fail = self._watcher.fail
         self.replica.start()
         self.identity.admission.set_roster_from_log(*self.engine.roster)
 
     def crash(self, *, power: bool) -> None:
-        """The process dies; with `power`, what its disk had not synced is up to chance."""
+        """Kills the process. With `power`, unsynced data may be lost too."""
         self._die()
         if power:
             self.disk.crash(self._rng)
@@ -211,7 +212,7 @@ class SimNode:
             self.disk.close()
 
     def lose_disk(self, since: int) -> None:
-        """From now on this is another node."""
+        """Replaces this node by a new incarnation with an empty disk."""
         if self.alive:
             self.crash(power=False)
         self.status, self.identity = since, self.identity.replacement()
@@ -226,7 +227,7 @@ class SimNode:
         self._network.died(self.name)
 
     def freeze(self, *, machine: bool) -> None:
-        """SIGSTOP, or (with `machine`) a suspended VM, whose steady clock stands still, too."""
+        """SIGSTOP, or (with `machine`) a VM suspend, which also stops the monotonic clock."""
         if self.running:
             self._replay_idle_ticks()
             self.frozen = True
@@ -242,12 +243,12 @@ class SimNode:
             self._network.links_changed()
             unread, self._unread = self._unread, []
             for index, call in enumerate(unread):
-                # What waited in its sockets is read while it is at work again, not before.
+                # The backlog is read while the node is already stepping again, not before.
                 self._later(READ_MS * index / len(unread), partial(self._handle, call))
             self.wake()
 
     def handle_exception(self, error: BaseException) -> None:
-        """A storage error ends the process, as it should; anything else is a finding."""
+        """A storage error stops the process, as intended. Any other exception is a violation."""
         if isinstance(error, PowerLoss):
             self.crash(power=True)
         elif isinstance(error, StorageError):
@@ -257,10 +258,10 @@ class SimNode:
             self._watcher.fail(f"{self.name} stopped: {type(error).__name__}: {error}")
             self._die()
 
-    # ---- its loop: as node.coordinator, without its sockets and threads ----
+    # ---- the I/O loop: models node.coordinator without sockets and threads ----
 
     def wake(self) -> None:
-        """Something came in: a step soon."""
+        """Schedules a step, because input has arrived."""
         self._idle_steps = 0
         if self.alive:
             self._schedule_step(self._world.now_us + self._notice_us)
@@ -276,7 +277,7 @@ class SimNode:
             return
         self._next_step_us = -1
         if self._busy or self.frozen:
-            return  # The end of the sync, or of the freeze, plans the next one.
+            return  # The next step is scheduled when the sync or the freeze ends.
         self._check_busy_loop()
         with CrashOnError(self):
             self._replay_idle_ticks()
@@ -296,7 +297,7 @@ class SimNode:
             self._later(self.sync_ms * self._rng.between(0.5, 1.5), synced)
 
     def _later(self, delay_ms: float, call: Callable[[], None]) -> None:
-        """What this process does then, if it still lives."""
+        """Runs `call` in this process after a delay, unless the process has exited."""
         generation = self._generation
 
         def run() -> None:
@@ -310,7 +311,7 @@ class SimNode:
         self._world.after(delay_ms * MS, run)
 
     def _replay_idle_ticks(self) -> None:
-        """The looks that an idle node has taken between its last step and now."""
+        """Replays the clock readings that a real idle node would have taken since its last step."""
         if self._idle_since_ms >= 0:
             now_ms, tick_ms = self.clock.node_ms(), self.replica.leases.tick_ms()
             for at_ms in range(self._idle_since_ms + tick_ms, now_ms + 1, tick_ms):
@@ -322,7 +323,9 @@ class SimNode:
         if self._idle_steps == 1 or self._world.now_us - self._idle_steps_since_us > SECOND:
             self._idle_steps, self._idle_steps_since_us = 1, self._world.now_us
         elif self._idle_steps > STEPS_MAX:
-            self._watcher.fail(f"{self.name} spins: {STEPS_MAX} steps in a second, for nothing")
+            self._watcher.fail(
+                f"{self.name} is in a busy loop: {STEPS_MAX} steps in a second without input"
+            )
 
     def _finish(self, ready: Ready) -> None:
         effects = self.replica.finish(ready)
@@ -352,7 +355,7 @@ class SimNode:
         self._schedule_step(self._world.now_us + max(50, self.replica.due_in_ms(SLEEP_MS) * MS))
 
     def _save(self, capture: SnapshotJob) -> None:
-        """Beside the steps; if it fails, a later snapshot is tried."""
+        """Saves a snapshot in the background. After a failure, a later snapshot is tried."""
         image = StateSnapshot(capture.index, capture.raft_term, encode_state(capture.state))
 
         def write() -> None:
@@ -407,7 +410,7 @@ class SimNode:
             if wakes:
                 self.wake()
 
-    # ---- what its servers would do ----
+    # ---- client requests: models the server ----
 
     def submit(
         self,
@@ -416,7 +419,7 @@ class SimNode:
         callback: Callable[[Outcome | CoordError], None],
         timeout_ms: float = 0,
     ) -> None:
-        """Submits a command; `callback` hears the outcome, or never, as with any crashed server."""
+        """Submits a command. `callback` gets the outcome, or is never called if the node crashes."""
 
         def propose() -> None:
             self._callbacks[request_id] = callback
@@ -432,11 +435,11 @@ class SimNode:
         self._handle(propose)
 
     def dispatch(self, call: Callable[["SimNode"], None]) -> None:
-        """A client's message has arrived: handled now, or when the process thaws."""
+        """Handles a client message now, or when the process thaws."""
         self._handle(lambda: call(self))
 
     def read(self, token: int, newest: int) -> None:
-        """A linearizable read: its answer must contain everything up to `newest`."""
+        """Starts a linearizable read, whose result must reflect index `newest`."""
 
         def confirm() -> None:
             self._reads[token] = newest
@@ -449,8 +452,8 @@ class SimNode:
             newest = self._reads.pop(token, 0)
             if self.replica.state.applied < newest:
                 self._watcher.fail(
-                    f"a read at {self.name} was answered from index {self.replica.state.applied}, "
-                    f"though {newest} had been told before it began"
+                    f"a read at {self.name} was served from index {self.replica.state.applied}, "
+                    f"although {newest} was applied before the read started"
                 )
 
     def _complete_requests(self, events: Sequence[Event]) -> None:

@@ -13,8 +13,8 @@ HOOK_MAX_S = 0.1
 
 
 class Programs:
-    """The program knows nothing of leases. It works as primary from its start in that role, or
-    from a promote hook, until a demote hook completes or its last process is gone."""
+    """The program is unaware of leases. It acts as primary from its start in that role, or from a
+    promote hook, until a demote hook completes or its last process exits."""
 
     def __init__(self, member: SimMember, on_role_change: Callable[[], None]) -> None:
         self.ignores_sigterm = False

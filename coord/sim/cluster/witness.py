@@ -1,7 +1,7 @@
-"""Witnesses: on a member's host, the agent is told by the kernel when a process has ended.
+"""The witness on a member's host: the agent learns from the kernel that a process has exited.
 
-The coordinator then need not wait for the lease. A process that is frozen or cut off has not ended,
-however long nobody hears of it: its witness says nothing.
+It reports this, so the coordinator need not wait for the lease. A frozen or partitioned process has
+not exited, so the witness does not report it, however long it is silent.
 """
 
 import hashlib
@@ -19,14 +19,14 @@ from coord.sim.env.rng import SimRandomSource
 
 
 def resume_witness(rng: SimRandomSource, reporter: "SimReporter") -> Witness:
-    """The real witness, in the calling process, with what the state directory holds."""
+    """Starts the real witness in the calling process, from the state directory."""
     witness = Witness(Path(), rng, lambda monitored: reporter.report(monitored.secret))
     witness.resume()
     return witness
 
 
 class SimReporter:
-    """Models `agent.reports` and the server's Witness handler for one member."""
+    """Models `agent.witness.reporter` and the server's Witness handler for one member."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class SimReporter:
         self.ended(hashlib.sha256(bytes.fromhex(secret)).hexdigest())
 
     def ended(self, process: str) -> None:
-        """Tells all nodes, and once more for those that could not hear it."""
+        """Sends the report to all nodes, and again a second later for those that missed it."""
         self._send(process)
         self._world.after(SECOND, lambda: self._send(process))
 
@@ -56,7 +56,7 @@ class SimReporter:
         def arrive(node: SimNode) -> None:
             session = node.replica.state.session_of(self._group, self._member)
             if session is None or session.witness != process:
-                return  # Another process has the member's name by now, or none.
+                return  # The member has no session, or it belongs to another process.
             request_id = f"witness/{session.handle}"
             ending = Ending(handle=session.handle, cause=Cause.WITNESSED)
             command = Transfer(request_id=request_id, endings=(ending,))

@@ -1,4 +1,4 @@
-"""True time, and the clocks that only approximate it."""
+"""Simulated time: the discrete-event scheduler and the drifting clock of each machine."""
 
 import atexit
 import heapq
@@ -9,11 +9,14 @@ Call = Callable[[], None]
 
 SECOND = 1_000_000
 MS = 1_000
-"""True time is counted in whole microseconds."""
+"""True (simulated) time is counted in whole microseconds."""
 
 
 class World:
-    """What happens, in order. Events at the same instant happen in the order of their planning."""
+    """The event queue and true time of a run.
+
+    Events with the same time run in the order in which they were scheduled.
+    """
 
     def __init__(self) -> None:
         self.now_us = 0
@@ -22,12 +25,13 @@ class World:
         self._count = 0
         self._violations: Sequence[str] = ()
         self.environment: Callable[[], AbstractContextManager[None]] = nullcontext
-        """Entered while events run."""
+        """A context that is entered while events run."""
         self._on_close: list[Call] = []
 
     def on_close(self, call: Call) -> None:
         if not self._on_close:
-            # Until then, this keeps the garbage collector from running suspended coroutines.
+            # Until `close`, this reference keeps the garbage collector from finalizing suspended
+            # coroutines.
             atexit.register(self.close)
         self._on_close.append(call)
 
@@ -48,14 +52,14 @@ class World:
         self.at(self.now_us + int(delay_us), call)
 
     def run_until(self, end_us: int, violations: Sequence[str] = ()) -> None:
-        """Or until there are findings."""
+        """Runs events up to `end_us`, or until `violations` is not empty."""
         self._violations = violations
         with self.environment():
             self.run_nested(end_us)
 
     def run_nested(self, end_us: int) -> None:
-        """From inside an event that takes time. Returns later than `end_us` if another event that
-        takes time is under way then."""
+        """Runs events from inside an event that blocks. Returns later than `end_us` if another
+        blocking event is in progress at that time."""
         queue, heappop, violations = self._queue, heapq.heappop, self._violations
         while queue and queue[0][0] <= end_us and not violations:
             self.now_us, _, call = heappop(queue)
@@ -66,9 +70,9 @@ class World:
 
 
 class MachineClock:
-    """Implements `coord.ports.Clock` for one machine: `rate_ppm` fast (or slow), started somewhere.
+    """Implements `coord.ports.Clock` for one machine, with a rate error of `rate_ppm`.
 
-    In a suspend CLOCK_MONOTONIC_RAW stands still and CLOCK_BOOTTIME goes on: hence two readings.
+    During a suspend CLOCK_MONOTONIC_RAW stops and CLOCK_BOOTTIME continues, so both are modelled.
     """
 
     def __init__(self, world: World, rate_ppm: int, started_us: int, wall_offset_ms: int) -> None:
@@ -76,10 +80,10 @@ class MachineClock:
         self._rate_ppm = rate_ppm
         self._started_us = started_us
         self.wall_offset_ms = wall_offset_ms
-        """Steps when somebody sets the clock; nothing may depend on it."""
+        """Changes when the wall clock is set. Safety must not depend on it."""
         self._suspended_us = 0
         self._suspended_at_us: int | None = None
-        # Most readings are taken several times at one instant: the last one is kept.
+        # The clock is usually read several times per instant, so the last reading is cached.
         self._read_at_us = -1
         self._read_us = 0
         self._read_s = 0.0
@@ -134,6 +138,6 @@ class MachineClock:
         return self._boot_us() * 1000, self._raw_us() * 1000
 
     def true_us_at_member_ms(self, reading_ms: int) -> int:
-        """The true time at which `member_ms` reaches a value: known to checkers only."""
+        """The true time at which `member_ms` reaches a value. Only for checkers."""
         elapsed_us = reading_ms * MS - self._started_us
         return -(-elapsed_us * 1_000_000 // (1_000_000 + self._rate_ppm))

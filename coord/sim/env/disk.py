@@ -1,8 +1,8 @@
-"""A disk in memory that forgets, tears and fails like a real one.
+"""An in-memory disk with power loss, torn writes, I/O errors and bit flips.
 
-Whoever writes to it gets the promises of `coord.ports.Disk` and nothing more. What was not synced
-is up to chance once the power goes: appended bytes may be missing, cut short or full of holes, and
-each creation, rename or removal may have happened or not, whatever happened to the others.
+It gives the guarantees of `coord.ports.Disk` and no more. After a power loss, unsynced changes
+survive at random: appended bytes may be missing, truncated or have holes, and each creation, rename
+or removal is kept or lost independently of the others.
 """
 
 import errno
@@ -13,13 +13,13 @@ from coord.errors import StorageError
 from coord.ports import RandomSource
 
 SECTOR_BYTES = 512
-"""Disks write whole sectors, in any order: a torn write has holes of this grain."""
+"""Disks write whole sectors in any order, so the holes in a torn write have this size."""
 
 
 class PowerLoss(BaseException):
-    """The power went during a disk operation (`cut_power_after`); now call `crash`.
+    """Power failed during a disk operation (see `cut_power_after`). Call `crash` next.
 
-    No Exception, because there is nobody left to handle it.
+    Not an `Exception`, so that the code under test cannot handle it.
     """
 
 
@@ -27,14 +27,14 @@ class PowerLoss(BaseException):
 class _File:
     data: bytearray = field(default_factory=bytearray)
     synced: int = 0
-    """So many bytes from the start survive a power loss."""
+    """The length of the prefix that survives a power loss."""
     cut: bytes = b""
-    """Synced bytes that a truncation took off, until it is synced itself: they may come back."""
+    """Synced bytes removed by a truncation that is not synced yet. They may reappear."""
 
 
 @dataclass(frozen=True, slots=True)
 class _NameChange:
-    """`new` shall name `file` (None: nothing), and `old`, if given, nothing any more."""
+    """A directory change: `new` points to `file` (None: deleted), and `old` is unlinked."""
 
     new: str
     file: _File | None
@@ -50,12 +50,12 @@ class MemoryDisk:
         self.failing: set[str] = set()
         """Names of operations ("append", "sync", "read", ...) that fail with EIO."""
         self.sync_ms = 0
-        """How long a sync takes. The disk knows no clock: whoever simulates time reads this."""
+        """How long a sync takes. The disk has no clock: the caller has to apply the delay."""
         self.before: Callable[[str, str], None] | None = None
         """Called with (operation, file name) before each operation that changes something or makes
         it durable. May raise."""
         self.in_use = False
-        """Another process has the directory."""
+        """Another process holds the directory lock."""
         self._names: dict[str, _File] = {}
         self._durable_names: dict[str, _File] = {}
         self._changes: list[_NameChange] = []
@@ -119,16 +119,15 @@ class MemoryDisk:
             raise StorageError("the data directory is in use by another process")
 
     def close(self) -> None:
-        """Also what a killed process leaves behind: everything written is still there."""
+        """Also models a killed process: everything that was written is still there."""
         self._operations_left = None
 
     def cut_power_after(self, operations: int | None) -> None:
-        """So many operations that change something still happen; the next raises PowerLoss. None:
-        it does not."""
+        """Allows this many more modifying operations; the next raises PowerLoss. None cancels."""
         self._operations_left = operations
 
     def crash(self, rng: RandomSource) -> None:
-        """Power loss and reboot. What was never synced is as `rng` wants it."""
+        """Power loss and reboot. `rng` decides which unsynced changes survive."""
         names = dict(self._durable_names)
         for change in self._changes:
             if rng.fraction() < 0.5:
@@ -141,7 +140,7 @@ class MemoryDisk:
         self._operations_left = None
 
     def copy(self) -> "MemoryDisk":
-        """As a snapshot of a virtual machine takes it."""
+        """Returns a fully synced copy, like a virtual machine snapshot."""
         copied = MemoryDisk(self.capacity_bytes)
         copied._names = {
             name: _File(bytearray(file.data), len(file.data)) for name, file in self._names.items()
@@ -150,7 +149,7 @@ class MemoryDisk:
         return copied
 
     def flip(self, name: str, offset: int, mask: int = 1) -> None:
-        """Damages one byte, as a disk does that rots."""
+        """Corrupts one byte (bit rot)."""
         self._file(name).data[offset] ^= mask
 
     def _enter(self, operation: str, name: str) -> None:

@@ -1,4 +1,8 @@
-"""The operating system of a member's host: processes, /proc, the state disk and the log."""
+"""The operating system of a member's host.
+
+`SimLoop` is a process: an asyncio event loop in simulated time that can be frozen or killed.
+`SimKernel` holds the processes and models /proc, the state disk and the log.
+"""
 
 import asyncio
 import errno
@@ -58,7 +62,7 @@ class SimLoop(asyncio.BaseEventLoop):
         self.kernel = kernel
         self.pid = pid
         self.witness_id = ""
-        """What it is registered as with its host's witness."""
+        """The ID under which the host's witness monitors this process."""
         self.on_exit: list[Callable[[], object]] = []
         self.alive = True
         self.frozen = False
@@ -114,7 +118,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return task
 
     def _task_done(self, task: "asyncio.Task[Any]") -> None:
-        """A background task that fails unexpectedly is a finding."""
+        """An unexpected exception in a background task is a violation."""
         del self._tasks[task]
         with suppress(CoordError, OSError):
             if not task.cancelled():
@@ -142,7 +146,7 @@ class SimLoop(asyncio.BaseEventLoop):
     # ---- the process ----
 
     def spawn(self, main: Any) -> None:
-        """Runs a coroutine. An exception from it is a finding."""
+        """Runs a coroutine. An exception from it is a violation."""
         self._world.on_close(self.close)
         self.create_task(main).add_done_callback(lambda done: done.cancelled() or done.result())
 
@@ -230,18 +234,18 @@ class SimKernel:
     ) -> None:
         self.processes: dict[int, SimLoop] = {}
         self.witness: tuple[SimLoop, Witness] | None = None
-        """Who listens on the agent's socket."""
+        """The process that listens on the agent's socket, and its witness."""
         self.files: dict[str, Any] = {}
         """The state directory."""
         self.boot_identity = {"boot": host, "namespace": "pid", "origin": host}
-        """As `agent.wards.place`."""
+        """The boot ID, PID namespace and machine ID that the witness registry stores."""
         self.disk_ms = 0.0
         self.disk_full = False
         self.log_blocked_until_us = 0
         self.failing = ""
-        """The way of inspecting processes that fails: "pidfd", "proc" or none."""
+        """The process inspection method that fails: "pidfd", "proc" or none."""
         self.link_delay_ms = 0.0
-        """Until the guardian reads what the agent sent."""
+        """The delay before the guardian reads a message from the agent."""
         self._world = world
         self._clock = clock
         self._on_error = on_error

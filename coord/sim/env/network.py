@@ -1,8 +1,8 @@
-"""Paths between machines, and the nodes' links over them.
+"""The simulated network: paths between machines, and the links between nodes.
 
-A path can be blocked in one direction. A link behaves like a TCP connection: what is sent arrives
-in order or never; both ends learn of its end, at once if the other process died, after a second if
-it fell silent; it is made again when the path is free.
+A path can be blocked in one direction. A link behaves like a TCP connection: messages arrive in
+order or not at all. Both ends notice a broken link, at once if the other process died and after a
+second if it went silent. The link is re-established when the path is open again.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
 
 KEEPALIVE_US = SECOND
-"""Until a silent connection is given up, by keepalive."""
+"""The time until keepalive closes a silent connection."""
 
 
 class Host(Protocol):
@@ -34,7 +34,7 @@ class Host(Protocol):
     def hello(self) -> peer_pb2.Hello: ...
 
     def accepts_peer(self, hello: peer_pb2.Hello) -> bool:
-        """Whether it wants a link with whoever says this."""
+        """Whether it accepts a link from the peer that sent `hello`."""
         ...
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None: ...
@@ -52,7 +52,11 @@ REPLY_KINDS = {
 
 
 class StaleReplies:
-    """The last answer of each kind on each way between two nodes."""
+    """Replays the previous Raft reply when the next request of the same kind is sent.
+
+    TCP delivers nothing twice, but a reply can sit in a buffer until its request is obsolete. A
+    node that counts it then has a vote or an acknowledgement that was not given in this term (D6).
+    """
 
     def __init__(self) -> None:
         self._last: dict[tuple[NodeName, NodeName, str, bool], peer_pb2.Envelope] = {}
@@ -60,7 +64,7 @@ class StaleReplies:
     def previous_reply(
         self, start: NodeName, end: NodeName, envelope: peer_pb2.Envelope
     ) -> peer_pb2.Envelope | None:
-        """What `end` had answered to the last such question, if this message is one."""
+        """For a request, returns the previous reply of `end` to that kind. Records replies."""
         raft = envelope.raft
         kind = raft.WhichOneof("kind") or ""
         pre = raft.vote_request.pre or raft.vote_reply.pre
@@ -83,14 +87,14 @@ class Network:
         self._links: dict[tuple[NodeName, NodeName], int] = {}
         """Pairs that are connected now, with the connection's number."""
         self._linked_us: dict[tuple[NodeName, NodeName], int] = {}
-        """Since when, also for those that are over."""
+        """When each pair last connected, including links that have ended."""
         self._rejected: set[tuple[NodeName, NodeName]] = set()
-        """They try again."""
+        """Pairs whose handshake was rejected and that have a retry scheduled."""
         self._connections = 0
         self._changed_us = -1
         self.reorder_rate = 0.0
-        """This share of the nodes' messages comes late, out of turn or twice: TCP does not do it,
-        and whoever builds on something else should know that nothing breaks."""
+        """The fraction of peer messages that are delayed, reordered or duplicated. TCP does none of
+        this, but safety must not depend on the transport."""
         self.stale_replies: StaleReplies | None = None
         self._arrived_us: dict[tuple[str, str], int] = {}
         self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
@@ -121,8 +125,8 @@ class Network:
         call: Callable[[], None],
         lost: Callable[[], None] = lambda: None,
     ) -> None:
-        """One message along a path: later, in order, or (when the path is blocked by then) never;
-        then `lost` is called."""
+        """Delivers one message after a delay, in order. Calls `lost` instead if the path is blocked
+        now or on arrival."""
         delay_us = (self.delay_ms + self._rng.fraction() * self.jitter_ms) * MS
         arrives_us = max(
             self._world.now_us + int(delay_us), self._arrived_us.get((start, end), 0) + 1
@@ -160,12 +164,12 @@ class Network:
         self.deliver(start, end, arrive)
 
     def linked_us(self, one: NodeName, other: NodeName) -> int:
-        """Since when two nodes have had their present link; the end of time if they have none."""
+        """When the current link of two nodes was established; the far future if there is none."""
         pair = (one, other) if one < other else (other, one)
         return self._linked_us[pair] if pair in self._links else 1 << 62
 
     def links_changed(self) -> None:
-        """Something changed: links end or begin, as soon as somebody notices."""
+        """Schedules link updates after a path or a process has changed state."""
         if self._changed_us == self._world.now_us:
             return
         self._changed_us = self._world.now_us
@@ -218,7 +222,7 @@ class Network:
         self._on_death.setdefault(name, []).append(reset)
 
     def died(self, name: NodeName) -> None:
-        """A process has ended, and its links with it, however soon it is started again."""
+        """Closes the links of a process that has exited, even if it restarts immediately."""
         for reset in self._on_death.pop(name, ()):
             reset()
         for pair in [pair for pair in self._links if name in pair]:
@@ -232,7 +236,7 @@ class Network:
             host.link_down(peer)
 
     def cut(self, pair: tuple[NodeName, NodeName]) -> None:
-        """Ends a link: what is on its way is lost."""
+        """Closes a link. Messages in flight are lost."""
         if self._links.pop(pair, None) is not None:
             for name, other in (pair, pair[::-1]):
                 if self._hosts[name].alive:

@@ -1,5 +1,8 @@
-"""Randomness from one seed: each concern draws from a stream of its own, so that a change in one
-leaves the others' draws as they were."""
+"""Seeded random streams.
+
+Each concern has its own named stream, so that extra draws in one do not shift the others. The names
+are part of the seed: changing one changes the run that a seed produces.
+"""
 
 import random
 from collections.abc import Sequence
@@ -9,7 +12,7 @@ T = TypeVar("T")
 
 
 class SimRandomSource:
-    """Implements `coord.ports.RandomSource`, and more for those who write simulations."""
+    """Implements `coord.ports.RandomSource`, plus helpers for simulations."""
 
     def __init__(self, seed: str) -> None:
         self._seed = seed
@@ -29,7 +32,7 @@ class SimRandomSource:
         return low + (high - low) * self._random.random()
 
     def integer(self, low: int, high: int) -> int:
-        """`high` included."""
+        """Both bounds are inclusive."""
         return self._random.randint(low, high)
 
     def happens(self, probability: float) -> bool:

@@ -1,4 +1,4 @@
-"""Operators at work, meanwhile: switchovers, drains, pauses, groups made, changed and deleted."""
+"""Operator actions during a run: switchovers, drains, pauses, group changes, schedules."""
 
 from dataclasses import replace
 from functools import partial
@@ -41,8 +41,8 @@ def _check_outcome(sim: FaultContext, request_id: str, answer: Outcome | CoordEr
 
 
 def operator_sends_with_timeouts(sim: FaultContext) -> str:
-    """Requests that time out because their node stops hearing the others. Those with an unknown
-    outcome are retried at the same node."""
+    """Sends requests that time out because their node receives nothing from its peers. Those with
+    an unknown outcome are retried at the same node."""
 
     def send(node: SimNode, command: Note, timeout_ms: float, retries: int) -> None:
         def answered(answer: Outcome | CoordError) -> None:
@@ -61,7 +61,7 @@ def operator_sends_with_timeouts(sim: FaultContext) -> str:
         command = Note(request_id=sim.request_id("note"), action="note", target="", outcome="")
         timeout_ms = sim.rng.between(1, 1500) * sim.options.time_scale
         sim.later(0, 1, partial(send, node, command, timeout_ms, sim.rng.integer(0, 2)))
-    return f"an operator sends requests to {node.name}, which hears no other node"
+    return f"an operator sends requests to {node.name}, which receives nothing from its peers"
 
 
 def _pick_group(sim: FaultContext) -> GroupName:
@@ -161,7 +161,7 @@ def operator_recreates_a_group(sim: FaultContext) -> str:
 
     for delay_s in (1, 4, 8, 12):
         sim.later(delay_s, delay_s + 0.1, create)
-    return f"an operator deletes {planned.name}, and makes it again"
+    return f"an operator deletes and recreates {planned.name}"
 
 
 def operator_removes_a_member(sim: FaultContext) -> str:
@@ -183,14 +183,15 @@ def operator_transfers_leadership(sim: FaultContext) -> str:
 
     leader.dispatch(transfer)
     sim.world.after(MS, leader.wake)
-    return f"{leader.name} shall hand leadership over"
+    return f"{leader.name} is asked to transfer leadership"
 
 
 POLLS = 4
-"""So often everybody looks at what is due, after each new appointment."""
+"""How many times the nodes poll for due operations after each new one."""
 
 
 def operator_schedules_an_operation(sim: FaultContext) -> str:
+    """Every node tries to start it, as a deposed leader would alongside its successor."""
     name = sim.rng.one_of(sim.options.groups).name
     request_id = sim.request_id("schedule")
     operation = Appointment(group=name, due_ms=WallMs(sim.world.now_us // MS))
@@ -199,7 +200,7 @@ def operator_schedules_an_operation(sim: FaultContext) -> str:
     for _ in range(POLLS):
         sim.later(0.1, 4, lambda: _start_due(sim))
     sim.later(1, 6, lambda: _cancel_all(sim))
-    return f"an operator schedules something for {name}"
+    return f"an operator schedules an operation for {name}"
 
 
 def _start_due(sim: FaultContext) -> None:
@@ -240,7 +241,7 @@ def _cancel_all(sim: FaultContext) -> None:
 
 
 def undo_admin_changes(sim: FaultContext) -> None:
-    """What operators left behind is taken back: drains, pauses, groups that are missing."""
+    """Reverts drains and pauses, recreates deleted groups, and completes node changes."""
     if sim.ready_leader is None:
         return
     reconcile_nodes(sim)

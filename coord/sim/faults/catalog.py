@@ -1,4 +1,7 @@
-"""Accidents: each happens, and most of them end again by themselves."""
+"""The table of all faults and their weights.
+
+The order of the entries affects which run a seed produces.
+"""
 
 from collections.abc import Mapping
 
@@ -46,4 +49,4 @@ FAULTS: Mapping[str, tuple[Fault, float]] = {
         BASIC_FAULTS | ADMIN_FAULTS | MEMBERSHIP_FAULTS | DISK_FAULTS | RESTORE_FAULTS
     ).items()
 }
-"""By name, with how often each happens when all of them may."""
+"""Name -> the fault and its relative frequency."""

@@ -1,4 +1,4 @@
-"""What accidents and operators may touch."""
+"""The interface between faults and the running simulation."""
 
 from collections.abc import Callable
 from typing import Protocol
@@ -20,7 +20,7 @@ class FaultContext(Protocol):
     world: World
     network: Network
     rng: SimRandomSource
-    """Each fault has its own: one that is left out changes nothing about the others."""
+    """Each fault has its own stream, so omitting one does not change the draws of the others."""
     nodes: list[SimNode]
     members: list[SimMember]
     machines: dict[str, MachineClock]
@@ -32,28 +32,29 @@ class FaultContext(Protocol):
     def ready_leader(self) -> SimNode | None: ...
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:
-        """On a machine of its own."""
+        """Adds a member on its own machine."""
         ...
 
     def trace(self, message: str) -> None:
-        """For whoever wants to read what happens."""
+        """Adds a message to the run's trace."""
         ...
 
     def request_id(self, prefix: str) -> str:
-        """A new request id."""
+        """Returns a new request ID. The prefix enters the log, so it affects the run."""
         ...
 
     def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
-        """Some time between the two, stretched by the run's pace; with this fault's chance."""
+        """Runs `call` after a random delay in this range, multiplied by `Options.fault_scale`, with
+        this fault's `rng`."""
         ...
 
 
 Fault = Callable[[FaultContext], str]
-"""Does something bad and says what; nothing if there was nothing to be done."""
+"""Injects a fault and returns its description, or "" if it was not applicable."""
 
 
 def pick_node(sim: FaultContext) -> SimNode:
-    """One that can suffer, if there is one."""
+    """Picks a running node, or any node if none is running."""
     return sim.rng.one_of([node for node in sim.nodes if node.running] or sim.nodes)
 
 

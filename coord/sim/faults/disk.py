@@ -1,11 +1,11 @@
-"""Disks that come back with other contents: bits flipped, emptied, or as they were some time ago.
+"""Disks that return with different contents: a flipped bit, empty, or rolled back.
 
-A node must notice, and not take part; then operators replace it. If it did take part, it would have
-forgotten what it promised, and a majority could decide twice.
+The node must detect this and stay out of the cluster; the operator then replaces it. If it took
+part, it could have forgotten a vote or an acknowledgement, and a majority could decide twice.
 
-No Raft can notice everything. If a disk is rolled back and the leader dies in the same moment,
-nobody is left who knows what that node had acknowledged. So a machine that is restored meets its
-leader first, and is thrown away if there is none.
+No Raft implementation can detect every case. If a disk is rolled back and the leader dies at the
+same moment, no node knows what that disk had acknowledged. So a rolled-back node is connected to
+the leader first, and is replaced if that leader is gone.
 """
 
 from coord.core.nodes import Node
@@ -28,14 +28,14 @@ from coord.sim.faults.membership import (
 )
 
 POLLS = 60
-"""So often it is looked whether a restored node has met its leader."""
+"""How many times to check whether a rolled-back node has reached the leader."""
 
 PersistentState = tuple[list[LogEntry], int, str | None, Snapshot | None]
 
 
 def read_persistent_state(disk: MemoryDisk) -> PersistentState:
-    """What a node that starts with this disk believes: log, term, vote and snapshot. Raises
-    StorageError if it refuses to."""
+    """The log, term, vote and snapshot that a node would load from this disk. Raises StorageError
+    if it would refuse to start."""
     copy = disk.copy()
     journal = Journal(copy)
     journal.open()
@@ -57,7 +57,7 @@ def flip_disk_bit(sim: FaultContext) -> str:
     node.disk.flip(name, sim.rng.integer(0, end - 1), 1 << sim.rng.integer(0, 7))
     try:
         if read_persistent_state(node.disk) != before:
-            sim.checker.fail(f"{node.name} believes a damaged disk: a bit of {name} was flipped")
+            sim.checker.fail(f"{node.name} accepts a corrupt disk: a bit of {name} was flipped")
     except StorageError:
         pass
     node.status = DAMAGED
@@ -66,15 +66,15 @@ def flip_disk_bit(sim: FaultContext) -> str:
 
 
 def _detectable_bytes(disk: MemoryDisk, name: str) -> int:
-    """Damage to a journal's last frame looks like a write during which the power went, until a
-    second later: bits that old disks lose are older."""
+    """The length of the prefix in which corruption must be detected. For up to a second, damage to
+    the journal's last frame looks like a torn write, and bit rot affects older data."""
     newest = max(name for name in disk.names() if name.startswith(PREFIX))
     data = disk.read(name)
     return data.rfind(b"\x89cJ\n") if name == newest else len(data)
 
 
 def disk_is_emptied(sim: FaultContext) -> str:
-    """Somebody exchanges a disk, and starts the node as if nothing had happened."""
+    """The disk is swapped for an empty one, and the node is started without `node replace`."""
     node = pick_expendable_node(sim)
     if node is None or not node.running:
         return ""
@@ -94,8 +94,8 @@ def disk_is_emptied(sim: FaultContext) -> str:
 
 
 def _try_to_join(sim: FaultContext, node: SimNode, *, met: bool) -> None:
-    """It asks the others to let it in, as a new node does when a cluster is founded. Then somebody
-    notices that it is refused. If it had `met` nobody yet, it has promised nothing, and is new."""
+    """The node asks its peers for admission, as at bootstrap, and the operator notices the
+    rejection. If it had not `met` any peer before, it has promised nothing and counts as new."""
     reconcile_until_done(sim)
     if node.status != DAMAGED or node.alive:
         return
@@ -111,7 +111,7 @@ def _try_to_join(sim: FaultContext, node: SimNode, *, met: bool) -> None:
             node.identity.admission.peer_connected(other.name)
     node.start()
     if met and node.alive and not node.identity.admission.joins:
-        sim.checker.fail(f"{node.name} takes part, though its disk was emptied")
+        sim.checker.fail(f"{node.name} was admitted although its disk was emptied")
 
 
 def disk_is_rolled_back(sim: FaultContext) -> str:
@@ -156,11 +156,11 @@ def _restore(sim: FaultContext, node: SimNode, copy: MemoryDisk, leader: SimNode
         for pair in pairs:
             sim.network.unblock(*pair)
         if node.identity is not identity:
-            return  # Everything was lost meanwhile, and is new.
+            return  # The cluster was restored from a backup in the meantime.
         if met and leads:
             node.status = ACTIVE
             if lost_entries:
-                sim.checker.fail(f"{node.name} goes on with a disk that was rolled back")
+                sim.checker.fail(f"{node.name} keeps running on a disk that was rolled back")
         else:
             replace_node(sim, node)
 

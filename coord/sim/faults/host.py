@@ -38,7 +38,7 @@ def _on(kind: type[M]) -> Callable[[Callable[[FaultContext, M], str]], Fault]:
 
 
 def _set_temporarily(sim: FaultContext, target: object, name: str, value: object) -> None:
-    """For a while; then the attribute is zero, false or empty again."""
+    """Sets an attribute, and later resets it to zero, false or empty."""
     setattr(target, name, value)
     sim.later(0.5, 12, lambda: setattr(target, name, type(value)()))
 

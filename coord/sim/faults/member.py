@@ -1,4 +1,4 @@
-"""Faults."""
+"""Faults of members: crashes, freezes, bad health, hung demotions, duplicates and clock steps."""
 
 from dataclasses import replace
 
@@ -36,7 +36,7 @@ def freeze_member(sim: FaultContext) -> str:
         return ""
     member.freeze(machine=machine)
     sim.later(0.1, 12, member.thaw)
-    return f"{member.key} stands still"
+    return f"{member.key} is frozen"
 
 
 def member_leaves(sim: FaultContext) -> str:
@@ -58,11 +58,11 @@ def member_reports_unhealthy(sim: FaultContext) -> str:
     member = pick_member(sim)
     member.report = replace(member.report, health=sim.rng.integer(1, 2), detail="ill")
     sim.later(0.5, 8, lambda: setattr(member, "report", Report(progress=member.report.progress)))
-    return f"{member.key} reports itself ill"
+    return f"{member.key} reports bad health"
 
 
 def demotion_hangs(sim: FaultContext) -> str:
-    """Whatever it is asked to give up, its work does not stop, until somebody restarts it."""
+    """The member's on_demote never returns, until the member is restarted."""
     member = pick_member(sim)
     member.stop_ms = FOREVER_MS
 
@@ -72,11 +72,11 @@ def demotion_hangs(sim: FaultContext) -> str:
         member.start()
 
     sim.later(2, 12, restart)
-    return f"{member.key}'s work does not stop any more"
+    return f"{member.key} hangs on demotion"
 
 
 def start_duplicate_member(sim: FaultContext) -> str:
-    """A machine was cloned, or somebody believed it dead: the first one lives, or stands still."""
+    """A machine was cloned, or wrongly presumed dead. The original still runs or is frozen."""
     living = [member for member in sim.members if member.alive and member.host == member.name]
     if not living:
         return ""
@@ -85,11 +85,11 @@ def start_duplicate_member(sim: FaultContext) -> str:
     duplicate.kernel.files[TOKEN] = member.kernel.files.get(TOKEN)
     duplicate.start()
     sim.later(0.5, 10, lambda: remove_duplicate(sim, duplicate))
-    return f"somebody starts {member.key} a second time, elsewhere"
+    return f"a duplicate of {member.key} starts on another host"
 
 
 def step_wall_clock(sim: FaultContext) -> str:
     name = sim.rng.one_of(sorted(sim.machines))
     clock = sim.machines[name]
     clock.wall_offset_ms += sim.rng.integer(-3_600_000, 3_600_000)
-    return f"somebody sets the clock of {name}"
+    return f"the wall clock of {name} is stepped"

@@ -1,7 +1,7 @@
-"""Operators who change the nodes themselves: some are added, some only look on, disks are lost,
-nodes removed, and what is gone comes back new.
+"""Cluster membership changes: operators add voters and observers, and remove or replace nodes.
 
-A removed node goes on running, linked with all others, until a link ends or its disk is emptied.
+A removed node keeps running, linked to all others, until a link breaks or its disk is emptied. It
+is then added again as a new node.
 """
 
 from coord.core.commands import SetNodes
@@ -12,11 +12,11 @@ from coord.sim.cluster.node import SimNode
 from coord.sim.faults.context import Fault, FaultContext
 
 RECONCILE_INTERVAL_S = 0.4
-"""Operators look after what they began so often."""
+"""How often the operator checks on a membership change in progress."""
 
 
 def latest_membership(sim: FaultContext) -> Roster:
-    """The list that was committed last, as far as any node ever applied it."""
+    """The newest cluster configuration that any node has applied."""
     newest = max((node.roster for node in sim.nodes), key=lambda membership: membership.epoch)
     if newest.epoch:
         return newest
@@ -24,7 +24,7 @@ def latest_membership(sim: FaultContext) -> Roster:
 
 
 def _initial_node(sim: FaultContext, name: NodeName) -> Node:
-    """With the data directory that the others have known from the beginning."""
+    """An initial node, with the incarnation that its peers first recorded."""
     initial = Node(name=name)
     incarnations = [
         node.identity.incarnation_of(initial) for node in sim.nodes if node.name != name
@@ -39,7 +39,7 @@ def _propose(sim: FaultContext, membership: Roster) -> None:
 
 
 def is_fully_redundant(sim: FaultContext) -> bool:
-    """Nothing is under way that makes another loss one too many."""
+    """Whether the cluster can lose a node: at least three voters, and no change in progress."""
     membership = latest_membership(sim)
     learning = any(node.role is NodeRole.LEARNER for node in membership.nodes)
     if learning or len(membership.voters) < 3:
@@ -48,7 +48,7 @@ def is_fully_redundant(sim: FaultContext) -> bool:
 
 
 def pick_expendable_node(sim: FaultContext) -> SimNode | None:
-    """A node that the cluster can lose now."""
+    """Picks a node that the cluster can afford to lose now, if there is one."""
     if not is_fully_redundant(sim):
         return None
     return sim.rng.one_of([node for node in sim.nodes if node.status != SPARE])
@@ -63,7 +63,7 @@ def operator_replaces_a_node(sim: FaultContext) -> str:
 
 
 def replace_node(sim: FaultContext, node: SimNode) -> None:
-    """As `coordctl node replace` does it: the name stands for a new node from now on."""
+    """Like `coordctl node replace`: from now on the name refers to a new incarnation."""
     listed = latest_membership(sim).node(node.name)
     node.lose_disk(listed.since if listed else 0)
     sim.later(0.1, 4, node.start)
@@ -91,7 +91,7 @@ def operator_adds_a_node(sim: FaultContext) -> str:
 
 
 def reconcile_until_done(sim: FaultContext, times: int = 40) -> None:
-    """Somebody stays until the cluster is whole."""
+    """Calls `reconcile_nodes` periodically until the cluster is fully redundant."""
 
     def again() -> None:
         reconcile_nodes(sim)
@@ -102,7 +102,7 @@ def reconcile_until_done(sim: FaultContext, times: int = 40) -> None:
 
 
 def reconcile_nodes(sim: FaultContext) -> None:
-    """One step towards a cluster in which every node has its place."""
+    """Takes the operator's next step for each node that is not yet in its intended role."""
     membership = latest_membership(sim)
     for node in sim.nodes:
         listed = membership.node(node.name)
@@ -116,8 +116,8 @@ def reconcile_nodes(sim: FaultContext) -> None:
                 replace_node(sim, node)
             continue
         if node.identity.incarnation in membership.removed and node.status != REMOVING:
-            # It came before the list said that its name stands for another node now, to a cluster
-            # that had not met the old one yet: so it was taken for that.
+            # The replacement connected before the new configuration was committed, and its peers
+            # had never seen the old node. They took it for the old one and removed it.
             replace_node(sim, node)
             continue
         if listed is not None and node.status == REMOVING:

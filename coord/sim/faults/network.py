@@ -1,4 +1,4 @@
-"""Faults."""
+"""Network faults: partitions, one-way cuts and delays."""
 
 from collections.abc import Sequence
 
@@ -23,7 +23,7 @@ def isolate_node(sim: FaultContext) -> str:
     others = [name for name in sim.machines if name != node.name]
     pairs = [pair for other in others for pair in ((node.name, other), (other, node.name))]
     _block(sim, pairs, 0.2, 12)
-    return f"{node.name} is cut off from everybody"
+    return f"{node.name} is isolated"
 
 
 def cut_one_path(sim: FaultContext) -> str:
@@ -38,7 +38,7 @@ def cut_one_path(sim: FaultContext) -> str:
 
 
 def isolate_node_one_way(sim: FaultContext) -> str:
-    """One direction only: it is heard and does not hear, or the other way round."""
+    """Blocks either all inbound or all outbound traffic of a node."""
     node = pick_node(sim)
     inbound_blocked = sim.rng.happens(0.5)
     others = [name for name in sim.machines if name != node.name]
@@ -48,11 +48,11 @@ def isolate_node_one_way(sim: FaultContext) -> str:
         0.2,
         12,
     )
-    return f"{node.name} {'hears nobody' if inbound_blocked else 'is heard by nobody'}"
+    return f"{node.name} cannot {'receive' if inbound_blocked else 'send'}"
 
 
 def split_network(sim: FaultContext) -> str:
-    """Two halves, each with some nodes and some members."""
+    """Splits the machines, nodes and members alike, into two sides at random."""
     side = {name for name in sorted(sim.machines) if sim.rng.happens(0.5)}
     pairs = [(a, b) for a in sim.machines for b in sim.machines if (a in side) != (b in side)]
     _block(sim, pairs, 0.2, 12)
@@ -66,7 +66,7 @@ def isolate_member(sim: FaultContext) -> str:
     if inbound_blocked := sim.rng.happens(0.7):
         pairs += [(node, member.host) for node in lost]
     _block(sim, pairs, 0.2, 12)
-    return f"{member.key} cannot reach {', '.join(lost)}{'' if inbound_blocked else ', but hears them'}"
+    return f"{member.key} cannot reach {', '.join(lost)}{'' if inbound_blocked else ' (one way)'}"
 
 
 def slow_network(sim: FaultContext) -> str:

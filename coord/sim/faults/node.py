@@ -1,4 +1,4 @@
-"""Faults."""
+"""Faults of coordinator nodes: crashes, power loss, freezes, and slow, full or failing disks."""
 
 from coord.sim.cluster.node import SYNC_MS, SimNode
 from coord.sim.env.clock import MS
@@ -50,7 +50,7 @@ def kill_leader(sim: FaultContext) -> str:
         return kill_node(sim)
     leader.crash(power=sim.rng.happens(0.5))
     sim.later(0.05, 8, leader.start)
-    return f"{leader.name}, the leader, dies"
+    return f"{leader.name}, the leader, crashes"
 
 
 def _lease_us(sim: FaultContext) -> float:
@@ -59,7 +59,7 @@ def _lease_us(sim: FaultContext) -> float:
 
 
 def lose_majority(sim: FaultContext) -> str:
-    """For longer than a lease: whoever goes on beating keeps its session all the same."""
+    """Lasts longer than a lease. Members that keep sending heartbeats keep their sessions."""
     last = sim.rng.one_of(sim.nodes)
     if not last.running:
         return ""
@@ -71,11 +71,11 @@ def lose_majority(sim: FaultContext) -> str:
 
 
 def freeze_all_nodes(sim: FaultContext) -> str:
-    """As if all nodes were on one host, and that had better things to do."""
+    """As if all nodes ran on one overloaded host."""
     for node in sim.nodes:
         node.freeze(machine=False)
         sim.world.after(_lease_us(sim), node.thaw)
-    return "all nodes stand still"
+    return "all nodes are frozen"
 
 
 def freeze_node(sim: FaultContext) -> str:
@@ -84,7 +84,7 @@ def freeze_node(sim: FaultContext) -> str:
         return ""
     node.freeze(machine=machine)
     sim.later(0.1, 12, node.thaw)
-    return f"{node.name} {'and its machine stand' if machine else 'stands'} still"
+    return f"{node.name} is {'suspended' if machine else 'frozen'}"
 
 
 def slow_disk(sim: FaultContext) -> str:
@@ -104,7 +104,7 @@ def full_disk(sim: FaultContext) -> str:
     node.disk.capacity_bytes = capacity - node.disk.free_bytes() + sim.rng.integer(0, 20_000)
 
     def clear() -> None:
-        node.disk.capacity_bytes = 1 << 30  # Whatever it was: another fault may have filled it.
+        node.disk.capacity_bytes = 1 << 30  # Not the old value: another fault may have lowered it.
         _restart(node)
 
     sim.later(1, 8, clear)

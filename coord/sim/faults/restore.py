@@ -1,7 +1,7 @@
-"""The worst day: every node is lost at once, and operators begin a new cluster with a backup.
+"""Disaster recovery: all nodes are lost at once, and a new cluster is restored from a backup.
 
-What the lost cluster did after the backup was taken, nobody knows any more. Members that it made
-primary live on, until their leases end.
+Everything after the backup is lost. Members that the old cluster promoted keep acting as primary
+until their leases end.
 """
 
 from dataclasses import replace
@@ -23,11 +23,11 @@ def restore_from_backup(sim: FaultContext) -> str:
         return ""
     backup = leader.replica.state.copy()
     sim.later(0.1, 6, lambda: restore(sim, backup))
-    return "somebody makes a backup of the cluster's state"
+    return "an operator takes a backup"
 
 
 def restore(sim: FaultContext, backup: State) -> None:
-    """All nodes are lost; then as `coordctl backup restore` does it, on each machine."""
+    """Destroys all nodes, then does what `coordctl backup restore` does on each machine."""
     epoch = max(node.settings.epoch for node in sim.nodes) + 1
     new = restore_state(backup, f"sim-{epoch}", epoch)
     settings = replace(sim.options.settings, cluster_id=new.settings.cluster_id, epoch=epoch)
@@ -57,16 +57,16 @@ def restore(sim: FaultContext, backup: State) -> None:
             sim.later(0.1, 4, node.start)
         else:
             node.empty_disk()
-    sim.trace(f"all nodes are lost, and {settings.cluster_id} begins with the backup")
+    sim.trace(f"all nodes are lost; {settings.cluster_id} is restored from the backup")
 
 
 def _check_old_disk_refused(sim: FaultContext, node: SimNode) -> None:
-    """Somebody forgets to exchange the directory."""
+    """A node that is started on its old data directory must refuse to run."""
     if not node.disk.names():
-        return  # Nothing is left that could be refused.
+        return  # The directory is empty.
     node.start()
     if node.alive:
-        sim.checker.fail(f"{node.name} brings the lost cluster's log into the new one")
+        sim.checker.fail(f"{node.name} joins the restored cluster with the lost cluster's log")
         node.crash(power=False)
 
 

@@ -1,4 +1,4 @@
-"""One safeguard, how it is taken out, and in which runs that shows soonest."""
+"""A mutant: one safeguard, the patch that disables it, and the runs that expose it fastest."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -13,44 +13,44 @@ from coord.sim.patches import Patches
 class Mutant:
     name: str
     safeguard: str
-    """The sentence that no longer holds."""
+    """The property that no longer holds."""
     change: Callable[[Patches], None]
     faults: tuple[str, ...] = ()
-    """Kinds that show it soonest; none: whatever the seed says."""
+    """The faults that expose it fastest; empty means those drawn from the seed."""
     brief_outages: bool = False
-    """In runs where nobody may lose a session."""
+    """Use runs in which no session may expire."""
     single_node: bool = False
-    """In a cluster of one node, which no election corrects."""
+    """Use a single node, so that no election can mask the defect."""
     rapid_faults: bool = False
-    """With many short faults: for what happens within one election."""
+    """Use many short faults, for races within one election."""
     drift_ppm: int = 0
-    """For what shows only where clocks differ much, or hardly at all."""
+    """Overrides the allowed drift, for defects that need a large or a tiny one."""
 
     time_scale: float = 0
-    """For what only shows where leases are short (or long): see `Options.time_scale`; 0: any."""
+    """See `Options.time_scale`, for defects that need short or long leases; 0 draws it."""
 
     fault_scale: float = 0.5
-    """How long troubles last, at pace 1; see `Options`."""
+    """See `Options.fault_scale`. It is multiplied by the time scale."""
 
     resumes: bool = False
-    """In groups that give a slot back to whoever restarts."""
+    """Use groups that return a slot to a member that restarts."""
     witnessed: bool = False
     """With a witness on every member's host."""
     agents: bool = False
     """With groups of one slot whose members all run under agents; otherwise none does."""
     nodes: int = 0
-    """How many found the cluster; 0: whatever the seed says."""
+    """The number of initial nodes; 0 draws it."""
     short_log: bool = False
-    """With logs that are cut soon, so that whoever misses something is sent a snapshot."""
+    """Compact logs early, so that a lagging node needs a snapshot."""
     reorder_rate: float = 0
-    """For what only shows where messages come late, twice or out of turn."""
+    """See `Options.reorder_rate`."""
     stale_replies: bool = False
-    """For what only shows where answers come to the wrong questions."""
+    """See `Options.stale_replies`."""
     group: GroupOptions | None = None
     """The only group, run with a workload; None: the groups are drawn."""
 
     def options(self, seed: str) -> Options:
-        """As drawn from the seed, with the faults that matter here, and not too many of them."""
+        """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
         rng = SimRandomSource(f"{seed}/options")
         if self.brief_outages:
             options = draw_brief_outages(1.0, rng)

@@ -1,27 +1,31 @@
-"""Proof that the checkers would notice: each safeguard is taken out once, and must be missed.
+"""The list of all mutants, and the code that runs one.
 
-A mutant runs seeds until a checker finds something, and then puts everything back. One that is
-never found is either a safeguard that does nothing or a checker that looks away.
+A mutant runs seeds until a checker reports a failure. If none does, either the safeguard has no
+effect or the checkers have a gap.
 
-Not among them: that a new leader asks the others for heartbeats before it judges. Whoever it would
-judge too early has stopped believing by then, and the expiry's compare-and-set saves whoever was
-renewed after all; asking only spares such a member a new session.
+One safeguard has no mutant: a new leader collects heartbeats from its peers before it expires
+sessions. A member that it would expire too early has already stepped down, and the expiry's
+compare-and-set protects one that was renewed. Collecting only spares such a member a new session.
 """
 
+import re
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from coord.sim.aliases import MUTANT_ALIASES
 from coord.sim.mutants import core, member, node
 from coord.sim.mutants.base import Mutant
 from coord.sim.mutants.host import HOST_MUTANTS
 from coord.sim.mutants.raft import RAFT_MUTANTS
 from coord.sim.mutants.settings import SETTINGS_MUTANTS
-from coord.sim.patches import Patches
+from coord.sim.patches import PatchError, Patches
 from coord.sim.runner import Result, Simulation
 
 RUNS_MAX = 60
-"""Seeds until a mutant counts as survivor."""
+"""The number of seeds after which a mutant counts as undetected."""
+OUTDATED = re.compile(r"\b(AttributeError|NameError|TypeError): ")
+"""A mutant that uses an outdated name or signature crashes. That must not count as detection."""
 
 MEMBERS = ("freeze_member", "isolate_member", "kill_member", "slow_network", "freeze_node")
 HANDOVERS = ("operator_moves_a_slot", "operator_drains", "member_reports_unhealthy", "slow_network")
@@ -31,15 +35,15 @@ MUTANTS = (
     *HOST_MUTANTS,
     Mutant(
         name="lease-from-ack",
-        safeguard="a lease runs from when the heartbeat was SENT",
-        change=member.from_ack,
+        safeguard="a lease runs from when the heartbeat was sent, not acknowledged",
+        change=member.lease_from_ack,
         faults=("slow_network", "isolate_member", "freeze_member"),
         drift_ppm=1_000,
     ),
     Mutant(
         name="lease-from-opening",
         safeguard="only an acknowledged heartbeat starts a lease",
-        change=member.from_opening,
+        change=member.lease_from_opening,
         faults=("freeze_member", "kill_member"),
         time_scale=1,
         fault_scale=1.5,
@@ -48,20 +52,20 @@ MUTANTS = (
     Mutant(
         name="no-drift-margins",
         safeguard="members stop earlier, and nodes wait longer, than the lease",
-        change=member.no_margins,
+        change=member.no_drift_margins,
         faults=MEMBERS,
         drift_ppm=50_000,
     ),
     Mutant(
         name="late-ack-revives",
-        safeguard="what was held when the lease ran out is lost, even if an ack comes late",
+        safeguard="a late ack does not restore slots that were lost when the lease expired",
         change=member.late_ack_revives,
         faults=MEMBERS,
     ),
     Mutant(
-        name="released-taken-up-again",
-        safeguard="a term that was given up is never taken up again",
-        change=member.taken_up_again,
+        name="released-term-resumed",
+        safeguard="a released term is never resumed",
+        change=member.released_term_resumed,
         faults=HANDOVERS,
     ),
     Mutant(
@@ -71,75 +75,75 @@ MUTANTS = (
         faults=HANDOVERS,
     ),
     Mutant(
-        name="old-roles-believed",
-        safeguard="roles of an older index than the newest are ignored",
-        change=member.old_news,
+        name="stale-roles-accepted",
+        safeguard="a roles message with an older index is ignored",
+        change=member.stale_roles_accepted,
         faults=(*HANDOVERS, "freeze_node", "isolate_node", "isolate_member"),
     ),
     Mutant(
         name="lost-link-is-death",
-        safeguard="a witness reports processes that have ended, never those that are not heard",
+        safeguard="a witness reports only processes that have exited, never silent ones",
         change=member.lost_link_is_death,
         faults=("freeze_member", "isolate_member"),
     ),
     Mutant(
         name="expiry-unchecked",
-        safeguard="an expiry does nothing if the session was renewed since it was judged",
+        safeguard="an expiry is ignored if the session was renewed after the decision",
         change=core.expiry_unchecked,
         faults=("kill_leader", "isolate_node", "slow_network", "cut_one_path"),
     ),
     Mutant(
         name="grants-unchecked",
-        safeguard="a grant does nothing if the slot is not as it was judged",
+        safeguard="a grant is ignored if the slot changed after the decision",
         change=core.grants_unchecked,
         faults=(*HANDOVERS, "isolate_node", "freeze_node", "kill_leader"),
     ),
     Mutant(
-        name="asking-is-enough",
-        safeguard="an owner that is asked to release a slot keeps it until it has",
-        change=core.asking_is_enough,
+        name="release-not-awaited",
+        safeguard="an owner that is asked to release a slot keeps it until it confirms",
+        change=core.release_not_awaited,
         faults=HANDOVERS,
     ),
     Mutant(
         name="drained-are-eligible",
-        safeguard="nothing goes to drained members, nor to drained zones",
+        safeguard="drained members and zones get no slots",
         change=core.drained_are_eligible,
         faults=("operator_drains", "operator_drains_a_zone", "kill_member"),
     ),
     Mutant(
-        name="one-slot-an-entry",
-        safeguard="the entry that ends a member gives all its slots to the survivors",
-        change=core.one_slot_an_entry,
+        name="one-slot-per-entry",
+        safeguard="the entry that ends a session reassigns all its slots",
+        change=core.one_slot_per_entry,
         faults=("kill_member", "freeze_member"),
     ),
     Mutant(
-        name="all-moves-at-once",
-        safeguard="live members are asked for no more slots at a time than the group allows",
-        change=core.all_at_once,
+        name="max-moves-ignored",
+        safeguard="rebalancing moves at most max_moves slots at a time",
+        change=core.max_moves_ignored,
         faults=("kill_member", "member_leaves"),
     ),
     Mutant(
-        name="begun-by-everybody",
-        safeguard="what is due is begun by one leader, once",
-        change=core.begun_by_everybody,
+        name="schedule-runs-twice",
+        safeguard="a scheduled operation is started once, by one leader",
+        change=core.schedule_runs_twice,
         faults=("operator_schedules_an_operation", "kill_leader", "isolate_node"),
     ),
     Mutant(
-        name="terms-begin-anew",
+        name="terms-reset-on-delete",
         safeguard="deleting a group never lowers the highest term",
-        change=core.terms_begin_anew,
+        change=core.terms_reset_on_delete,
         faults=("operator_recreates_a_group", "member_leaves"),
     ),
     Mutant(
-        name="no-patience-after-restart",
-        safeguard="a node that restarts lets every lease count anew",
-        change=node.no_patience_after_restart,
+        name="no-lease-wait-on-restart",
+        safeguard="a restarted node waits a full lease for every session",
+        change=node.no_lease_wait_on_restart,
         faults=("kill_leader", "cut_power_to_all_nodes", "kill_node"),
     ),
     Mutant(
-        name="ack-of-what-waits",
+        name="ack-before-commit",
         safeguard="an ack names the heartbeat that was applied",
-        change=node.ack_of_what_waits,
+        change=node.ack_before_commit,
         faults=("slow_disk", "slow_network", "isolate_node"),
     ),
     Mutant(
@@ -173,23 +177,23 @@ MUTANTS = (
         faults=("slow_network", "isolate_node"),
     ),
     Mutant(
-        name="lease-clock-catches-up",
-        safeguard="a lease clock drops the time in which its node stood still",
-        change=node.catches_up,
+        name="lease-clock-counts-stall",
+        safeguard="the lease clock skips the time in which its node was stalled",
+        change=node.lease_clock_counts_stall,
         faults=("freeze_all_nodes",),
         brief_outages=True,
         single_node=True,
     ),
     Mutant(
         name="lease-from-grant",
-        safeguard="a new owner's lease is its session's, whenever it hears of the slot",
-        change=member.from_grant,
+        safeguard="a grant does not extend the lease of the new owner's session",
+        change=member.lease_from_grant,
         faults=("isolate_member", "operator_moves_a_slot", "kill_member"),
     ),
     Mutant(
-        name="forgotten-beats-count",
-        safeguard="an ack of a heartbeat that is not remembered counts for nothing",
-        change=member.forgotten_beats_count,
+        name="unknown-ack-renews",
+        safeguard="an ack of an unknown heartbeat is ignored",
+        change=member.unknown_ack_renews,
         faults=("slow_network", "isolate_member", "freeze_member", "kill_member"),
         drift_ppm=1_000,
     ),
@@ -201,64 +205,64 @@ MUTANTS = (
         drift_ppm=1_000,
     ),
     Mutant(
-        name="sleeps-with-its-machine",
-        safeguard="a member's clock goes on while its machine is suspended",
-        change=member.sleeps_with_its_machine,
+        name="clock-stops-in-suspend",
+        safeguard="a member's clock keeps running while its machine is suspended",
+        change=member.clock_stops_in_suspend,
         faults=("freeze_member",),
     ),
     Mutant(
-        name="any-process-will-do",
-        safeguard="what a witness reports ends the session of that very process",
-        change=member.any_process_will_do,
+        name="witness-ends-any-session",
+        safeguard="a witness report ends only the session of the reported process",
+        change=member.witness_ends_any_session,
         faults=("kill_member",),
         witnessed=True,
     ),
     Mutant(
-        name="lease-changes-midlife",
-        safeguard="a session keeps the lease that it began with",
-        change=node.lease_changes_midlife,
+        name="lease-changes-mid-session",
+        safeguard="a session keeps the lease duration that it was opened with",
+        change=node.lease_changes_mid_session,
         faults=("operator_changes_a_group", "freeze_member"),
     ),
     Mutant(
-        name="name-is-free-at-once",
-        safeguard="a group's name is free when the last of its sessions has ended",
-        change=core.name_is_free_at_once,
+        name="group-deleted-at-once",
+        safeguard="a deleted group's name is reusable only after all its sessions have ended",
+        change=core.group_deleted_at_once,
         faults=("operator_recreates_a_group", "isolate_member"),
     ),
     Mutant(
         name="removed-at-once",
-        safeguard="a member that is removed keeps its session until it has let go, or its lease ends",
+        safeguard="a removed member keeps its session until it releases or its lease ends",
         change=core.removed_at_once,
         faults=("operator_removes_a_member", "freeze_member"),
     ),
     Mutant(
-        name="terms-come-back",
-        safeguard="whoever gets a slot back gets it under a new term",
-        change=core.terms_come_back,
+        name="terms-reused",
+        safeguard="a member that regains a slot gets a new term",
+        change=core.terms_reused,
         faults=("kill_member", "isolate_member", "member_leaves"),
     ),
     Mutant(
-        name="second-one-wins",
+        name="duplicate-member-wins",
         safeguard="a second process with a live member's name is refused",
-        change=core.second_one_wins,
+        change=core.duplicate_member_wins,
         faults=("start_duplicate_member", "freeze_member"),
         time_scale=1,
     ),
     Mutant(
-        name="token-ends-the-old",
-        safeguard="a resume token ends nothing by itself",
-        change=core.token_ends_the_old,
+        name="token-ends-old-session",
+        safeguard="a resume token alone does not end the previous session",
+        change=core.token_ends_old_session,
         faults=("start_duplicate_member", "freeze_member"),
     ),
     Mutant(
-        name="handles-come-again",
-        safeguard="a session's short name is never given to another one",
-        change=core.handles_come_again,
+        name="handles-reused",
+        safeguard="a session handle is never reused",
+        change=core.handles_reused,
         faults=MEMBERS,
     ),
     Mutant(
         name="requests-run-twice",
-        safeguard="a request that is repeated has one effect",
+        safeguard="a repeated request is applied once",
         change=core.requests_run_twice,
         faults=("kill_leader", "slow_network", *HANDOVERS),
     ),
@@ -269,29 +273,29 @@ MUTANTS = (
         faults=MEMBERS,
     ),
     Mutant(
-        name="old-after-a-snapshot",
-        safeguard="a node that was sent a snapshot lets every lease count anew",
-        change=node.old_after_a_snapshot,
+        name="no-lease-wait-on-snapshot",
+        safeguard="a node that installs a snapshot waits a full lease for every session",
+        change=node.no_lease_wait_on_snapshot,
         faults=("isolate_node", "freeze_node", "kill_leader"),
         short_log=True,
     ),
     Mutant(
-        name="held-since-the-last-look",
-        safeguard="a node waits from when the heartbeat was there, not from an earlier look",
-        change=node.held_since_the_last_look,
+        name="stale-receive-time",
+        safeguard="a lease is timed from the arrival of the entry, not an earlier clock reading",
+        change=node.stale_receive_time,
         faults=("kill_leader", "isolate_member"),
         time_scale=0.5,
         drift_ppm=1_000,
     ),
     Mutant(
-        name="told-before-synced",
-        safeguard="a step is on the disk before anybody hears of it",
-        change=node.told_before_synced,
+        name="sent-before-synced",
+        safeguard="a step is synced to disk before its messages are sent",
+        change=node.sent_before_synced,
         faults=("cut_power_to_all_nodes",),
     ),
     Mutant(
         name="whole-batch-acked",
-        safeguard="only heartbeats that found their session alive are acknowledged",
+        safeguard="only heartbeats of live sessions are acknowledged",
         change=node.whole_batch_acked,
         faults=("operator_removes_a_member", "isolate_member", "demotion_hangs"),
     ),
@@ -304,19 +308,19 @@ MUTANTS = (
     ),
     Mutant(
         name="restored-at-once",
-        safeguard="a restored cluster grants nothing until the lost one's leases have run out",
+        safeguard="a restored cluster grants nothing until the lost cluster's leases have expired",
         change=core.restored_at_once,
         faults=RESTORED,
     ),
     Mutant(
         name="restored-terms-recur",
-        safeguard="a restored cluster's terms are above all that the lost one had",
+        safeguard="a restored cluster's terms are above all terms of the lost cluster",
         change=core.restored_terms_recur,
         faults=RESTORED,
     ),
     Mutant(
         name="lost-cluster-joins",
-        safeguard="a restored cluster refuses the lost one's directories",
+        safeguard="a restored cluster rejects the lost cluster's data directories",
         change=core.lost_cluster_joins,
         faults=RESTORED,
     ),
@@ -340,17 +344,17 @@ class MutantResult:
     mutant: Mutant
     runs: int
     result: Result | None
-    """The run that showed it; None: it survived."""
+    """The run that detected it; None if it survived."""
     baseline: Result | None = None
-    """The same run with the safeguard in its place."""
+    """The same run without the mutation."""
 
     @property
-    def violation(self) -> str:
+    def description(self) -> str:
         if self.baseline is not None and self.baseline.failed:
             first = (self.baseline.violations or self.baseline.liveness_failures)[0]
-            return f"FOUND WITH THE SAFEGUARD, TOO: {first}"
+            return f"ALSO FAILS WITHOUT THE MUTATION: {first}"
         if self.result is None:
-            return f"NOT FOUND in {self.runs} runs"
+            return f"NOT DETECTED in {self.runs} runs"
         return (self.result.violations or self.result.liveness_failures)[0]
 
 
@@ -359,8 +363,11 @@ def run_mutant(mutant: Mutant, seeds: Collection[str]) -> MutantResult:
         options = mutant.options(seed)
         with apply_mutant(mutant):
             result = Simulation(seed, options).run()
+        for violation in result.violations:
+            if OUTDATED.search(violation):
+                raise PatchError(f"mutant {mutant.name} does not fit the code: {violation}")
         if result.failed:
-            # Proof only if nothing is found there with the safeguard in its place.
+            # The failure counts only if the same run passes without the mutation.
             until_s = result.virtual_s if result.violations else None
             baseline = Simulation(seed, options).run(until_s)
             return MutantResult(mutant, count, None if baseline.failed else result, baseline)
@@ -368,6 +375,6 @@ def run_mutant(mutant: Mutant, seeds: Collection[str]) -> MutantResult:
 
 
 def select_mutants(names: Collection[str]) -> list[Mutant]:
-    """Raises KeyError for one that does not exist."""
+    """The named mutants, or all if `names` is empty. Raises KeyError for an unknown name."""
     by_name = {mutant.name: mutant for mutant in MUTANTS}
-    return [by_name[name] for name in names] or list(MUTANTS)
+    return [by_name[MUTANT_ALIASES.get(name, name)] for name in names] or list(MUTANTS)

@@ -1,7 +1,6 @@
-"""Safeguards of the replicated rules taken out: each function changes some of coord so that one
-sentence no longer holds.
+"""Patches that disable safeguards of the state machine, the planner and restore.
 
-`mutants` has the sentences, and runs the hunt for each.
+`catalog` names the property that each one breaks.
 """
 
 from collections.abc import Callable
@@ -28,12 +27,12 @@ from coord.sim.faults import restore
 from coord.sim.mutants import node as node_mutants
 from coord.sim.patches import Patches
 
-# ---- the rules ----
+# ---- state machine ----
 
 
 def expiry_unchecked(patches: Patches) -> None:
-    """A leader that has caught up knows every acknowledged heartbeat before it judges. The
-    compare-and-set is for all others, so here leaders do not wait until they have."""
+    """A leader that has caught up knows every acknowledged heartbeat. The compare-and-set protects
+    against the others, so this mutant also lets leaders decide before catching up."""
     node_mutants.judges_at_once(patches)
 
     def transfer(work: Any, command: Transfer) -> Any:
@@ -63,7 +62,7 @@ def grants_unchecked(patches: Patches) -> None:
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
 
 
-def terms_begin_anew(patches: Patches) -> None:
+def terms_reset_on_delete(patches: Patches) -> None:
     def forget(original: Callable[..., Any], self: Any, group: Any) -> None:
         original(self, group)
         self.state.highest_term = 0
@@ -71,8 +70,8 @@ def terms_begin_anew(patches: Patches) -> None:
     patches.wrap(transaction.Transaction, "forget_group", forget)
 
 
-def name_is_free_at_once(patches: Patches) -> None:
-    """Deleting a group does not wait for those who work in it."""
+def group_deleted_at_once(patches: Patches) -> None:
+    """Deleting a group does not wait for its members to stop."""
 
     def delete(work: Any, command: DeleteGroup) -> Any:
         for session in [s for s in work.state.sessions.values() if s.group == command.name]:
@@ -83,7 +82,7 @@ def name_is_free_at_once(patches: Patches) -> None:
 
 
 def removed_at_once(patches: Patches) -> None:
-    """Whoever is removed has no session any more, whether it knows or not."""
+    """A removed member loses its session at once, without knowing it."""
 
     def remove(work: Any, command: RemoveMember) -> Any:
         session = work.state.session_of(command.group, command.member)
@@ -94,8 +93,8 @@ def removed_at_once(patches: Patches) -> None:
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {RemoveMember: remove})
 
 
-def terms_come_back(patches: Patches) -> None:
-    """Whoever had a slot last gets it back under the term that it had."""
+def terms_reused(patches: Patches) -> None:
+    """The previous owner of a slot gets it back under its old term."""
 
     def grant(
         original: Callable[..., Any], self: Any, group: Any, slot: Any, session: Any, **rest: Any
@@ -122,15 +121,15 @@ def _last_one_wins(patches: Patches, wins: Callable[[Any, Any], bool]) -> None:
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Open: open_session})
 
 
-def second_one_wins(patches: Patches) -> None:
+def duplicate_member_wins(patches: Patches) -> None:
     _last_one_wins(patches, lambda live, opening: opening.resume != live.id)
 
 
-def token_ends_the_old(patches: Patches) -> None:
+def token_ends_old_session(patches: Patches) -> None:
     _last_one_wins(patches, lambda live, opening: opening.resume == live.id)
 
 
-def handles_come_again(patches: Patches) -> None:
+def handles_reused(patches: Patches) -> None:
     def end(original: Callable[..., Any], self: Any, session: Any, cause: Cause) -> None:
         if session.handle == self.state.last_handle:
             self.state.last_handle -= 1
@@ -148,7 +147,7 @@ def requests_run_twice(patches: Patches) -> None:
 
 
 def apply_reads_a_clock(patches: Patches) -> None:
-    """Each node notes its own time."""
+    """Each node records a different time."""
     readings = count(1)
 
     def grant(original: Callable[..., Any], self: Any, *args: Any, **rest: Any) -> Any:
@@ -158,8 +157,8 @@ def apply_reads_a_clock(patches: Patches) -> None:
     patches.wrap(transaction.Transaction, "grant", grant)
 
 
-def asking_is_enough(patches: Patches) -> None:
-    """Whoever is asked to release a slot counts as having done so."""
+def release_not_awaited(patches: Patches) -> None:
+    """A release request counts as a completed release."""
 
     def ask(work: Any, command: AskRelease) -> Any:
         outcome = transfers.ask_release(work, command)
@@ -173,7 +172,7 @@ def asking_is_enough(patches: Patches) -> None:
 
 
 def drained_are_eligible(patches: Patches) -> None:
-    """Neither the leader nor the entry itself asks whether somebody is drained."""
+    """Neither the planner nor the state machine checks for drains."""
 
     def blind(original: Callable[..., Any], state: State, *args: Any, **kwargs: Any) -> Any:
         members = {
@@ -188,8 +187,8 @@ def drained_are_eligible(patches: Patches) -> None:
     patches.wrap(ranking, "why_ineligible", blind)
 
 
-def begun_by_everybody(patches: Patches) -> None:
-    """A leader begins what is due, whoever else may have."""
+def schedule_runs_twice(patches: Patches) -> None:
+    """A leader starts a due operation even if another has started it."""
 
     def keep(work: Any, command: KeepAppointment) -> Any:
         known = work.state.appointments.get(command.id)
@@ -200,10 +199,10 @@ def begun_by_everybody(patches: Patches) -> None:
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {KeepAppointment: keep})
 
 
-# ---- who gets what ----
+# ---- planner ----
 
 
-def one_slot_an_entry(patches: Patches) -> None:
+def one_slot_per_entry(patches: Patches) -> None:
     def choose(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         choice = original(*args, **kwargs)
         return replace(choice, grants=choice.grants[:1])
@@ -211,14 +210,14 @@ def one_slot_an_entry(patches: Patches) -> None:
     patches.wrap(planner, "choose", choose)
 
 
-def all_at_once(patches: Patches) -> None:
+def max_moves_ignored(patches: Patches) -> None:
     def rebalance(original: Callable[..., Any], view: Any, group: Group) -> Any:
         return original(view, replace(group, spec=replace(group.spec, max_moves=0)))
 
     patches.wrap(moves, "_rebalance", rebalance)
 
 
-# ---- a new cluster from a backup ----
+# ---- restore ----
 
 
 def _restored(patches: Patches, change: Callable[[State], None]) -> None:
@@ -239,7 +238,7 @@ def restored_terms_recur(patches: Patches) -> None:
 
 
 def lost_cluster_joins(patches: Patches) -> None:
-    """A data directory is used whatever cluster it is of."""
+    """A data directory is accepted regardless of its cluster ID."""
 
     def open_identity(original: Callable[..., Any], disk: Any, *args: Any, **kwargs: Any) -> Any:
         if identity.NAME in disk.names():

@@ -139,7 +139,7 @@ HOST_MUTANTS = (
     ),
     Mutant(
         name="orphans-survive",
-        safeguard="a program has ended only when all that it forked has ended",
+        safeguard="a program has ended only when all its child processes have exited",
         change=orphans_survive,
         faults=("program_crashes", "operator_moves_a_slot"),
         agents=True,

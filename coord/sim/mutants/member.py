@@ -1,4 +1,4 @@
-"""Safeguards of the member taken out: what it believes, and when it stops."""
+"""Patches that disable safeguards of a member: its lease, its terms and its witness."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -13,7 +13,7 @@ from coord.sim.env.clock import MS, SECOND, MachineClock
 from coord.sim.patches import Patches
 
 
-def from_ack(patches: Patches) -> None:
+def lease_from_ack(patches: Patches) -> None:
     def acked(
         original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, sequence: int
     ) -> Any:
@@ -25,7 +25,7 @@ def from_ack(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "acked", acked)
 
 
-def from_opening(patches: Patches) -> None:
+def lease_from_opening(patches: Patches) -> None:
     def opened(
         original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, **kwargs: int
     ) -> Any:
@@ -38,7 +38,7 @@ def from_opening(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "opened", opened)
 
 
-def no_margins(patches: Patches) -> None:
+def no_drift_margins(patches: Patches) -> None:
     patches.replace(session, "holder_deadline_ms", lambda sent_ms, ttl_ms, _: sent_ms + ttl_ms)
     patches.replace(leases, "expiry_wait_ms", lambda ttl_ms, _: ttl_ms)
 
@@ -53,7 +53,7 @@ def late_ack_revives(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "_expire", settle)
 
 
-def taken_up_again(patches: Patches) -> None:
+def released_term_resumed(patches: Patches) -> None:
     def roles(original: Callable[..., Any], self: LeaseTracker, *args: Any) -> Any:
         self._given_up.clear()
         return original(self, *args)
@@ -78,7 +78,7 @@ def released_before_stopped(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "release_requested", asked)
 
 
-def old_news(patches: Patches) -> None:
+def stale_roles_accepted(patches: Patches) -> None:
     def roles(original: Callable[..., Any], self: LeaseTracker, *args: Any) -> Any:
         self._index = -1
         return original(self, *args)
@@ -87,7 +87,7 @@ def old_news(patches: Patches) -> None:
 
 
 def lost_link_is_death(patches: Patches) -> None:
-    """The witness believes whoever is not heard any more to be dead."""
+    """The witness reports a frozen process as dead."""
 
     def lost(original: Callable[..., Any], self: SimMember, **kwargs: bool) -> None:
         original(self, **kwargs)
@@ -97,8 +97,8 @@ def lost_link_is_death(patches: Patches) -> None:
     patches.wrap(SimMember, "freeze", lost)
 
 
-def from_grant(patches: Patches) -> None:
-    """Whoever is told of a slot takes it that its lease runs from then on."""
+def lease_from_grant(patches: Patches) -> None:
+    """The member restarts its lease when it learns of a grant."""
 
     def roles(original: Callable[..., Any], self: LeaseTracker, now: int, *args: Any) -> Any:
         if args[0] == self.session and args[2]:
@@ -109,8 +109,8 @@ def from_grant(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "roles", roles)
 
 
-def forgotten_beats_count(patches: Patches) -> None:
-    """An acknowledgement of something that it does not remember counts from its arrival."""
+def unknown_ack_renews(patches: Patches) -> None:
+    """An ack of an unknown heartbeat renews the lease from its arrival."""
 
     def acked(
         original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, sequence: int
@@ -131,13 +131,13 @@ def sequences_repeat(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "_send_heartbeat", beat)
 
 
-def sleeps_with_its_machine(patches: Patches) -> None:
-    """A member's clock stands still while its machine is suspended."""
+def clock_stops_in_suspend(patches: Patches) -> None:
+    """A member's clock stops while its machine is suspended."""
     patches.replace(MachineClock, "member_ms", lambda self: self._raw_us() // MS)
 
 
-def any_process_will_do(patches: Patches) -> None:
-    """What a witness reports, perhaps late, ends whatever session the member has by then."""
+def witness_ends_any_session(patches: Patches) -> None:
+    """A witness report, possibly late, ends the member's current session, whichever it is."""
 
     def tell(original: Callable[..., Any], self: SimReporter, _: str) -> None:
         sessions = [

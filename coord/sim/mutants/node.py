@@ -1,4 +1,4 @@
-"""Safeguards of the nodes taken out: how they judge, what they acknowledge, what they answer."""
+"""Patches that disable safeguards of a node: lease timing, acknowledgements and replies."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -23,11 +23,11 @@ FIRST_MS = 50
 """A lease clock begins at 0 when its node starts."""
 
 
-# ---- the judge ----
+# ---- lease timing ----
 
 
-def no_patience_after_restart(patches: Patches) -> None:
-    """What a node finds on its disk counts as heard long ago."""
+def no_lease_wait_on_restart(patches: Patches) -> None:
+    """Sessions loaded from disk count as last renewed long ago."""
 
     def long_ago(held_ms: int) -> int:
         return -(1 << 40) if held_ms < FIRST_MS else held_ms
@@ -44,8 +44,8 @@ def no_patience_after_restart(patches: Patches) -> None:
     patches.wrap(LeaseClock, "renewed", renewed)
 
 
-def old_after_a_snapshot(patches: Patches) -> None:
-    """A node that was sent a snapshot counts leases as if it had heard nobody for long."""
+def no_lease_wait_on_snapshot(patches: Patches) -> None:
+    """Sessions in an installed snapshot count as last renewed long ago."""
 
     def load(original: Callable[..., Any], self: Replica, image: Any) -> None:
         original(self, image)
@@ -59,8 +59,8 @@ def old_after_a_snapshot(patches: Patches) -> None:
     patches.wrap(Replica, "_load", load)
 
 
-def held_since_the_last_look(patches: Patches) -> None:
-    """An entry counts as held since this node last looked at its clock, not since it came."""
+def stale_receive_time(patches: Patches) -> None:
+    """An entry is timed from the node's previous clock reading, not from its arrival."""
 
     def step(original: Callable[..., Any], self: Replica) -> Any:
         before_ms = self.leases.now_ms
@@ -85,12 +85,12 @@ def judges_at_once(patches: Patches) -> None:
     patches.wrap(Leader, "update_phase", follow)
 
 
-def catches_up(patches: Patches) -> None:
+def lease_clock_counts_stall(patches: Patches) -> None:
     patches.replace(leases, "stall_step_ms", lambda _: 1 << 60)
 
 
-def lease_changes_midlife(patches: Patches) -> None:
-    """A group's new lease counts for sessions that stand, as far as nodes are concerned."""
+def lease_changes_mid_session(patches: Patches) -> None:
+    """Nodes apply a group's new lease duration to existing sessions."""
 
     def applied(original: Callable[..., Any], self: Replica, entry: Any) -> Any:
         events = original(self, entry)
@@ -109,11 +109,11 @@ def lease_changes_midlife(patches: Patches) -> None:
     patches.wrap(Replica, "_apply", applied)
 
 
-# ---- what nodes tell ----
+# ---- acknowledgements and replies ----
 
 
-def ack_of_what_waits(patches: Patches) -> None:
-    """Names the newest heartbeat that has come, not the one that was applied."""
+def ack_before_commit(patches: Patches) -> None:
+    """Acknowledges the newest heartbeat received, not the one that was applied."""
     newest: dict[int, int] = {}
 
     def add(original: Callable[..., Any], self: HeartbeatBuffer, *args: Any) -> None:
@@ -132,7 +132,7 @@ def ack_of_what_waits(patches: Patches) -> None:
 
 
 def whole_batch_acked(patches: Patches) -> None:
-    """Whoever is in an entry is acknowledged, whether it found the session alive or not."""
+    """Acknowledges every heartbeat in an entry, even if its session had ended."""
     newest: dict[int, int] = {}
 
     def add(original: Callable[..., Any], self: HeartbeatBuffer, *args: Any) -> None:
@@ -151,7 +151,7 @@ def whole_batch_acked(patches: Patches) -> None:
 
 
 def unknown_is_closed(patches: Patches) -> None:
-    """A node that does not know a session says so, without asking anybody."""
+    """A node reports a session that it does not know as closed, without asking the leader."""
 
     def beat(original: Callable[..., Any], self: Replica, session: Any, *args: Any) -> None:
         if session in self.state.handles:
@@ -162,8 +162,8 @@ def unknown_is_closed(patches: Patches) -> None:
     patches.wrap(Replica, "heartbeat", beat)
 
 
-def told_before_synced(patches: Patches) -> None:
-    """The disk is written when there is time: before the next step."""
+def sent_before_synced(patches: Patches) -> None:
+    """The sync is deferred until the next step."""
 
     def step(original: Callable[..., Any], self: Stepper) -> Any:
         if self._must_sync:

@@ -1,9 +1,9 @@
-"""What keeps Raft's word on top of the library, taken out: D-numbers are those of `coord.engine`.
+"""Mutants of the Raft safeguards that coord adds to PySyncObj.
 
-Not among them, because no schedule reaches them or no promise is broken without them: commands too
-large for one message (D7), steps that fail halfway (D8: the process has ended), strangers' bytes
-(D10), forks (D11), what only costs time (D13, D20, D21), other hash seeds and clocks (D22, D23).
-tests/engine takes each of those out as well.
+The D-numbers refer to the list of library defects in `coord.engine`. Some have no mutant, because
+no simulated schedule reaches them or no invariant depends on them: oversized commands (D7), steps
+that fail halfway (D8: the process exits), input from unknown peers (D10), forks (D11), performance
+(D13, D20, D21), and hash seeds and clocks (D22, D23). tests/engine covers those.
 """
 
 from collections.abc import Callable
@@ -35,8 +35,8 @@ def nothing_synced(patches: Patches) -> None:
     patches.replace(MemoryDisk, "sync", lambda self, name: None)
 
 
-def errors_shrugged_off(patches: Patches) -> None:
-    """What a disk could not write is taken for written."""
+def disk_errors_ignored(patches: Patches) -> None:
+    """A failed write is treated as successful."""
 
     def write(original: Callable[..., Any], self: Journal, body: bytes) -> None:
         try:
@@ -47,8 +47,8 @@ def errors_shrugged_off(patches: Patches) -> None:
     patches.wrap(Journal, "_write", write)
 
 
-def damage_unnoticed(patches: Patches) -> None:
-    """Frames and snapshots count whatever their checksums say."""
+def corruption_undetected(patches: Patches) -> None:
+    """Frames and snapshots are accepted regardless of their checksums."""
 
     def frame_at(original: Callable[..., Any], images: Any, segment: Any, offset: int) -> Any:
         header = segments._FRAME.unpack_from(images[segment.number][offset:].ljust(16, b"\0"))
@@ -72,7 +72,7 @@ def votes_forgotten(patches: Patches) -> None:
 
 
 def suffix_dropped(patches: Patches) -> None:
-    """A crash between snapshot and compaction: the log behind the snapshot counts for nothing."""
+    """After a crash between snapshot and compaction, the entries after the snapshot are lost."""
 
     def reconcile(original: Callable[..., Any], log: Journal, found: Any) -> None:
         original(log, found)
@@ -82,7 +82,7 @@ def suffix_dropped(patches: Patches) -> None:
     patches.wrap(stepper, "reconcile", reconcile)
 
 
-def appends_as_they_come(patches: Patches) -> None:
+def appends_unchecked(patches: Patches) -> None:
     def match_append(original: Callable[..., Any], log: Any, commit_index: int, append: Any) -> Any:
         found = original(log, commit_index, append)
         previous = validation.entry_at(log, append.previous_index)
@@ -95,8 +95,8 @@ def appends_as_they_come(patches: Patches) -> None:
     patches.wrap(validation, "match_append", match_append)
 
 
-def old_answers_count(patches: Patches) -> None:
-    """Acknowledgements, votes, and the answers to the question that comes before an election."""
+def stale_replies_count(patches: Patches) -> None:
+    """Applies to append replies, votes and pre-votes."""
 
     def acked(original: Callable[..., Any], self: Replicator, peer: Any, _: int, r: Any) -> None:
         original(self, peer, self._term(), r)
@@ -114,11 +114,11 @@ def old_answers_count(patches: Patches) -> None:
     patches.wrap(Elections, "on_reply", voted)
 
 
-def anybody_stands(patches: Patches) -> None:
+def no_leader_stickiness(patches: Patches) -> None:
     patches.replace(Elections, "_has_live_leader", lambda self: False)
 
 
-def emptied_disks_take_part(patches: Patches) -> None:
+def emptied_disk_admitted(patches: Patches) -> None:
     def judge(original: Callable[..., Any], self: JoinGuard, peer: Any, hello: Any) -> str | None:
         reason: str | None = original(self, peer, hello)
         return None if reason and "another data directory" in reason else reason
@@ -126,19 +126,19 @@ def emptied_disks_take_part(patches: Patches) -> None:
     patches.wrap(JoinGuard, "check_peer", judge)
 
 
-def rolled_back_believed(patches: Patches) -> None:
+def rollback_undetected(patches: Patches) -> None:
     patches.replace(validation, "check_rollback", lambda *_: None)
 
 
-def successors_count(patches: Patches) -> None:
-    """Whatever a new node answers counts for the one whose name it has. Two safeguards stand before
-    that, and each is enough for all that was ever simulated: links go to known directories only,
-    and answers name their sender. Here both are out."""
-    emptied_disks_take_part(patches)
+def replacement_acks_count(patches: Patches) -> None:
+    """A replacement's replies count for the node that it replaced. Two safeguards prevent this, and
+    either was enough in every simulated run: links are accepted only from known incarnations, and
+    replies identify their sender. This mutant disables both."""
+    emptied_disk_admitted(patches)
     patches.replace(Membership, "accepts_reply", lambda self, peer, since: peer in self.others)
 
 
-def leaders_commit_believed(patches: Patches) -> None:
+def commit_index_unchecked(patches: Patches) -> None:
     def follow(original: Callable[..., Any], self: Any, leader: Any, term: int, fit: Any) -> None:
         if fit is not None:
             original(self, leader, term, fit)
@@ -149,16 +149,16 @@ def leaders_commit_believed(patches: Patches) -> None:
     patches.wrap(SyncObj, "handle_append", follow)
 
 
-def late_snapshots_count(patches: Patches) -> None:
+def stale_snapshot_installed(patches: Patches) -> None:
     patches.replace(validation, "needs_snapshot", lambda *_: True)
 
 
-def changes_pile_up(patches: Patches) -> None:
-    """The next list of nodes need not wait for the last one, nor a new node for the log."""
+def overlapping_node_changes(patches: Patches) -> None:
+    """A membership change waits neither for the previous one nor for a new node to catch up."""
     patches.replace(Membership, "check_change", lambda self, roster, **_: None)
 
 
-def everybody_votes(patches: Patches) -> None:
+def non_voters_count(patches: Patches) -> None:
     def look(original: Callable[..., Any], self: Membership) -> None:
         original(self)
         self.voters, self.is_voter = self.others, True
@@ -167,7 +167,7 @@ def everybody_votes(patches: Patches) -> None:
 
 
 def votes_counted_twice(patches: Patches) -> None:
-    """In the election, and when it is asked whether there should be one."""
+    """Applies to both the vote and the pre-vote."""
 
     def count(self: PreVote, voter: NodeName, answered: int) -> bool:
         if answered != self.number or not self._granted:
@@ -180,7 +180,7 @@ def votes_counted_twice(patches: Patches) -> None:
 
 
 def commit_index_kept(patches: Patches) -> None:
-    """As if it had been stored, and the log behind it were still the same."""
+    """As if the commit index were stored, and the log up to it could not have changed."""
 
     def loaded(original: Callable[..., Any], self: Any, found: Any) -> None:
         original(self, found)
@@ -193,107 +193,107 @@ def commit_index_kept(patches: Patches) -> None:
 RAFT_MUTANTS = (
     Mutant(
         name="nothing-synced",
-        safeguard="what is on the disk survives a power loss (D1)",
+        safeguard="written data survives a power loss (D1)",
         change=nothing_synced,
         faults=POWER,
     ),
     Mutant(
         name="disk-errors-ignored",
-        safeguard="the first error of its disk stops a node (D1)",
-        change=errors_shrugged_off,
+        safeguard="a node stops at the first disk error (D1)",
+        change=disk_errors_ignored,
         faults=("failing_disk", "kill_node", "kill_leader"),
     ),
     Mutant(
-        name="damage-unnoticed",
-        safeguard="damaged files are refused, not read (D1, D3)",
-        change=damage_unnoticed,
+        name="corruption-undetected",
+        safeguard="corrupt files are rejected (D1, D3)",
+        change=corruption_undetected,
         faults=("flip_disk_bit",),
     ),
     Mutant(
         name="votes-forgotten",
-        safeguard="term and vote are on disk before a vote is told (D2)",
+        safeguard="term and vote are on disk before a vote is sent (D2)",
         change=votes_forgotten,
         faults=("kill_node", "kill_leader", "cut_one_path"),
         rapid_faults=True,
     ),
     Mutant(
         name="suffix-dropped",
-        safeguard="entries behind a snapshot survive a crash (D4)",
+        safeguard="entries after a snapshot survive a crash (D4)",
         change=suffix_dropped,
         faults=POWER,
     ),
     Mutant(
-        name="appends-as-they-come",
-        safeguard="a repeated append takes nothing back, and only what was compared counts (D5)",
-        change=appends_as_they_come,
+        name="appends-unchecked",
+        safeguard="a repeated append truncates nothing, and only matched entries count (D5)",
+        change=appends_unchecked,
         faults=ELECTIONS,
         reorder_rate=0.2,
     ),
     Mutant(
-        name="old-answers-count",
-        safeguard="answers count in the term that they answer (D6)",
-        change=old_answers_count,
+        name="stale-replies-count",
+        safeguard="a reply counts only in the term of its request (D6)",
+        change=stale_replies_count,
         faults=("cut_one_path", "isolate_node_one_way", "isolate_node", "kill_leader"),
         nodes=3,
         time_scale=1,
         stale_replies=True,
     ),
     Mutant(
-        name="anybody-stands",
-        safeguard="nobody is elected while there is a leader who works (D9)",
-        change=anybody_stands,
+        name="no-leader-stickiness",
+        safeguard="no node is elected while there is a working leader (D9)",
+        change=no_leader_stickiness,
         faults=("cut_one_path",),
         brief_outages=True,
     ),
     Mutant(
-        name="emptied-disks-take-part",
-        safeguard="a node with another disk than before is let in by nobody (D12)",
-        change=emptied_disks_take_part,
+        name="emptied-disk-admitted",
+        safeguard="peers reject a node whose data directory has changed (D12)",
+        change=emptied_disk_admitted,
         faults=("disk_is_emptied",),
     ),
     Mutant(
-        name="rolled-back-believed",
-        safeguard="a node that forgot what it had acknowledged stops (D12)",
-        change=rolled_back_believed,
+        name="rollback-undetected",
+        safeguard="a node that lost acknowledged entries stops (D12)",
+        change=rollback_undetected,
         faults=("disk_is_rolled_back",),
     ),
     Mutant(
-        name="successors-count",
-        safeguard="a node that was replaced answers for itself only (D12, D16)",
-        change=successors_count,
+        name="replacement-acks-count",
+        safeguard="a replacement's replies do not count for the node it replaced (D12, D16)",
+        change=replacement_acks_count,
         faults=("operator_replaces_a_node", "isolate_node", "kill_leader"),
         nodes=3,
     ),
     Mutant(
-        name="leaders-commit-believed",
-        safeguard="what was not compared is not committed (D14)",
-        change=leaders_commit_believed,
+        name="commit-index-unchecked",
+        safeguard="a follower commits only entries that match the leader's log (D14)",
+        change=commit_index_unchecked,
         faults=("kill_leader", "isolate_node", "freeze_node"),
         rapid_faults=True,
     ),
     Mutant(
-        name="late-snapshots-count",
-        safeguard="a snapshot that comes late takes nothing back (D15)",
-        change=late_snapshots_count,
+        name="stale-snapshot-installed",
+        safeguard="a delayed snapshot does not roll the state back (D15)",
+        change=stale_snapshot_installed,
         faults=("isolate_node", "freeze_node", "kill_node"),
         short_log=True,
         reorder_rate=0.3,
     ),
     Mutant(
-        name="node-changes-pile-up",
-        safeguard="one change of nodes is known to all before the next one begins (D16)",
-        change=changes_pile_up,
+        name="overlapping-node-changes",
+        safeguard="a membership change completes before the next one starts (D16)",
+        change=overlapping_node_changes,
         faults=(*CHANGES, *ELECTIONS),
     ),
     Mutant(
-        name="everybody-votes",
-        safeguard="learners and observers make no majority (D16)",
-        change=everybody_votes,
+        name="non-voters-count",
+        safeguard="learners and observers do not count towards a majority (D16)",
+        change=non_voters_count,
         faults=(*CHANGES, *ELECTIONS),
     ),
     Mutant(
         name="votes-counted-twice",
-        safeguard="a voter who answers twice is one voter (D17)",
+        safeguard="a duplicate vote counts once (D17)",
         change=votes_counted_twice,
         faults=(*ELECTIONS, "split_network"),
         rapid_faults=True,
@@ -302,7 +302,7 @@ RAFT_MUTANTS = (
     ),
     Mutant(
         name="commit-index-kept",
-        safeguard="after a restart nothing is committed before a leader says so (D18)",
+        safeguard="a restarted node takes its commit index from a leader (D18)",
         change=commit_index_kept,
         faults=("kill_leader", "isolate_node"),
         rapid_faults=True,

@@ -121,7 +121,7 @@ SETTINGS_MUTANTS = (
         ("member_reports_unhealthy",),
     ),
     _mutant(
-        "restored-heirs-trusted",
+        "restored-standbys-trusted",
         "a backup's list of promotable standbys is not trusted",
         _trust_restored_heirs,
         _group(synchronous=True),

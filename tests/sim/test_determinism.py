@@ -1,4 +1,4 @@
-"""One seed, one run: on any machine, in any process, byte for byte."""
+"""A seed gives the same run in any process."""
 
 import hashlib
 import os
@@ -10,14 +10,14 @@ from coord.sim.runner import Simulation
 SEED = "105"
 
 
-def story(seed: str) -> list[str]:
+def trace_of(seed: str) -> list[str]:
     lines: list[str] = []
     Simulation(seed, trace=lines.append).run()
     return lines
 
 
 def fingerprint(seed: str) -> str:
-    """Of all that happened, and of every state that any node was in."""
+    """A hash of the trace, every state digest and the number of events."""
     lines: list[str] = []
     simulation = Simulation(seed, trace=lines.append)
     simulation.run()
@@ -26,9 +26,9 @@ def fingerprint(seed: str) -> str:
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()
 
 
-def test_a_seed_gives_the_same_run_whatever_python_hashes_by() -> None:
+def test_a_run_does_not_depend_on_the_hash_seed() -> None:
     script = f"import runpy; m = runpy.run_path({__file__!r}); print(m['fingerprint']({SEED!r}))"
-    found = {
+    fingerprints = {
         subprocess.run(
             [sys.executable, "-c", script],
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
@@ -38,15 +38,15 @@ def test_a_seed_gives_the_same_run_whatever_python_hashes_by() -> None:
         ).stdout.strip()
         for hash_seed in ("1", "2")
     }
-    assert found == {fingerprint(SEED)}
+    assert fingerprints == {fingerprint(SEED)}
 
 
 def test_another_seed_gives_another_run() -> None:
-    assert story("105") != story("109")
+    assert trace_of("105") != trace_of("109")
 
 
-def test_a_run_can_be_followed_to_any_moment() -> None:
+def test_a_shortened_run_is_a_prefix_of_the_full_run() -> None:
     lines: list[str] = []
     Simulation(SEED, trace=lines.append).run(until_s=5)
-    assert lines == story(SEED)[: len(lines)]
+    assert lines == trace_of(SEED)[: len(lines)]
     assert len(lines) > 10

@@ -1,4 +1,4 @@
-"""Operators change the nodes while everything else goes wrong, too."""
+"""Cluster membership changes, combined with other faults."""
 
 from dataclasses import replace
 
@@ -14,7 +14,7 @@ CHANGES = ("operator_replaces_a_node", "operator_removes_a_node")
 
 
 @pytest.mark.parametrize("seed", ["nodes 100", "nodes 119"])
-def test_disks_are_lost_and_nodes_removed_and_nobody_notices(seed: str) -> None:
+def test_replacing_and_removing_nodes_is_safe(seed: str) -> None:
     kinds = tuple(FAULTS)
     options = draw_options(SimRandomSource(seed), kinds)
     options = replace(

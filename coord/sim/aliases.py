@@ -1,0 +1,52 @@
+"""Former names that the simulator still accepts as input."""
+
+MUTANT_ALIASES = {
+    "released-taken-up-again": "released-term-resumed",
+    "old-roles-believed": "stale-roles-accepted",
+    "asking-is-enough": "release-not-awaited",
+    "one-slot-an-entry": "one-slot-per-entry",
+    "all-moves-at-once": "max-moves-ignored",
+    "begun-by-everybody": "schedule-runs-twice",
+    "terms-begin-anew": "terms-reset-on-delete",
+    "no-patience-after-restart": "no-lease-wait-on-restart",
+    "ack-of-what-waits": "ack-before-commit",
+    "lease-clock-catches-up": "lease-clock-counts-stall",
+    "forgotten-beats-count": "unknown-ack-renews",
+    "sleeps-with-its-machine": "clock-stops-in-suspend",
+    "any-process-will-do": "witness-ends-any-session",
+    "lease-changes-midlife": "lease-changes-mid-session",
+    "name-is-free-at-once": "group-deleted-at-once",
+    "terms-come-back": "terms-reused",
+    "second-one-wins": "duplicate-member-wins",
+    "token-ends-the-old": "token-ends-old-session",
+    "handles-come-again": "handles-reused",
+    "old-after-a-snapshot": "no-lease-wait-on-snapshot",
+    "held-since-the-last-look": "stale-receive-time",
+    "told-before-synced": "sent-before-synced",
+    "restored-heirs-trusted": "restored-standbys-trusted",
+    "damage-unnoticed": "corruption-undetected",
+    "appends-as-they-come": "appends-unchecked",
+    "old-answers-count": "stale-replies-count",
+    "anybody-stands": "no-leader-stickiness",
+    "emptied-disks-take-part": "emptied-disk-admitted",
+    "rolled-back-believed": "rollback-undetected",
+    "successors-count": "replacement-acks-count",
+    "leaders-commit-believed": "commit-index-unchecked",
+    "late-snapshots-count": "stale-snapshot-installed",
+    "node-changes-pile-up": "overlapping-node-changes",
+    "everybody-votes": "non-voters-count",
+}
+"""Former mutant name -> current name."""
+
+COMMAND_ALIASES = {
+    r"start (.+) once more": r"start a duplicate of \1",
+    r"cut (.+) from everybody": r"isolate \1",
+    r"mend the network": r"heal the network",
+    r"the disk of (.+) needs (.+) s": r"set the sync time of \1 to \2 s",
+    r"make room on the disk of (.+)": r"free the disk of \1",
+    r"exchange the disk of (.+)": r"empty the disk of \1",
+    r"record what (.+) hears": r"record messages to \1",
+    r"let (.+) hear it once more": r"replay messages to \1",
+    r"set the clock of (.+) by (.+) s": r"step the clock of \1 by \2 s",
+}
+"""Pattern of a former scenario command -> template of the current command."""
