@@ -97,7 +97,7 @@ def find_unrecovered(sim: FaultContext) -> list[str]:
                     f"but the recorded owner is {owner.member if owner else 'nobody'}"
                 )
     for member in sim.members:
-        if member.keeper.session not in state.handles:
+        if member.tracker.session not in state.handles:
             problems.append(f"{member.key} has no session")
     return problems
 

@@ -223,7 +223,7 @@ class SafetyChecker:
         if self.excess_drift:
             return
         for member in self.members:
-            if member.keeper.session == session and member.lease_end_us() > self.world.now_us:
+            if member.tracker.session == session and member.lease_end_us() > self.world.now_us:
                 self.fail(
                     f"the session of {member.key} expired, but the lease of {member.name} runs "
                     f"for another {(member.lease_end_us() - self.world.now_us) / 1000:.1f} ms"

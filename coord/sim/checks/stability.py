@@ -37,7 +37,7 @@ def _observe(sim: FaultContext, *, allow_regrants: bool) -> None:
         return
     checker.grants.clear()
     checker.regrants.clear()
-    lease_ms = max(member.keeper.lease_ms for member in sim.members)
+    lease_ms = max(member.tracker.lease_ms for member in sim.members)
     for _ in range(CHECKS_PER_LEASE):
         sim.world.run_until(
             sim.world.now_us + lease_ms * MS // CHECKS_PER_LEASE, sim.checker.violations

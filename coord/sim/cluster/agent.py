@@ -108,7 +108,7 @@ class SimAgent(SimMember):
                 self.watcher.promoted(self, slot, term)
 
     def _check_authority(self) -> None:
-        until_ms = self.keeper.authority.until_ms
+        until_ms = self.tracker.authority.until_ms
         if until_ms and until_ms != self._until_ms:
             self._until_ms = until_ms
             self.watcher.authority_changed(self)
@@ -141,6 +141,7 @@ class SimAgent(SimMember):
         handoff = await processes.open()
         self.kernel.read("settings")  # A driver may read its files here.
         holders = {current().pid: START_TIME, processes.guardian: START_TIME}
+        # "ward" is the exit report's key for the monitored member.
         secret = handoff.exit_report["ward"]["secret"] if handoff else ""
         monitored = witness.guard(self.group, self.name, holders, secret)
         processes.set_exit_report({"ward": {"secret": monitored.secret}})

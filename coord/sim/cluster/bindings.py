@@ -111,7 +111,9 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         patches.replace(registry, "read", _read_registry)
         patches.replace(registry, "write", _write_registry)
         patches.replace(procfs, "_pidfd_open", lambda pid: current().kernel.pidfd_open(pid))
-        patches.replace(procfs, "process_start_time", lambda pid: current().kernel.birth_of(pid))
+        patches.replace(
+            procfs, "process_start_time", lambda pid: current().kernel.start_time_of(pid)
+        )
         patches.replace(procfs, "_exited", lambda pid: pid not in current().kernel.processes)
         patches.replace(procfs, "_check_namespace", lambda: None)
         for module in (agent, procfs, monitor):

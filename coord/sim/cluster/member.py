@@ -88,7 +88,7 @@ class SimMember:
         self.kernel = SimKernel(
             host, world, clock, lambda error: watcher.fail(f"{self.key}: {error}")
         )
-        self.keeper = LeaseTracker()
+        self.tracker = LeaseTracker()
         self._nodes = nodes
         self._report = Report()
         self._pending_writes: dict[int, int] = {}
@@ -173,25 +173,25 @@ class SimMember:
 
     def _forget_process(self) -> None:
         self._member = None
-        self.keeper = LeaseTracker()  # Its lease state is lost with the process.
+        self.tracker = LeaseTracker()  # Its lease state is lost with the process.
 
     # ---- authority ----
 
     def primary_terms(self) -> dict[int, int]:
         """Slot -> term for the slots of which it considers itself primary at this instant."""
-        authority = self.keeper.authority
+        authority = self.tracker.authority
         return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
 
     def lease_end_us(self) -> int:
         """The true time at which its lease ends unless it is renewed."""
-        return self.clock.true_us_at_member_ms(self.keeper.authority.until_ms)
+        return self.clock.true_us_at_member_ms(self.tracker.authority.until_ms)
 
     def check_ack(self, session: SessionId, sequence: int) -> None:
         self.watcher.acked(session, sequence)
 
     def _check_authority(self) -> None:
-        if self.keeper.authority is not self._last_authority:
-            self._last_authority = self.keeper.authority
+        if self.tracker.authority is not self._last_authority:
+            self._last_authority = self.tracker.authority
             self.watcher.authority_changed(self)
 
     # ---- the service ----
@@ -212,7 +212,7 @@ class SimMember:
         )
         client.pool_factory = lambda: SimNodes(self, self._nodes)
         client._open_request.incarnation = f"{self.host} life {self._generation}"
-        self._member, self.keeper = client, options["tracker"]
+        self._member, self.tracker = client, options["tracker"]
         self._send_report()
         return client
 
@@ -249,8 +249,8 @@ class SimMember:
         if not current().alive:
             raise Killed
         now_ms = self.clock.member_ms()
-        late_ms = now_ms - self.keeper.authority.until_ms
-        if late_ms > DEMOTE_LATE_MS and now_ms - self._thawed_ms > self.keeper.lease_ms:
+        late_ms = now_ms - self.tracker.authority.until_ms
+        if late_ms > DEMOTE_LATE_MS and now_ms - self._thawed_ms > self.tracker.lease_ms:
             self.watcher.fail(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
         stopped: asyncio.Future[None] = self._loop.create_future()
         delay_s = self.stop_ms / 1000 * self.rng.between(0.5, 1.5)

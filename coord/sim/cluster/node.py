@@ -175,6 +175,7 @@ class SimNode:
 
     def _load(self) -> None:
         options, rng = self._options, self._rng
+        # Stream names are part of the seed. "papers" is the stream of the node's identity.
         self.identity.open(self.disk, rng.child(f"papers {self.starts}"))
         self.engine = SyncObjEngine(
             name=self.name,
@@ -419,7 +420,7 @@ class SimNode:
         callback: Callable[[Outcome | CoordError], None],
         timeout_ms: float = 0,
     ) -> None:
-        """Submits a command. `callback` gets the outcome, or is never called if the node crashes."""
+        """Submits a command. `callback` gets the outcome, unless the node crashes first."""
 
         def propose() -> None:
             self._callbacks[request_id] = callback

@@ -85,7 +85,7 @@ class Workload:
         if self._checker.feature_level < GRANT_RULES_LEVEL:
             return  # Progress is not replicated yet.
         # The lease proves that a heartbeat sent at this time or later was acknowledged.
-        sent_ms = member.keeper.authority.until_ms - member.keeper.lease_ms
+        sent_ms = member.tracker.authority.until_ms - member.tracker.lease_ms
         for slot, term in member.primary_terms().items():
             samples = self._samples[plan.name, slot, term]
             while samples and samples[0][0] < sent_ms:
@@ -93,6 +93,7 @@ class Workload:
             samples.append((member.clock.member_ms(), member.report.progress))
 
     def _set_promotable(self, plan: GroupOptions, primary: SimMember) -> None:
+        """Records the promotable standbys, which the log format calls "heirs"."""
         in_sync = [m.name for m in self.members(plan) if m.host not in self._lagging]
         command = SetHeirs(
             request_id=self._sim.request_id("heirs"),

@@ -288,7 +288,7 @@ class SimKernel:
             raise ProcessLookupError(errno.ESRCH, "No such process")
         return pid
 
-    def birth_of(self, pid: int) -> int | None:
+    def start_time_of(self, pid: int) -> int | None:
         return START_TIME if pid in self.processes and self.failing != "proc" else None
 
     # ---- calls that block the calling process ----

@@ -81,6 +81,7 @@ def start_duplicate_member(sim: FaultContext) -> str:
     if not living:
         return ""
     member = sim.rng.one_of(living)
+    # The host name selects random streams, so changing it changes the run of a seed.
     duplicate = sim.add_member(member.name, member.group, sim.request_id(f"{member.name}'s twin"))
     duplicate.kernel.files[TOKEN] = member.kernel.files.get(TOKEN)
     duplicate.start()

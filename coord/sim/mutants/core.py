@@ -33,31 +33,31 @@ from coord.sim.patches import Patches
 def expiry_unchecked(patches: Patches) -> None:
     """A leader that has caught up knows every acknowledged heartbeat. The compare-and-set protects
     against the others, so this mutant also lets leaders decide before catching up."""
-    node_mutants.judges_at_once(patches)
+    node_mutants.decide_before_catching_up(patches)
 
-    def transfer(work: Any, command: Transfer) -> Any:
-        renewed = work.state.renewed
+    def transfer(txn: Any, command: Transfer) -> Any:
+        renewed = txn.state.renewed
         endings = tuple(
             replace(ending, renewed_index=renewed.get(ending.handle, (0, 0))[0])
             for ending in command.endings
         )
-        return transfers.transfer(work, replace(command, endings=endings))
+        return transfers.transfer(txn, replace(command, endings=endings))
 
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
 
 
 def grants_unchecked(patches: Patches) -> None:
-    def transfer(work: Any, command: Transfer) -> Any:
+    def transfer(txn: Any, command: Transfer) -> Any:
         for grant in command.grants:
-            slot = work.slot(grant.group, grant.slot)
+            slot = txn.slot(grant.group, grant.slot)
             if slot is not None and slot.owner != NOBODY:
-                work.put_slot(grant.group, grant.slot, replace(slot, owner=NOBODY))
+                txn.put_slot(grant.group, grant.slot, replace(slot, owner=NOBODY))
         grants = tuple(
             replace(grant, judged_term=slot.term, judged_owner=slot.owner)
             for grant in command.grants
-            if (slot := work.slot(grant.group, grant.slot)) is not None
+            if (slot := txn.slot(grant.group, grant.slot)) is not None
         )
-        return transfers.transfer(work, replace(command, grants=grants))
+        return transfers.transfer(txn, replace(command, grants=grants))
 
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Transfer: transfer})
 
@@ -73,10 +73,10 @@ def terms_reset_on_delete(patches: Patches) -> None:
 def group_deleted_at_once(patches: Patches) -> None:
     """Deleting a group does not wait for its members to stop."""
 
-    def delete(work: Any, command: DeleteGroup) -> Any:
-        for session in [s for s in work.state.sessions.values() if s.group == command.name]:
-            work.end(session, Cause.REMOVED)
-        return admin.delete_group(work, command)
+    def delete(txn: Any, command: DeleteGroup) -> Any:
+        for session in [s for s in txn.state.sessions.values() if s.group == command.name]:
+            txn.end(session, Cause.REMOVED)
+        return admin.delete_group(txn, command)
 
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {DeleteGroup: delete})
 
@@ -84,11 +84,11 @@ def group_deleted_at_once(patches: Patches) -> None:
 def removed_at_once(patches: Patches) -> None:
     """A removed member loses its session at once, without knowing it."""
 
-    def remove(work: Any, command: RemoveMember) -> Any:
-        session = work.state.session_of(command.group, command.member)
+    def remove(txn: Any, command: RemoveMember) -> Any:
+        session = txn.state.session_of(command.group, command.member)
         if session is not None:
-            work.end(session, Cause.REMOVED)
-        return admin.remove_member(work, command)
+            txn.end(session, Cause.REMOVED)
+        return admin.remove_member(txn, command)
 
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {RemoveMember: remove})
 
@@ -110,13 +110,13 @@ def terms_reused(patches: Patches) -> None:
 
 
 def _last_one_wins(patches: Patches, wins: Callable[[Any, Any], bool]) -> None:
-    def open_session(work: Any, command: Open) -> Any:
+    def open_session(txn: Any, command: Open) -> Any:
         opening = command.opening
-        live = work.state.session_of(opening.group, opening.member)
+        live = txn.state.session_of(opening.group, opening.member)
         is_other = live is not None and live.incarnation != opening.incarnation
-        if is_other and opening.id not in work.state.handles and wins(live, opening):
-            work.end(live, Cause.REMOVED)
-        return transfers.open_session(work, command)
+        if is_other and opening.id not in txn.state.handles and wins(live, opening):
+            txn.end(live, Cause.REMOVED)
+        return transfers.open_session(txn, command)
 
     patches.replace(machine, "_HANDLERS", machine._HANDLERS | {Open: open_session})
 
@@ -160,43 +160,45 @@ def apply_reads_a_clock(patches: Patches) -> None:
 def release_not_awaited(patches: Patches) -> None:
     """A release request counts as a completed release."""
 
-    def ask(work: Any, command: AskRelease) -> Any:
-        outcome = transfers.ask_release(work, command)
-        for asked in command.asked:
-            slot = work.slot(asked.group, asked.slot)
+    def request_release(txn: Any, command: AskRelease) -> Any:
+        outcome = transfers.ask_release(txn, command)
+        for release in command.asked:
+            slot = txn.slot(release.group, release.slot)
             if slot is not None and slot.release is not None:
-                work.vacate(asked.group, asked.slot, command.cause)
+                txn.vacate(release.group, release.slot, command.cause)
         return outcome
 
-    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {AskRelease: ask})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {AskRelease: request_release})
 
 
 def drained_are_eligible(patches: Patches) -> None:
     """Neither the planner nor the state machine checks for drains."""
 
-    def blind(original: Callable[..., Any], state: State, *args: Any, **kwargs: Any) -> Any:
+    def ignore_drains(original: Callable[..., Any], state: State, *args: Any, **kwargs: Any) -> Any:
         members = {
-            group: {name: replace(member, drained="") for name, member in known.items()}
-            for group, known in state.members.items()
+            group: {name: replace(member, drained="") for name, member in by_name.items()}
+            for group, by_name in state.members.items()
         }
-        seen = state.copy()
-        seen.members, seen.closed_places = dict(members), {}
-        return original(seen, *args, **kwargs)
+        undrained = state.copy()
+        undrained.members, undrained.closed_places = dict(members), {}
+        return original(undrained, *args, **kwargs)
 
-    patches.wrap(transfers, "why_ineligible_by_state", blind)
-    patches.wrap(ranking, "why_ineligible", blind)
+    patches.wrap(transfers, "why_ineligible_by_state", ignore_drains)
+    patches.wrap(ranking, "why_ineligible", ignore_drains)
 
 
 def schedule_runs_twice(patches: Patches) -> None:
     """A leader starts a due operation even if another has started it."""
 
-    def keep(work: Any, command: KeepAppointment) -> Any:
-        known = work.state.appointments.get(command.id)
-        if known is not None and not command.outcome:
-            work.state.appointments[known.id] = replace(known, begun_ms=0, due_ms=command.due_ms)
-        return admin.advance_appointment(work, command)
+    def advance(txn: Any, command: KeepAppointment) -> Any:
+        operation = txn.state.appointments.get(command.id)
+        if operation is not None and not command.outcome:
+            txn.state.appointments[operation.id] = replace(
+                operation, begun_ms=0, due_ms=command.due_ms
+            )
+        return admin.advance_appointment(txn, command)
 
-    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {KeepAppointment: keep})
+    patches.replace(machine, "_HANDLERS", machine._HANDLERS | {KeepAppointment: advance})
 
 
 # ---- planner ----

@@ -26,13 +26,15 @@ Original = Callable[..., Any]
 
 def handoff_as_time_left(patches: Patches) -> None:
     async def open_(original: Original, self: GuardianClient) -> Any:
-        held = await original(self)
-        return held and replace(held, until_ms=held.until_ms - self._clock.member_ms())
+        handoff = await original(self)
+        return handoff and replace(handoff, until_ms=handoff.until_ms - self._clock.member_ms())
 
     def init(original: Original, *args: Any, **kwargs: Any) -> None:
-        *others, held = args
-        held = held and replace(held, until_ms=held.until_ms + kwargs["clock"].member_ms())
-        original(*others, held, **kwargs)
+        *others, handoff = args
+        handoff = handoff and replace(
+            handoff, until_ms=handoff.until_ms + kwargs["clock"].member_ms()
+        )
+        original(*others, handoff, **kwargs)
 
     patches.wrap(GuardianClient, "open", open_)
     patches.wrap(ManagedMember, "__init__", init)
@@ -40,12 +42,15 @@ def handoff_as_time_left(patches: Patches) -> None:
 
 def deadline_as_time_left(patches: Patches) -> None:
     def shifted(message: dict[str, Any], sign: int) -> dict[str, Any]:
+        # "fuse" is the guardian protocol's key for the kill deadline.
         if not message.get("fuse"):
             return message
         both = zip(message["fuse"], current().clock.steady_ns(), strict=True)
         return message | {"fuse": [at + sign * now for at, now in both]}
 
-    patches.wrap(GuardianClient, "_send", lambda say, self, **sent: say(self, **shifted(sent, -1)))
+    patches.wrap(
+        GuardianClient, "_send", lambda send, self, **sent: send(self, **shifted(sent, -1))
+    )
     patches.wrap(Jobs, "handle", lambda handle, self, sent: handle(self, shifted(sent, 1)))
 
 
@@ -58,7 +63,7 @@ def log_before_kill(patches: Patches) -> None:
 def copied_state_is_death(patches: Patches) -> None:
     def trusted(original: Original, stored: Any, here: Any, alive: Any) -> Any:
         rebooted = stored["boot"] != here["boot"]
-        return [replace(ward, ended=rebooted) for ward in original(stored, stored, alive)]
+        return [replace(member, ended=rebooted) for member in original(stored, stored, alive)]
 
     patches.wrap(registry, "trusted", trusted)
 

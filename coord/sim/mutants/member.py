@@ -62,7 +62,7 @@ def released_term_resumed(patches: Patches) -> None:
 
 
 def released_before_stopped(patches: Patches) -> None:
-    def asked(
+    def release_requested(
         original: Callable[..., Any],
         self: LeaseTracker,
         now: int,
@@ -75,7 +75,7 @@ def released_before_stopped(patches: Patches) -> None:
             return self._release(slot, term)
         return original(self, now, session, slot, term, *rest)
 
-    patches.wrap(LeaseTracker, "release_requested", asked)
+    patches.wrap(LeaseTracker, "release_requested", release_requested)
 
 
 def stale_roles_accepted(patches: Patches) -> None:
@@ -124,11 +124,13 @@ def unknown_ack_renews(patches: Patches) -> None:
 
 
 def sequences_repeat(patches: Patches) -> None:
-    def beat(original: Callable[..., Any], self: LeaseTracker, *args: Any, **kwargs: Any) -> Any:
+    def send_heartbeat(
+        original: Callable[..., Any], self: LeaseTracker, *args: Any, **kwargs: Any
+    ) -> Any:
         self._sequence = 0
         return original(self, *args, **kwargs)
 
-    patches.wrap(LeaseTracker, "_send_heartbeat", beat)
+    patches.wrap(LeaseTracker, "_send_heartbeat", send_heartbeat)
 
 
 def clock_stops_in_suspend(patches: Patches) -> None:
@@ -139,7 +141,7 @@ def clock_stops_in_suspend(patches: Patches) -> None:
 def witness_ends_any_session(patches: Patches) -> None:
     """A witness report, possibly late, ends the member's current session, whichever it is."""
 
-    def tell(original: Callable[..., Any], self: SimReporter, _: str) -> None:
+    def send(original: Callable[..., Any], self: SimReporter, _: str) -> None:
         sessions = [
             session
             for node in self._nodes
@@ -152,5 +154,5 @@ def witness_ends_any_session(patches: Patches) -> None:
         original(self, process)
         self._world.after(5 * SECOND, lambda: self._send(process))
 
-    patches.wrap(SimReporter, "_send", tell)
+    patches.wrap(SimReporter, "_send", send)
     patches.wrap(SimReporter, "ended", ended)

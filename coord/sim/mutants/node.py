@@ -72,15 +72,15 @@ def stale_receive_time(patches: Patches) -> None:
     patches.wrap(Replica, "step", step)
 
 
-def judges_at_once(patches: Patches) -> None:
+def decide_before_catching_up(patches: Patches) -> None:
     def follow(
-        original: Callable[..., Any], self: Leader, found: Leadership, state: Any, now_ms: int
+        original: Callable[..., Any], self: Leader, leadership: Leadership, state: Any, now_ms: int
     ) -> Any:
-        asked = original(self, found, state, now_ms)
+        result = original(self, leadership, state, now_ms)
         if self.phase not in (Phase.FOLLOWING, Phase.ACTIVE) and state.settings.cluster_id:
             self.phase = Phase.ACTIVE
             self.planner.start(self.view(state))
-        return asked
+        return result
 
     patches.wrap(Leader, "update_phase", follow)
 
@@ -153,13 +153,13 @@ def whole_batch_acked(patches: Patches) -> None:
 def unknown_is_closed(patches: Patches) -> None:
     """A node reports a session that it does not know as closed, without asking the leader."""
 
-    def beat(original: Callable[..., Any], self: Replica, session: Any, *args: Any) -> None:
+    def heartbeat(original: Callable[..., Any], self: Replica, session: Any, *args: Any) -> None:
         if session in self.state.handles:
             original(self, session, *args)
         else:
             self._unknown_sessions.append(session)
 
-    patches.wrap(Replica, "heartbeat", beat)
+    patches.wrap(Replica, "heartbeat", heartbeat)
 
 
 def sent_before_synced(patches: Patches) -> None:

@@ -53,8 +53,8 @@ def corruption_undetected(patches: Patches) -> None:
     def frame_at(original: Callable[..., Any], images: Any, segment: Any, offset: int) -> Any:
         header = segments._FRAME.unpack_from(images[segment.number][offset:].ljust(16, b"\0"))
         body = images[segment.number][offset + 16 :][: header[1]]
-        whole = header[0] == segments._MAGIC and len(body) == header[1] > 0
-        return Frame(body, header[3], offset + 16 + len(body)) if whole else None
+        complete = header[0] == segments._MAGIC and len(body) == header[1] > 0
+        return Frame(body, header[3], offset + 16 + len(body)) if complete else None
 
     def decode(original: Callable[..., Any], data: bytes) -> Any:
         return original(data[:-32] + sha256(data[:-32]).digest())
@@ -74,20 +74,20 @@ def votes_forgotten(patches: Patches) -> None:
 def suffix_dropped(patches: Patches) -> None:
     """After a crash between snapshot and compaction, the entries after the snapshot are lost."""
 
-    def reconcile(original: Callable[..., Any], log: Journal, found: Any) -> None:
-        original(log, found)
-        if found is not None:
-            validation.reset_to_snapshot(log, found)
+    def reconcile(original: Callable[..., Any], log: Journal, loaded_snapshot: Any) -> None:
+        original(log, loaded_snapshot)
+        if loaded_snapshot is not None:
+            validation.reset_to_snapshot(log, loaded_snapshot)
 
     patches.wrap(stepper, "reconcile", reconcile)
 
 
 def appends_unchecked(patches: Patches) -> None:
     def match_append(original: Callable[..., Any], log: Any, commit_index: int, append: Any) -> Any:
-        found = original(log, commit_index, append)
+        matched = original(log, commit_index, append)
         previous = validation.entry_at(log, append.previous_index)
-        if previous is None or not isinstance(found, LogMatch):
-            return found
+        if previous is None or not isinstance(matched, LogMatch):
+            return matched
         entries = [(entry.command, entry.index, entry.raft_term) for entry in append.entries]
         end = entries[-1][1] if entries else log[-1][1]
         return LogMatch(previous, entries, append.commit_index, end)
@@ -119,11 +119,13 @@ def no_leader_stickiness(patches: Patches) -> None:
 
 
 def emptied_disk_admitted(patches: Patches) -> None:
-    def judge(original: Callable[..., Any], self: JoinGuard, peer: Any, hello: Any) -> str | None:
+    def check_peer(
+        original: Callable[..., Any], self: JoinGuard, peer: Any, hello: Any
+    ) -> str | None:
         reason: str | None = original(self, peer, hello)
         return None if reason and "another data directory" in reason else reason
 
-    patches.wrap(JoinGuard, "check_peer", judge)
+    patches.wrap(JoinGuard, "check_peer", check_peer)
 
 
 def rollback_undetected(patches: Patches) -> None:
@@ -155,15 +157,15 @@ def stale_snapshot_installed(patches: Patches) -> None:
 
 def overlapping_node_changes(patches: Patches) -> None:
     """A membership change waits neither for the previous one nor for a new node to catch up."""
-    patches.replace(Membership, "check_change", lambda self, roster, **_: None)
+    patches.replace(Membership, "check_change", lambda self, membership, **_: None)
 
 
 def non_voters_count(patches: Patches) -> None:
-    def look(original: Callable[..., Any], self: Membership) -> None:
+    def refresh(original: Callable[..., Any], self: Membership) -> None:
         original(self)
         self.voters, self.is_voter = self.others, True
 
-    patches.wrap(Membership, "_refresh", look)
+    patches.wrap(Membership, "_refresh", refresh)
 
 
 def votes_counted_twice(patches: Patches) -> None:
@@ -182,8 +184,8 @@ def votes_counted_twice(patches: Patches) -> None:
 def commit_index_kept(patches: Patches) -> None:
     """As if the commit index were stored, and the log up to it could not have changed."""
 
-    def loaded(original: Callable[..., Any], self: Any, found: Any) -> None:
-        original(self, found)
+    def loaded(original: Callable[..., Any], self: Any, loaded_snapshot: Any) -> None:
+        original(self, loaded_snapshot)
         self._SyncObj__raftCommitIndex = self._replicator.journal[-1][1]
 
     patches.replace(Journal, "getRaftCommitIndex", lambda self: max(1, self._next - 1))

@@ -58,20 +58,20 @@ def _demote_for_lagging_standby(patches: Patches) -> None:
     patches.replace(moves, "_backoff_ms", lambda *_: 0)
 
 
-def _trust_restored_heirs(patches: Patches) -> None:
-    def objection(original: Original, view: View, group: Group) -> Any:
+def _trust_restored_standbys(patches: Patches) -> None:
+    def check(original: Original, view: View, group: Group) -> Any:
         return original(view, replace(group, heirs=(), data=""))
 
     patches.replace(restore, "_drop_stale_data", lambda group: group)
-    patches.wrap(assignment, "why_blocked_by_restore", objection)
+    patches.wrap(assignment, "why_blocked_by_restore", check)
 
 
 def _ignore_nofailover(patches: Patches) -> None:
-    def objection(original: Original, state: State, to: Session, *rest: Any, **kwargs: Any) -> Any:
+    def check(original: Original, state: State, to: Session, *rest: Any, **kwargs: Any) -> Any:
         return original(state, replace(to, nofailover=False), *rest, **kwargs)
 
     for module in (ranking, transfers):
-        patches.wrap(module, "why_ineligible_by_state", objection)
+        patches.wrap(module, "why_ineligible_by_state", check)
 
 
 def _mutant(
@@ -123,7 +123,7 @@ SETTINGS_MUTANTS = (
     _mutant(
         "restored-standbys-trusted",
         "a backup's list of promotable standbys is not trusted",
-        _trust_restored_heirs,
+        _trust_restored_standbys,
         _group(synchronous=True),
         ("restore_from_backup", "operator_moves_a_slot"),
         fault_scale=3,
