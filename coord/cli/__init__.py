@@ -1,22 +1,19 @@
-"""`coordctl`: what an operator sees and types, mostly at night.
+"""`coordctl`, the operator's command-line tool.
 
-The problem: somebody who was just woken must learn in one look what is wrong, do one thing about
-it, and be sure whether it happened.
+Output lists the most urgent information first. An error is two lines: what failed, and the command
+to run next. The exit code tells a script whether the operation succeeded (0), had no effect (3, 4)
+or has an unknown outcome (5). A mutating request keeps one request ID across retries, so retrying
+on another node never applies it twice.
 
-The rule: the worst comes first; every error is two lines, what failed and what to type next; the
-exit code tells a script whether all is done (0), nothing happened (3, 4), or it may have (5).
-A change carries one request id over all its retries, so trying the next node never does it twice.
+Commands that contact the cluster use only the public gRPC API, so any other tool can do the same.
 
-Why not the Raft log, the files or the leader directly: everything here goes through the public API,
-as anybody's program could. What an operator can do, another tool can do too.
-
-Read next: `main` (the tree of commands), `calls` (how a node is found and asked), `failures` (exit
-codes and next steps), `render` (how things look); then one file for each noun.
+Start with `main` (the command tree), then `options` (global options and command classes),
+`commands/` (one module per command), `rpc/` (endpoints and retries) and `output/` (formatting).
 """
 
 import os
 
-# Read by grpc when it is first imported. Its own log lines would land between ours, and coordctl
-# starts no children while a channel is open.
+# gRPC reads these when it is first imported. Its log lines would be mixed into coordctl's output,
+# and coordctl does not fork while a channel is open.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

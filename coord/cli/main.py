@@ -1,9 +1,10 @@
-"""`coordctl`: the tree of commands."""
+"""Entry point and command tree of `coordctl`."""
 
 import click
 
 from coord.cli.commands.agenda import agenda
 from coord.cli.commands.audit import audit
+from coord.cli.commands.backup import backup
 from coord.cli.commands.certs import certs
 from coord.cli.commands.completion import completion
 from coord.cli.commands.config import config
@@ -16,42 +17,41 @@ from coord.cli.commands.history import history
 from coord.cli.commands.member import member
 from coord.cli.commands.node import node
 from coord.cli.commands.pause import pause, resume
-from coord.cli.commands.restore import backup
 from coord.cli.commands.role import role
 from coord.cli.commands.status import status
 from coord.cli.commands.switchover import failover, switchover
 from coord.cli.commands.token import token
 from coord.cli.commands.verify import verify
 from coord.cli.commands.watch import watch
-from coord.cli.options import Root
-from coord.cli.output.pipes import outlast_readers
+from coord.cli.options import RootCommand
+from coord.cli.output.pipes import ignore_broken_pipes
 
 SECTIONS = {
-    "Look": (status, watch, history, explain, role, verify, audit),
-    "Act": (switchover, failover, pause, resume, drain, undrain),
+    "Inspect": (status, watch, history, explain, role, verify, audit),
+    "Operate": (switchover, failover, pause, resume, drain, undrain),
     "Manage": (group, member, node, drill, agenda, fence, backup, config, certs, token, completion),
 }
 
 
-@click.command(cls=Root, sections=SECTIONS)
+@click.command(cls=RootCommand, sections=SECTIONS)
 @click.version_option(package_name="coord")
 def cli() -> None:
-    """Look at and steer a coord cluster.
+    """Inspect and operate a coord cluster.
 
     \b
-    First steps:
-      coordctl status                 # what is wrong, who is primary
-      coordctl explain payments       # why, and who would be next
-      coordctl switchover payments    # hand over, without a gap
+    Getting started:
+      coordctl status                 # warnings, nodes and primaries
+      coordctl explain payments       # why this primary, and which member is next
+      coordctl switchover payments    # planned change of primary
 
     \b
     Exit codes:
-      0  done                         3  rejected by the state: nothing happened
-      1  failed                       4  no node or no majority: nothing happened
-      2  wrong usage or file          5  unknown: repeat with the same --request-id
+      0  success                        3  rejected by the cluster; nothing changed
+      1  failure                        4  no node or no quorum; nothing changed
+      2  usage or configuration error   5  outcome unknown; retry with the same --request-id
     """
 
 
 def main() -> None:
-    outlast_readers()
+    ignore_broken_pipes()
     cli(prog_name="coordctl")

@@ -1,8 +1,8 @@
-"""What every command understands: which cluster, how to print, how long to wait.
+"""Global options and the click command classes that carry them.
 
-These options work before and after the verb (`coordctl -o json status`, `coordctl status -o json`),
-because nobody remembers which it was. So each command carries its own copy of them, and all copies
-write into the one `Settings` of the call.
+Global options are accepted before and after the verb (`coordctl -o json status`, `coordctl status
+-o json`). Each command therefore has its own copy of them, and all copies write to the invocation's
+single `Settings` object.
 """
 
 import functools
@@ -18,89 +18,89 @@ import click
 from click.core import ParameterSource
 from google.protobuf.message import Message
 
-from coord.cli.output import errors as failures
-from coord.cli.output.render import WIDTH, harmless
+from coord.cli.output.errors import exit_code, print_error
+from coord.cli.output.render import WIDTH, sanitize
 from coord.config.tables import duration_ms
 from coord.errors import CoordError
 from coord.system import SystemRandomSource
 from coord.wire.json import to_json_dict
 
-Told = TypeVar("Told", bound=Message)
+Response = TypeVar("Response", bound=Message)
 
 
-def duration(text: str) -> int:
-    """A duration as in cluster.toml, in ms."""
+def parse_duration(text: str) -> int:
+    """Parse a duration in the syntax of cluster.toml and return milliseconds."""
     ms = duration_ms(text.replace(" ", ""))
     if ms is None:
-        raise click.BadParameter(f"{text!r} is no duration: write for example 1500ms, 3s, 1m30s.")
+        raise click.BadParameter(f"{text!r} is not a duration: use e.g. 1500ms, 3s or 1m30s.")
     return ms
 
 
-def patience(text: str) -> int:
-    """As `duration`, but a number that stands alone means seconds, as everywhere with timeouts."""
-    return duration(f"{text}s" if re.fullmatch(r"[\d.]+", text) else text)
+def parse_timeout(text: str) -> int:
+    """Like `parse_duration`, but a bare number means seconds, as is usual for timeouts."""
+    return parse_duration(f"{text}s" if re.fullmatch(r"[\d.]+", text) else text)
 
 
 @dataclass
 class Settings:
-    """What was said on the command line and in the environment."""
+    """Values of the global options, from the command line and the environment."""
 
     endpoints: tuple[str, ...] = ()
     config: Path | None = None
     output: str = "table"
     timeout: int | None = None
-    """In ms; None: what the command usually takes."""
+    """In milliseconds. None selects the command's default."""
     ca: Path | None = None
     cert: Path | None = None
     key: Path | None = None
     token: str = ""
-    typed: set[str] = field(default_factory=set)
+    explicit: set[str] = field(default_factory=set)
     """Names of the settings above that came from the command line."""
-    words: tuple[str, ...] = ()
-    """The whole command line, to tell how to repeat it."""
+    args: tuple[str, ...] = ()
+    """The full argument list, used to print a retry command."""
 
     @property
     def as_json(self) -> bool:
         return self.output == "json"
 
-    def show(self, told: Told, lines: Callable[[Told], Iterable[str]]) -> None:
-        """Prints an answer of the cluster: as one JSON object, or as the lines made of it."""
+    def show(self, response: Response, format_lines: Callable[[Response], Iterable[str]]) -> None:
+        """Print a response as one JSON object, or as the text that `format_lines` produces."""
         if self.as_json:
-            self.show_json(to_json_dict(told))
+            self.show_json(to_json_dict(response))
             return
-        harmless(told)
-        for line in lines(told):
+        sanitize(response)
+        for line in format_lines(response):
             click.echo(line)
 
-    def show_json(self, told: dict[str, Any]) -> None:
-        click.echo(json.dumps(told, indent=2))
+    def show_json(self, data: dict[str, Any]) -> None:
+        click.echo(json.dumps(data, indent=2))
 
 
 @dataclass(frozen=True)
-class Change:
-    """One wish of an operator to change something."""
+class ChangeOptions:
+    """The options that every mutating command accepts."""
 
     request_id: str
     dry_run: bool
 
     @property
     def fields(self) -> dict[str, Any]:
-        """As every mutating request carries them."""
+        """The corresponding fields of a mutating request, as keyword arguments."""
         return {"request_id": self.request_id, "dry_run": self.dry_run}
 
-    def told(self, sentence: str) -> list[str]:
-        """What to print when it went well."""
-        return [f"Dry run, nothing changed. Else: {sentence}" if self.dry_run else sentence]
+    def format_result(self, message: str) -> list[str]:
+        """Return the success message, marked as hypothetical in a dry run."""
+        return [f"Dry run, nothing changed. Otherwise: {message}" if self.dry_run else message]
 
 
-def note(ctx: click.Context, param: click.Parameter, value: Any) -> None:
-    """Puts a global option's value where every command finds it."""
+def store_option(ctx: click.Context, param: click.Parameter, value: Any) -> None:
+    """Store a global option in `Settings`. The command line overrides the environment."""
     if param.name is None or value is None or value == ():
         return
     settings = ctx.ensure_object(Settings)
     if ctx.get_parameter_source(param.name) is ParameterSource.COMMANDLINE:
-        settings.typed.add(param.name)
-    elif param.name in settings.typed:
+        settings.explicit.add(param.name)
+    elif param.name in settings.explicit:
         return
     setattr(settings, param.name, value)
 
@@ -111,14 +111,18 @@ def split_endpoints(ctx: click.Context, param: click.Parameter, value: Sequence[
         host, _, port = endpoint.rpartition(":")
         if not host or not port.isdigit():
             raise click.BadParameter(f"{endpoint!r} is not HOST:PORT.", ctx, param)
-    note(ctx, param, endpoints)
+    store_option(ctx, param, endpoints)
 
 
 def global_options(*, inner: bool) -> list[click.Option]:
-    """The options for one command; `inner`: for all but the outermost, which heeds COORD_*."""
+    """Build the global options for one command. Only the root (not `inner`) reads COORD_*."""
 
     def option(
-        *names: str, env: str, help: str, callback: Callable[..., None] = note, **more: Any
+        *names: str,
+        env: str,
+        help: str,
+        callback: Callable[..., None] = store_option,
+        **kwargs: Any,
     ) -> click.Option:
         return click.Option(
             names,
@@ -127,11 +131,11 @@ def global_options(*, inner: bool) -> list[click.Option]:
             expose_value=False,
             callback=callback,
             help=help,
-            **more,
+            **kwargs,
         )
 
     file = click.Path(path_type=Path, dir_okay=False)
-    shown = [
+    general = [
         option(
             "-e",
             "--endpoints",
@@ -139,105 +143,106 @@ def global_options(*, inner: bool) -> list[click.Option]:
             multiple=True,
             metavar="HOST:PORT,...",
             callback=split_endpoints,
-            help="Nodes to ask; whichever answers does."
-            " Default: those of --config, of ./cluster.toml, or loopback's 7101-7103.",
+            help="API addresses of the nodes; any reachable one is used."
+            " Default: from --config, else from ./cluster.toml, else 127.0.0.1:7101-7103.",
         ),
         option(
             "--config",
             env="COORD_CONFIG",
             type=file,
             metavar="FILE",
-            help="A cluster.toml to take the nodes' addresses from.",
+            help="Read node addresses from this cluster.toml.",
         ),
         option(
             "-o",
             "--output",
             env="COORD_OUTPUT",
             type=click.Choice(["table", "json"]),
-            help="json: one object with everything that is known.",
+            help="Output format; json prints the full response as one object.",
         ),
         option(
             "--timeout",
             env="COORD_TIMEOUT",
-            type=patience,
+            type=parse_timeout,
             metavar="DURATION",
             help="Give up after this long, for example 5s.",
         ),
     ]
-    secured = [
-        option(
-            "--ca", env="COORD_CA", type=file, help="Certificate that the nodes' are signed by."
-        ),
-        option("--cert", env="COORD_CERT", type=file, help="Your certificate."),
-        option("--key", env="COORD_KEY", type=file, help="Your certificate's private key."),
-        option("--token", env="COORD_TOKEN", help="Your token, instead of a certificate."),
+    security = [
+        option("--ca", env="COORD_CA", type=file, help="CA certificate for verifying the nodes."),
+        option("--cert", env="COORD_CERT", type=file, help="Client certificate."),
+        option("--key", env="COORD_KEY", type=file, help="Private key of the client certificate."),
+        option("--token", env="COORD_TOKEN", help="Access token, instead of a client certificate."),
     ]
-    return [*shown, *secured]
+    return [*general, *security]
 
 
-BRIEFLY = {
-    "endpoints": "Nodes to ask.",
-    "config": "A cluster.toml to take them from.",
-    "output": "How to print.",
+SHORT_HELP = {
+    "endpoints": "API addresses of the nodes.",
+    "config": "Read node addresses from this cluster.toml.",
+    "output": "Output format.",
     "timeout": "Give up after this long.",
 }
-"""What an inner command's help tells of the global options; `coordctl --help` tells the rest."""
+"""Short help for global options in subcommands; `coordctl --help` has the full text."""
 
 
-class _Everywhere(click.Command):
-    """A command that knows the global options."""
+class _GlobalOptionsCommand(click.Command):
+    """A command that accepts the global options."""
 
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
         self.params = [*self.params, *global_options(inner=True)]
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        own: list[tuple[str, str]] = []
-        everywhere: list[tuple[str, str]] = []
+        own_records: list[tuple[str, str]] = []
+        global_records: list[tuple[str, str]] = []
         for param in self.get_params(ctx):
             record = param.get_help_record(ctx)
             if record is None or isinstance(param, click.Argument):
                 continue
             if param.expose_value:
-                own.append(record)
-            elif param.name in BRIEFLY:
-                everywhere.append((record[0], BRIEFLY[param.name]))
-        for title, records in (("Options", own), ("Options of every command", everywhere)):
+                own_records.append(record)
+            elif param.name in SHORT_HELP:
+                global_records.append((record[0], SHORT_HELP[param.name]))
+        for title, records in (("Options", own_records), ("Global options", global_records)):
             if records:
                 with formatter.section(title):
                     formatter.write_dl(records)
 
 
-class Verb(_Everywhere):
-    """A command that does something, and tells an error in coordctl's way."""
+class Command(_GlobalOptionsCommand):
+    """A leaf command. Turns a CoordError into an error message and an exit code."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
         except CoordError as error:
-            failures.tell(error, ctx)
-            ctx.exit(failures.exit_code(error))
+            print_error(error, ctx)
+            ctx.exit(exit_code(error))
 
 
-WHOLE = 200
-"""Characters of a command's first sentence: it is told to its end, on two lines if it must."""
+SUMMARY_MAX_LENGTH = 200
+"""Length limit for a summary in a command list; high enough that it wraps and is never cut."""
 
 
-class Noun(_Everywhere, click.Group):
-    """Several verbs for one thing."""
+class CommandGroup(_GlobalOptionsCommand, click.Group):
+    """A command with subcommands, such as `coordctl group`."""
 
-    command_class = Verb
+    command_class = Command
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
             formatter.write_dl(
-                [(name, told.get_short_help_str(WHOLE)) for name, told in self.commands.items()]
+                [
+                    (name, command.get_short_help_str(SUMMARY_MAX_LENGTH))
+                    for name, command in self.commands.items()
+                ]
             )
         super().format_options(ctx, formatter)
 
 
-class Root(Noun):
-    """The outermost command: its help shows the others in sections, in the order of their use."""
+class RootCommand(CommandGroup):
+    """`coordctl` itself. Its help lists the commands in sections, in the given order."""
 
     def __init__(
         self, *args: Any, sections: Mapping[str, Sequence[click.Command]], **settings: Any
@@ -251,8 +256,8 @@ class Root(Noun):
             self.add_command(command)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        ctx.ensure_object(Settings).words = tuple(args)
-        # https://no-color.org: colour is left out for whoever sets this, whatever its value.
+        ctx.ensure_object(Settings).args = tuple(args)
+        # https://no-color.org: any non-empty value disables colour.
         if os.environ.get("NO_COLOR"):
             ctx.color = False
         return super().parse_args(ctx, args)
@@ -261,25 +266,28 @@ class Root(Noun):
         for title, commands in self.sections.items():
             with formatter.section(title):
                 formatter.write_dl(
-                    [(one.name or "", one.get_short_help_str(WHOLE)) for one in commands]
+                    [
+                        (command.name or "", command.get_short_help_str(SUMMARY_MAX_LENGTH))
+                        for command in commands
+                    ]
                 )
         records = [param.get_help_record(ctx) for param in self.get_params(ctx)]
-        with formatter.section("Options of every command, before or after it"):
+        with formatter.section("Global options (before or after the command)"):
             formatter.write_dl([record for record in records if record])
 
 
-def changes(verb: Callable[..., Any]) -> Callable[..., Any]:
-    """For every command that changes the cluster: its options, handed over as one `Change`."""
+def mutating(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --dry-run and --request-id to a command, which receives them as `change`."""
 
-    @click.option("--dry-run", is_flag=True, help="Check everything, change nothing.")
+    @click.option("--dry-run", is_flag=True, help="Validate the request without applying it.")
     @click.option(
         "--request-id",
         metavar="ID",
-        help="Names this wish: done once, however often it is asked for. Made up if left out.",
+        help="Idempotency key: retries with the same ID apply once. Default: random.",
     )
-    @functools.wraps(verb)
-    def with_change(*args: Any, request_id: str | None, dry_run: bool, **more: Any) -> Any:
-        change = Change(request_id or SystemRandomSource().token(12).hex(), dry_run)
-        return verb(*args, change=change, **more)
+    @functools.wraps(command)
+    def with_change(*args: Any, request_id: str | None, dry_run: bool, **kwargs: Any) -> Any:
+        change = ChangeOptions(request_id or SystemRandomSource().token(12).hex(), dry_run)
+        return command(*args, change=change, **kwargs)
 
     return with_change

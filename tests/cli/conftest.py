@@ -1,4 +1,4 @@
-"""A cluster that gives canned answers over real gRPC, and coordctl to ask it."""
+"""A fake node that returns canned responses over real gRPC, and a coordctl runner."""
 
 import os
 import time
@@ -17,23 +17,23 @@ from google.rpc import error_details_pb2, status_pb2
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import CoordError
 
-ANSWERS = Path(__file__).parent / "answers"
+RESPONSES = Path(__file__).parent / "responses"
 GOLDEN = Path(__file__).parent / "golden"
 SERVICES = (
     admin_pb2.DESCRIPTOR.services_by_name["AdminService"],
     discovery_pb2.DESCRIPTOR.services_by_name["DiscoveryService"],
 )
 
-Answer = Message | CoordError | grpc.StatusCode | Callable[[Any], Any]
+Reply = Message | CoordError | grpc.StatusCode | Callable[[Any], Any]
 
 
 class FakeNode:
-    """Answers each call with `answers[rpc]`, else with the file of that name, else with an empty
-    message. Remembers every request."""
+    """Records every request and returns `responses[rpc]`, else responses/RPC.json, else an empty
+    message."""
 
     def __init__(self, credentials: grpc.ServerCredentials | None = None) -> None:
-        self.answers: dict[str, Answer | list[Answer]] = {}
-        self.asked: list[Any] = []
+        self.responses: dict[str, Reply | list[Reply]] = {}
+        self.requests: list[Any] = []
         self.metadata: list[dict[str, str | bytes]] = []
         self._server = grpc.server(ThreadPoolExecutor(8), options=[("grpc.so_reuseport", 0)])
         for service in SERVICES:
@@ -41,34 +41,34 @@ class FakeNode:
             self._server.add_generic_rpc_handlers(
                 [grpc.method_handlers_generic_handler(service.full_name, handlers)]
             )
-        here = "127.0.0.1:0"
+        address = "127.0.0.1:0"
         port = (
-            self._server.add_secure_port(here, credentials)
+            self._server.add_secure_port(address, credentials)
             if credentials
-            else self._server.add_insecure_port(here)
+            else self._server.add_insecure_port(address)
         )
         self.endpoint = f"127.0.0.1:{port}"
         self._server.start()
 
     def _handler(self, method: Any) -> grpc.RpcMethodHandler:
-        request = message_factory.GetMessageClass(method.input_type)
-        response = message_factory.GetMessageClass(method.output_type)
+        request_type = message_factory.GetMessageClass(method.input_type)
+        response_type = message_factory.GetMessageClass(method.output_type)
 
-        def unary(asked: Any, context: grpc.ServicerContext) -> Any:
-            self.asked.append(asked)
+        def unary(request: Any, context: grpc.ServicerContext) -> Any:
+            self.requests.append(request)
             self.metadata.append(dict(context.invocation_metadata()))
-            answer = self.answers.get(method.name)
-            if isinstance(answer, list):
-                answer = answer.pop(0)
-            if answer is None:
-                return canned(method.name, response)
-            return self._given(answer, asked, context)
+            reply = self.responses.get(method.name)
+            if isinstance(reply, list):
+                reply = reply.pop(0)
+            if reply is None:
+                return load_canned(method.name, response_type)
+            return self._resolve(reply, request, context)
 
-        def stream(asked: Any, context: grpc.ServicerContext) -> Iterator[Any]:
-            self.asked.append(asked)
-            # A list of lists: one for each call, so that nodes may share a story.
-            for answer in self.answers[method.name].pop(0):
-                yield self._given(answer, asked, context)
+        def stream(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
+            self.requests.append(request)
+            # One inner list per call, so that several nodes can share one sequence.
+            for reply in self.responses[method.name].pop(0):
+                yield self._resolve(reply, request, context)
 
         make = (
             grpc.unary_stream_rpc_method_handler
@@ -77,28 +77,28 @@ class FakeNode:
         )
         return make(
             stream if method.server_streaming else unary,
-            request_deserializer=request.FromString,
-            response_serializer=response.SerializeToString,
+            request_deserializer=request_type.FromString,
+            response_serializer=response_type.SerializeToString,
         )
 
-    def _given(self, answer: Any, asked: Any, context: grpc.ServicerContext) -> Any:
-        if isinstance(answer, CoordError):
-            refuse(context, answer)
-        if isinstance(answer, grpc.StatusCode):
-            context.abort(answer, "")
-        return answer(asked) if callable(answer) else answer
+    def _resolve(self, reply: Any, request: Any, context: grpc.ServicerContext) -> Any:
+        if isinstance(reply, CoordError):
+            abort_with(context, reply)
+        if isinstance(reply, grpc.StatusCode):
+            context.abort(reply, "")
+        return reply(request) if callable(reply) else reply
 
     def stop(self) -> None:
         self._server.stop(None).wait()
 
 
-def canned(name: str, kind: type[Message]) -> Message:
-    file = ANSWERS / f"{name}.json"
+def load_canned(name: str, kind: type[Message]) -> Message:
+    file = RESPONSES / f"{name}.json"
     return json_format.Parse(file.read_text(), kind()) if file.exists() else kind()
 
 
-def refuse(context: grpc.ServicerContext, error: CoordError) -> None:
-    """As coord's nodes tell an error."""
+def abort_with(context: grpc.ServicerContext, error: CoordError) -> None:
+    """Abort the call with the error details that a real node sends."""
     code = grpc.StatusCode[error.code]
     status = status_pb2.Status(code=code.value[0], message=error.message)
     info = error_details_pb2.ErrorInfo(reason=error.reason, domain="coord", metadata=error.facts)
@@ -109,8 +109,8 @@ def refuse(context: grpc.ServicerContext, error: CoordError) -> None:
 
 @pytest.fixture
 def golden() -> Callable[[str, str], None]:
-    """Compares output with the file of that name; `REWRITE_GOLDEN=1 pytest tests/cli` renews them,
-    and the diff is reviewed like code."""
+    """Compare output with golden/NAME.txt. `REWRITE_GOLDEN=1 pytest tests/cli` regenerates the
+    files; review their diff like code."""
 
     def compare(name: str, output: str) -> None:
         file = GOLDEN / f"{name}.txt"
@@ -137,8 +137,8 @@ def second_node() -> Iterator[FakeNode]:
 
 
 @pytest.fixture(autouse=True)
-def clean_surroundings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
-    """No cluster.toml, no COORD_* of whoever runs the tests; times in UTC."""
+def clean_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
+    """Isolate from any cluster.toml and COORD_* variables, and use UTC."""
     for name in [name for name in os.environ if name.startswith("COORD_")]:
         monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
@@ -154,8 +154,8 @@ def coordctl(node: FakeNode) -> Callable[..., Result]:
     """Runs a command line against `node`, unless it names other endpoints."""
     from coord.cli.main import cli
 
-    def run(*words: str, **settings: Any) -> Result:
+    def run(*args: str, **settings: Any) -> Result:
         env = {"COORD_ENDPOINTS": node.endpoint, **settings.pop("env", {})}
-        return CliRunner().invoke(cli, words, env=env, prog_name="coordctl", **settings)
+        return CliRunner().invoke(cli, args, env=env, prog_name="coordctl", **settings)
 
     return run

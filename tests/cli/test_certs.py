@@ -1,4 +1,4 @@
-"""From nothing to a cluster that speaks TLS and knows who asks, with `certs` alone."""
+"""`coordctl certs`, and connecting to a node with mutual TLS."""
 
 from pathlib import Path
 
@@ -8,12 +8,12 @@ import pytest
 from coord.config.certs import find_problems
 
 CERTS = Path("certs")
-PROOF = "--ca certs/ca.crt --cert certs/anna.crt --key certs/anna.key"
+TLS_OPTIONS = "--ca certs/ca.crt --cert certs/anna.crt --key certs/anna.key"
 
 
 @pytest.fixture
 def secured_node(coordctl, node):
-    """Made with the commands that the help names; asks for client certificates."""
+    """A node that requires client certificates, set up with the commands from the help text."""
     assert coordctl("certs", "init").exit_code == 0
     assert coordctl("certs", "issue", "n1", "--host", "127.0.0.1").exit_code == 0
     assert coordctl("certs", "issue", "anna", "--client").exit_code == 0
@@ -25,43 +25,43 @@ def secured_node(coordctl, node):
     secured.stop()
 
 
-def test_with_a_certificate_the_cluster_answers(coordctl, secured_node) -> None:
-    result = coordctl("-e", secured_node.endpoint, *PROOF.split(), "status")
+def test_client_certificate_is_accepted(coordctl, secured_node) -> None:
+    result = coordctl("-e", secured_node.endpoint, *TLS_OPTIONS.split(), "status")
     assert result.exit_code == 0
 
 
-def test_without_one_it_says_what_is_missing(coordctl, secured_node) -> None:
+def test_error_names_the_missing_tls_options(coordctl, secured_node) -> None:
     plain = coordctl("-e", secured_node.endpoint, "status", "--timeout", "2s")
     assert plain.exit_code == 4
     assert "--ca" in plain.stderr
-    nameless = coordctl("-e", secured_node.endpoint, "--ca", "certs/ca.crt", "status")
-    assert nameless.exit_code == 4
-    assert "--cert" in nameless.stderr
+    anonymous = coordctl("-e", secured_node.endpoint, "--ca", "certs/ca.crt", "status")
+    assert anonymous.exit_code == 4
+    assert "--cert" in anonymous.stderr
 
 
-def test_a_strangers_cluster_is_not_trusted(coordctl, secured_node) -> None:
+def test_node_certificate_from_another_ca_is_rejected(coordctl, secured_node) -> None:
     coordctl("certs", "init", "--dir", "other")
     result = coordctl("-e", secured_node.endpoint, "--ca", "other/ca.crt", "status")
     assert result.exit_code == 4
-    assert "its certificate is not of --ca" in result.stderr
+    assert "could not be verified with --ca" in result.stderr
 
 
-def test_a_certificate_of_another_authority_opens_nothing(coordctl, secured_node) -> None:
+def test_client_certificate_from_another_ca_is_rejected(coordctl, secured_node) -> None:
     coordctl("certs", "init", "--dir", "other")
     coordctl("certs", "issue", "anna", "--client", "--dir", "other")
-    proof = "--ca certs/ca.crt --cert other/anna.crt --key other/anna.key"
-    result = coordctl("-e", secured_node.endpoint, *proof.split(), "status")
+    options = "--ca certs/ca.crt --cert other/anna.crt --key other/anna.key"
+    result = coordctl("-e", secured_node.endpoint, *options.split(), "status")
     assert result.exit_code == 4
-    assert "of its own authority" in result.stderr
+    assert "not signed by the cluster's CA" in result.stderr
 
 
-def test_plain_text_nodes_are_told_apart(coordctl, node) -> None:
+def test_error_identifies_a_node_without_tls(coordctl, node) -> None:
     coordctl("certs", "init")
     result = coordctl("--ca", "certs/ca.crt", "status")
-    assert "plain text" in result.stderr
+    assert "does not use TLS" in result.stderr
 
 
-def test_an_authority_is_never_replaced_by_accident(coordctl) -> None:
+def test_init_does_not_overwrite_a_ca(coordctl) -> None:
     coordctl("certs", "init")
     before = (CERTS / "ca.key").read_bytes()
     assert coordctl("certs", "init").exit_code == 2
@@ -74,28 +74,28 @@ def test_a_missing_file_is_named(coordctl) -> None:
     assert "nowhere.crt" in result.stderr
 
 
-def test_a_node_without_addresses_is_asked_for_them(coordctl) -> None:
+def test_node_certificate_requires_a_host(coordctl) -> None:
     coordctl("certs", "init")
     result = coordctl("certs", "issue", "n1")
     assert result.exit_code == 2
     assert "--host" in result.stderr
 
 
-def test_a_renewed_certificate_says_the_same(coordctl, secured_node) -> None:
+def test_renewal_keeps_identity_and_hosts(coordctl, secured_node) -> None:
     before = (CERTS / "n1.crt").read_bytes(), (CERTS / "anna.key").read_bytes()
     for name in ("n1", "anna"):
         assert coordctl("certs", "renew", name).exit_code == 0
     assert before[0] != (CERTS / "n1.crt").read_bytes()
     assert before[1] != (CERTS / "anna.key").read_bytes()
     keys = (CERTS / "n1.key").read_bytes()
-    found = find_problems(
+    problems = find_problems(
         (CERTS / "ca.crt").read_bytes(),
         (CERTS / "n1.crt").read_bytes(),
         keys,
         names=["n1", "127.0.0.1"],
     )
-    assert found == []
-    assert coordctl("-e", secured_node.endpoint, *PROOF.split(), "status").exit_code == 0
+    assert problems == []
+    assert coordctl("-e", secured_node.endpoint, *TLS_OPTIONS.split(), "status").exit_code == 0
     assert coordctl("certs", "renew", "n9").exit_code == 2
 
 
@@ -117,7 +117,7 @@ key = "certs/anna.key"
 """
 
 
-def test_on_a_node_where_no_operators_certificate_lies_its_own_will_do(
+def test_node_certificate_is_the_fallback_for_a_missing_client_certificate(
     coordctl, secured_node
 ) -> None:
     Path("cluster.toml").write_text(CONFIG.format(api=secured_node.endpoint))

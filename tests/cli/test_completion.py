@@ -1,16 +1,16 @@
-"""The Tab key knows the commands, and what the cluster has."""
+"""Shell completion of commands and of names from the cluster."""
 
 import pytest
 from click.testing import CliRunner
 
 
-def completed(node, words, endpoint=None):
+def complete(node, args, endpoint=None):
     from coord.cli.main import cli
 
     env = {
         "_COORDCTL_COMPLETE": "bash_complete",
-        "COMP_WORDS": f"coordctl {words}",
-        "COMP_CWORD": str(len(words.split(" "))),
+        "COMP_WORDS": f"coordctl {args}",
+        "COMP_CWORD": str(len(args.split(" "))),
         "COORD_ENDPOINTS": endpoint or node.endpoint,
     }
     result = CliRunner().invoke(cli, [], env=env, prog_name="coordctl")
@@ -18,14 +18,14 @@ def completed(node, words, endpoint=None):
 
 
 def test_commands_groups_members_and_nodes_are_completed(node) -> None:
-    assert completed(node, "swi") == ["switchover"]
-    assert completed(node, "switchover pay") == ["payments"]
-    assert completed(node, "switchover payments --to ") == ["gateway-2", "gateway-1", "gateway-3"]
-    assert completed(node, "node transfer-leader n") == ["n1", "n2", "n3"]
+    assert complete(node, "swi") == ["switchover"]
+    assert complete(node, "switchover pay") == ["payments"]
+    assert complete(node, "switchover payments --to ") == ["gateway-2", "gateway-1", "gateway-3"]
+    assert complete(node, "node transfer-leader n") == ["n1", "n2", "n3"]
 
 
-def test_without_a_cluster_nothing_is_offered_and_nothing_is_said(node) -> None:
-    assert completed(node, "switchover pay", endpoint="127.0.0.1:1") == []
+def test_unreachable_cluster_yields_no_completions(node) -> None:
+    assert complete(node, "switchover pay", endpoint="127.0.0.1:1") == []
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])

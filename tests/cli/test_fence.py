@@ -1,4 +1,4 @@
-"""A guard is proved by a primary that is none any more."""
+"""`coordctl fence test` detects whether a store rejects stale primaries."""
 
 import json
 import sqlite3
@@ -10,7 +10,7 @@ import pytest
 from coord.cli.commands import fence
 
 
-def test_a_database_that_checks_terms_passes_and_is_left_as_it_was(coordctl) -> None:
+def test_fenced_database_passes_and_is_cleaned_up(coordctl) -> None:
     with sqlite3.connect("ledger.db") as ledger:
         ledger.execute("CREATE TABLE payments (id TEXT)")
     result = coordctl("fence", "test", "ledger.db")
@@ -23,7 +23,7 @@ def test_a_database_that_checks_terms_passes_and_is_left_as_it_was(coordctl) -> 
         assert ledger.execute("SELECT count(*) FROM coord_fence").fetchone() == (0,)
 
 
-def test_a_folder_is_proved_and_left_empty(coordctl, tmp_path: Path) -> None:
+def test_directory_passes_and_is_cleaned_up(coordctl, tmp_path: Path) -> None:
     folder = tmp_path / "share"
     folder.mkdir()
     assert json.loads(coordctl("fence", "test", f"file:{folder}", "-o", "json").stdout)["passed"]
@@ -32,11 +32,11 @@ def test_a_folder_is_proved_and_left_empty(coordctl, tmp_path: Path) -> None:
 
 def test_a_guard_that_lets_the_old_primary_through_fails(coordctl, monkeypatch) -> None:
     @contextmanager
-    def careless(target, resource):
+    def unfenced(target, resource):
         written = []
         yield written.append, lambda: written[-1]
 
-    monkeypatch.setattr(fence, "opened", careless)
+    monkeypatch.setattr(fence, "open_target", unfenced)
     result = coordctl("fence", "test", "ledger.db")
     assert result.exit_code == 1
     assert "FAILED the first one wakes up" in result.stdout
@@ -47,7 +47,7 @@ def test_a_guard_that_lets_the_old_primary_through_fails(coordctl, monkeypatch) 
     ("target", "code"),
     [("nowhere.db", 3), ("http://service", 3), ("redis://127.0.0.1:1", 4)],
 )
-def test_a_target_that_is_none_or_cannot_be_reached_is_said_to_be(coordctl, target, code) -> None:
+def test_invalid_or_unreachable_target_sets_the_exit_code(coordctl, target, code) -> None:
     assert coordctl("fence", "test", target).exit_code == code
 
 
@@ -66,6 +66,4 @@ def test_a_driver_error_is_reported_without_a_traceback(coordctl):
 
 
 def test_passwords_are_not_printed():
-    assert (
-        fence.without_password("redis://:a@h:1/0?password=b") == "redis://:***@h:1/0?password=***"
-    )
+    assert fence.mask_password("redis://:a@h:1/0?password=b") == "redis://:***@h:1/0?password=***"

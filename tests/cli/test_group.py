@@ -1,4 +1,4 @@
-"""A group's settings: each can be set here, and setting one leaves the others alone."""
+"""`coordctl group create` and `set`: every setting has an option, and `set` keeps the others."""
 
 from coord.api.v1 import types_pb2
 from coord.cli.output.render import milliseconds
@@ -17,11 +17,11 @@ def test_a_number_that_the_api_cannot_hold_is_a_usage_error(coordctl) -> None:
     assert "--max-moves: must be 0 to 4294967295" in result.stderr
 
 
-def test_a_new_group_gets_what_was_asked_for(coordctl, node) -> None:
-    words = "group create db --lease 1m30s --failover manual --by-progress --max-lag 1024"
-    result = coordctl(*words.split())
+def test_create_sends_the_given_settings(coordctl, node) -> None:
+    args = "group create db --lease 1m30s --failover manual --by-progress --max-lag 1024"
+    result = coordctl(*args.split())
     assert result.stdout.startswith("db is created")
-    (request,) = node.asked
+    (request,) = node.requests
     assert request.name == "db"
     assert milliseconds(request.spec.lease) == 90_000
     assert request.spec.failover == types_pb2.FAILOVER_MODE_MANUAL
@@ -33,7 +33,7 @@ def test_a_new_group_gets_what_was_asked_for(coordctl, node) -> None:
 def test_setting_one_thing_keeps_the_others_and_names_the_generation(coordctl, node) -> None:
     result = coordctl("group", "set", "payments", "--objective", "2s", "--dry-run")
     assert result.stdout.startswith("Dry run, nothing changed.")
-    read, written = node.asked
+    read, written = node.requests
     assert (read.name, written.name) == ("payments", "payments")
     assert written.generation == 3
     assert written.dry_run

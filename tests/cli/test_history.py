@@ -1,17 +1,17 @@
-"""What `history` says of ends without a successor."""
+"""`coordctl history` for transitions without a successor."""
 
 from coord.api.v1 import admin_pb2, types_pb2
 
 
-def test_where_nobody_followed_no_term_and_no_acknowledgement_are_awaited(coordctl, node) -> None:
+def test_transition_without_successor_has_no_term_or_pending_ack(coordctl, node) -> None:
     left = types_pb2.Transition(
         group="payments",
         cause="closed",
         evidence="the member left; no member is fit",
         moves=[types_pb2.Move(old_owner="a")],
     )
-    node.answers["ListTransitions"] = admin_pb2.ListTransitionsResponse(transitions=[left])
-    told = coordctl("history", "payments").stdout
-    assert "a -> nobody" in told
-    assert "term" not in told
-    assert "not yet" not in told
+    node.responses["ListTransitions"] = admin_pb2.ListTransitionsResponse(transitions=[left])
+    output = coordctl("history", "payments").stdout
+    assert "a -> nobody" in output
+    assert "term" not in output
+    assert "not yet" not in output

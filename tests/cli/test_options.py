@@ -1,6 +1,7 @@
-"""Which cluster, which format, how long: said anywhere, in any of the usual ways."""
+"""Global options: position, precedence, usage errors and help."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -18,20 +19,20 @@ dir = "data"
 [security]
 insecure = true
 """
-NOBODY = "127.0.0.1:1"
+UNREACHABLE = "127.0.0.1:1"
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     ["-o json group show payments", "group -o json show payments", "group show -o json payments"],
 )
-def test_global_options_work_before_and_after_the_verb(coordctl, words) -> None:
-    assert json.loads(coordctl(*words.split()).stdout)["group"]["name"] == "payments"
+def test_global_options_work_before_and_after_the_verb(coordctl, args) -> None:
+    assert json.loads(coordctl(*args.split()).stdout)["group"]["name"] == "payments"
 
 
-def test_what_is_typed_counts_before_the_environment(coordctl, node) -> None:
-    elsewhere = {"COORD_ENDPOINTS": NOBODY, "COORD_OUTPUT": "json"}
-    result = coordctl("-e", node.endpoint, "status", "-o", "table", env=elsewhere)
+def test_command_line_overrides_the_environment(coordctl, node) -> None:
+    env = {"COORD_ENDPOINTS": UNREACHABLE, "COORD_OUTPUT": "json"}
+    result = coordctl("-e", node.endpoint, "status", "-o", "table", env=env)
     assert result.exit_code == 0
     assert result.stdout.startswith(" ! node n3")
 
@@ -45,13 +46,13 @@ def test_a_cluster_toml_in_the_folder_names_the_nodes(coordctl, node) -> None:
     assert coordctl("status", env={"COORD_ENDPOINTS": ""}).exit_code == 0
 
 
-def test_a_named_file_counts_before_endpoints_in_the_environment(coordctl, node) -> None:
+def test_config_option_overrides_endpoints_in_the_environment(coordctl, node) -> None:
     Path("other.toml").write_text(CLUSTER.format(api=node.endpoint))
-    elsewhere = {"COORD_ENDPOINTS": NOBODY}
-    assert coordctl("status", "--config", "other.toml", env=elsewhere).exit_code == 0
+    env = {"COORD_ENDPOINTS": UNREACHABLE}
+    assert coordctl("status", "--config", "other.toml", env=env).exit_code == 0
 
 
-def test_a_wrong_file_is_wrong_usage_and_all_of_it_is_told(coordctl) -> None:
+def test_invalid_config_is_a_usage_error_with_all_findings(coordctl) -> None:
     wrong = CLUSTER.format(api="nowhere").replace("insecure", "insecur")
     Path("cluster.toml").write_text(wrong)
     result = coordctl("status", env={"COORD_ENDPOINTS": ""})
@@ -62,7 +63,7 @@ def test_a_wrong_file_is_wrong_usage_and_all_of_it_is_told(coordctl) -> None:
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         "statsu",
         "switchover",
@@ -76,11 +77,11 @@ def test_a_wrong_file_is_wrong_usage_and_all_of_it_is_told(coordctl) -> None:
         "failover payments",
     ],
 )
-def test_wrong_usage_has_its_own_exit_code_and_asks_nobody(coordctl, node, words) -> None:
-    result = coordctl(*words.split())
+def test_usage_error_exits_with_2_and_sends_no_request(coordctl, node, args) -> None:
+    result = coordctl(*args.split())
     assert result.exit_code == 2
     assert "Error: " in result.stderr
-    assert node.asked == []
+    assert node.requests == []
 
 
 def test_every_command_has_help_with_an_example(coordctl) -> None:
@@ -95,23 +96,26 @@ def test_every_command_has_help_with_an_example(coordctl) -> None:
     paths = [*commands(cli, [])]
     assert len(paths) > 25
     for path in paths:
-        told = coordctl(*path, "--help").stdout
-        assert f"coordctl {' '.join(path)}" in told.split("Options", 1)[0].split("\n", 1)[1], path
-        assert "--endpoints" in told
+        output = coordctl(*path, "--help").stdout
+        assert (
+            f"coordctl {' '.join(path)}"
+            in re.split("(?m)^(Options|Global options):", output)[0].split("\n", 1)[1]
+        ), path
+        assert "--endpoints" in output
 
 
-def test_whatever_changes_something_can_be_rehearsed() -> None:
+def test_every_mutating_rpc_has_a_dry_run_field() -> None:
     from coord.api.v1 import admin_pb2
 
-    looking = ("Get", "List", "Explain", "Backup")
+    read_only = ("Get", "List", "Explain", "Backup")
     for method in admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods:
-        if not method.name.startswith(looking):
+        if not method.name.startswith(read_only):
             assert "dry_run" in method.input_type.fields_by_name, method.name
 
 
 def test_every_command_that_changes_something_offers_a_dry_run(coordctl) -> None:
-    acts = ("switchover", "failover", "pause", "resume", "drain", "undrain", "drill run")
-    acts += ("group create", "group set", "group delete", "member drain", "member undrain")
-    acts += ("member remove", "drill schedule", "agenda cancel", "node transfer-leader")
-    for words in acts:
-        assert "--dry-run" in coordctl(*words.split(), "--help").stdout, words
+    mutating = ("switchover", "failover", "pause", "resume", "drain", "undrain", "drill run")
+    mutating += ("group create", "group set", "group delete", "member drain", "member undrain")
+    mutating += ("member remove", "drill schedule", "agenda cancel", "node transfer-leader")
+    for args in mutating:
+        assert "--dry-run" in coordctl(*args.split(), "--help").stdout, args

@@ -1,4 +1,4 @@
-"""What scripts and resource agents ask: am I primary?"""
+"""`coordctl role`: output and exit codes for scripts and resource agents."""
 
 import json
 
@@ -9,12 +9,12 @@ from coord.errors import Unavailable
 
 
 @pytest.mark.parametrize(
-    ("member", "told", "code"),
-    [("gateway-2", "primary", 8), ("gateway-1", "standby", 0), ("stranger", "none", 7)],
+    ("member", "expected", "code"),
+    [("gateway-2", "primary", 8), ("gateway-1", "standby", 0), ("unknown", "none", 7)],
 )
-def test_a_members_role_is_told_as_resource_agents_tell_it(coordctl, member, told, code) -> None:
+def test_member_role_uses_ocf_exit_codes(coordctl, member, expected, code) -> None:
     result = coordctl("role", "payments", "--member", member)
-    assert (result.stdout, result.exit_code) == (f"{told}\n", code)
+    assert (result.stdout, result.exit_code) == (f"{expected}\n", code)
 
 
 def test_the_agents_environment_names_group_and_member(coordctl) -> None:
@@ -22,26 +22,26 @@ def test_the_agents_environment_names_group_and_member(coordctl) -> None:
     assert coordctl("role", env=env).exit_code == 8
 
 
-def test_without_a_member_the_primary_is_told(coordctl, node) -> None:
+def test_without_member_prints_the_primary(coordctl, node) -> None:
     result = coordctl("role", "payments")
     assert (result.stdout, result.exit_code) == ("gateway-2\n", 0)
-    node.answers["ListMembers"] = discovery_pb2.ListMembersResponse()
+    node.responses["ListMembers"] = discovery_pb2.ListMembersResponse()
     result = coordctl("role", "payments", "-o", "json")
     assert (json.loads(result.stdout)["primaries"], result.exit_code) == ([], 7)
 
 
-def test_nobody_is_called_primary_without_a_majority(coordctl, node) -> None:
-    node.answers["ListMembers"] = Unavailable("no majority")
-    words = "role payments --member gateway-2 --timeout 200ms"
-    assert coordctl(*words.split()).exit_code == 4
+def test_role_requires_a_quorum(coordctl, node) -> None:
+    node.responses["ListMembers"] = Unavailable("no majority")
+    args = "role payments --member gateway-2 --timeout 200ms"
+    assert coordctl(*args.split()).exit_code == 4
 
 
-def test_postgresql_clients_are_told_every_member_the_primary_first(coordctl, node) -> None:
+def test_libpq_lists_every_member_with_the_primary_first(coordctl, node) -> None:
     members = [
         types_pb2.Member(id="db-1", address="10.0.0.1:5432", role=types_pb2.ROLE_STANDBY),
         types_pb2.Member(id="db-2", address="[fd00::2]:5433", role=types_pb2.ROLE_PRIMARY),
         types_pb2.Member(id="db-3"),
     ]
-    node.answers["ListMembers"] = discovery_pb2.ListMembersResponse(members=members)
-    told = "host=fd00::2,10.0.0.1 port=5433,5432 target_session_attrs=read-write\n"
-    assert coordctl("role", "orders", "--libpq").stdout == told
+    node.responses["ListMembers"] = discovery_pb2.ListMembersResponse(members=members)
+    expected = "host=fd00::2,10.0.0.1 port=5433,5432 target_session_attrs=read-write\n"
+    assert coordctl("role", "orders", "--libpq").stdout == expected

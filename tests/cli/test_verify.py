@@ -1,89 +1,91 @@
-"""`verify` believes no node that it could not compare, and no term that went back."""
+"""`coordctl verify` detects diverged state, decreasing terms and nodes it cannot compare."""
 
 import json
 
 from coord.api.v1 import admin_pb2, types_pb2
 
 
-def look(index, term=1, **nodes):
-    """Each node by name: (log index, digest), or None for an unreachable one."""
+def status(index, term=1, **nodes):
+    """Build a status response. Each node is (log index, digest), or None if unreachable."""
     slot = types_pb2.Slot(term=term, owner="a")
     return admin_pb2.GetStatusResponse(
         header=types_pb2.ResponseHeader(applied_index=index),
         quorum=True,
         groups=[types_pb2.Group(name="payments", slots=[slot])],
         nodes=[
-            types_pb2.Node(name=name, role="follower", applied_index=seen[0], digest=seen[1])
-            if seen
+            types_pb2.Node(
+                name=name, role="follower", applied_index=position[0], digest=position[1]
+            )
+            if position
             else types_pb2.Node(name=name, role="unreachable")
-            for name, seen in nodes.items()
+            for name, position in nodes.items()
         ],
     )
 
 
-def verified(coordctl, node, *looks, options=()):
-    node.answers["GetStatus"] = [*looks]
+def run_verify(coordctl, node, *polls, options=()):
+    node.responses["GetStatus"] = [*polls]
     result = coordctl("verify", "-o", "json", *options)
     return result.exit_code, json.loads(result.stdout)
 
 
-def test_nodes_are_looked_at_until_each_was_compared(coordctl, node) -> None:
-    code, told = verified(
+def test_polls_until_every_node_is_compared(coordctl, node) -> None:
+    code, report = run_verify(
         coordctl,
         node,
-        look(9, n1=(9, "x"), n2=(9, "x"), n3=(8, "w")),
-        look(12, n1=(12, "y"), n2=(12, "y"), n3=(9, "x")),
+        status(9, n1=(9, "x"), n2=(9, "x"), n3=(8, "w")),
+        status(12, n1=(12, "y"), n2=(12, "y"), n3=(9, "x")),
     )
-    assert (code, told["ok"], told["compared"]) == (0, True, ["n1", "n2", "n3"])
+    assert (code, report["ok"], report["compared"]) == (0, True, ["n1", "n2", "n3"])
 
 
-def test_a_differing_state_at_the_same_index_is_found_over_two_looks(coordctl, node) -> None:
-    code, told = verified(
+def test_divergence_is_detected_across_polls(coordctl, node) -> None:
+    code, report = run_verify(
         coordctl,
         node,
-        look(9, n1=(9, "x"), n2=(8, "w")),
-        look(12, n1=(12, "y"), n2=(9, "DIFFERENT")),
+        status(9, n1=(9, "x"), n2=(8, "w")),
+        status(12, n1=(12, "y"), n2=(9, "DIFFERENT")),
     )
     assert code == 1
-    assert told["violations"] == ["n1 and n2 differ in their state at log index 9"]
+    assert report["violations"] == ["n1 and n2 differ in their state at log index 9"]
 
 
 def test_a_term_that_goes_back_is_found(coordctl, node) -> None:
-    code, told = verified(
+    code, report = run_verify(
         coordctl,
         node,
-        look(9, term=7, n1=(9, "x"), n2=(8, "w")),
-        look(10, term=6, n1=(10, "y"), n2=(9, "x")),
+        status(9, term=7, n1=(9, "x"), n2=(8, "w")),
+        status(10, term=6, n1=(10, "y"), n2=(9, "x")),
     )
-    assert (code, told["violations"]) == (1, ["payments, slot 0: its term went back"])
+    assert (code, report["violations"]) == (1, ["payments, slot 0: the term decreased"])
 
 
-def test_an_answer_from_a_node_that_is_behind_breaks_no_rule(coordctl, node) -> None:
-    code, _ = verified(
+def test_response_from_a_lagging_node_is_no_violation(coordctl, node) -> None:
+    code, _ = run_verify(
         coordctl,
         node,
-        look(9, term=7, n1=(9, "x"), n2=(8, "w")),
-        look(8, term=6, n1=(9, "x"), n2=(9, "x")),
+        status(9, term=7, n1=(9, "x"), n2=(8, "w")),
+        status(8, term=6, n1=(9, "x"), n2=(9, "x")),
     )
     assert code == 0
 
 
-def test_an_unreachable_node_is_not_called_well(coordctl, node) -> None:
-    code, told = verified(coordctl, node, look(9, n1=(9, "x"), n2=(9, "x"), n3=None))
-    assert (code, told["not_compared"]) == (4, ["n3"])
+def test_unreachable_node_is_reported_as_not_compared(coordctl, node) -> None:
+    code, report = run_verify(coordctl, node, status(9, n1=(9, "x"), n2=(9, "x"), n3=None))
+    assert (code, report["not_compared"]) == (4, ["n3"])
 
 
 def test_a_node_that_was_restarted_is_waited_for(coordctl, node) -> None:
     both = {"n1": (9, "x"), "n2": (9, "x")}
-    looks = look(9, **both, n3=None), look(9, **both, n3=(9, "x"))
-    assert verified(coordctl, node, *looks, options=("--wait", "5s"))[0] == 0
-    assert verified(coordctl, node, *looks)[0] == 4
+    polls = status(9, **both, n3=None), status(9, **both, n3=(9, "x"))
+    assert run_verify(coordctl, node, *polls, options=("--wait", "5s"))[0] == 0
+    assert run_verify(coordctl, node, *polls)[0] == 4
 
 
-def test_what_the_cluster_itself_found_broken_is_told(coordctl, node) -> None:
-    found = look(9, n1=(9, "x"))
-    found.violations.append("slot 0 of payments has two owners")
-    node.answers["GetStatus"] = [found]
+def test_violations_reported_by_the_cluster_are_printed(coordctl, node) -> None:
+    response = status(9, n1=(9, "x"))
+    response.violations.append("slot 0 of payments has two owners")
+    node.responses["GetStatus"] = [response]
     result = coordctl("verify")
     assert result.exit_code == 1
     assert "BROKEN: slot 0 of payments has two owners" in result.stdout

@@ -1,4 +1,4 @@
-"""Each change is told once, as it happens, whatever becomes of the nodes meanwhile."""
+"""`coordctl watch` prints each change once, even across node failures."""
 
 import json
 import re
@@ -13,21 +13,21 @@ from google.protobuf import json_format
 from coord.api.v1 import discovery_pb2
 from coord.errors import NotFound, TooMuch
 
-GONE = NotFound("there is no group 'payments' (groups: none yet)")
+NOT_FOUND = NotFound("there is no group 'payments' (groups: none yet)")
 
 
-def news(index, **more):
+def message(index, **fields):
     return json_format.ParseDict(
-        {"header": {"node": f"n{index}"}, "index": index, **more}, discovery_pb2.WatchResponse()
+        {"header": {"node": f"n{index}"}, "index": index, **fields}, discovery_pb2.WatchResponse()
     )
 
 
-def group(owner, term, **more):
+def group(owner, term, **fields):
     slot = {"index": 0, "term": term, "owner": owner}
-    return {"name": "payments", "generation": 1, "slots": [slot], **more}
+    return {"name": "payments", "generation": 1, "slots": [slot], **fields}
 
 
-def transition(index, old, new, term, **more):
+def transition(index, old, new, term, **fields):
     return {
         "index": index,
         "group": "payments",
@@ -39,27 +39,27 @@ def transition(index, old, new, term, **more):
         "detect": "3.031s",
         "decide": "0.002s",
         "total": "3.033s",
-        **more,
+        **fields,
     }
 
 
-def told(output):
-    """Without the time of day."""
+def strip_times(output):
+    """Split into lines without their timestamps."""
     return [re.sub(r"^[\d:.]{12}  ", "", line) for line in output.splitlines()]
 
 
-def test_a_failover_is_told_when_it_is_decided_and_when_it_is_over(coordctl, node) -> None:
+def test_failover_is_printed_when_decided_and_when_acknowledged(coordctl, node) -> None:
     move = transition(8, "a", "b", 2)
-    node.answers["Watch"] = [
+    node.responses["Watch"] = [
         [
-            news(7, complete=True, groups=[group("a", 1)]),
-            news(8, groups=[group("b", 2)], transitions=[move]),
-            news(9, transitions=[{**move, "acknowledged": "0.009s", "total": "3.042s"}]),
-            GONE,
+            message(7, complete=True, groups=[group("a", 1)]),
+            message(8, groups=[group("b", 2)], transitions=[move]),
+            message(9, transitions=[{**move, "acknowledged": "0.009s", "total": "3.042s"}]),
+            NOT_FOUND,
         ]
     ]
     result = coordctl("watch")
-    assert told(result.stdout) == [
+    assert strip_times(result.stdout) == [
         "payments  a is primary (term 1)",
         "payments  a -> b, term 2, expired: no heartbeat for 3031 ms",
         "payments  b has taken over: 3.04 s (detect 3.03 s, decide 2 ms, acknowledged 9 ms)",
@@ -67,54 +67,54 @@ def test_a_failover_is_told_when_it_is_decided_and_when_it_is_over(coordctl, nod
     assert "\n03:12:44.220  payments  a -> b" in result.stdout
 
 
-def test_where_nobody_follows_there_is_no_term(coordctl, node) -> None:
+def test_transition_without_successor_has_no_term(coordctl, node) -> None:
     left = transition(8, "a", "", 0, cause="closed", evidence="the member left; no member is fit")
-    node.answers["Watch"] = [
+    node.responses["Watch"] = [
         [
-            news(7, complete=True, groups=[group("a", 1)]),
-            news(8, groups=[group("", 1)], transitions=[left]),
-            GONE,
+            message(7, complete=True, groups=[group("a", 1)]),
+            message(8, groups=[group("", 1)], transitions=[left]),
+            NOT_FOUND,
         ]
     ]
-    ending = told(coordctl("watch").stdout)[-1]
-    assert ending == "payments  a -> nobody, closed: the member left; no member is fit"
+    last = strip_times(coordctl("watch").stdout)[-1]
+    assert last == "payments  a -> nobody, closed: the member left; no member is fit"
 
 
-def test_a_lost_node_costs_no_news_and_repeats_none(coordctl, node, second_node) -> None:
-    node.answers["Watch"] = second_node.answers["Watch"] = [
-        [news(7, complete=True, groups=[group("a", 1)]), grpc.StatusCode.UNAVAILABLE],
+def test_resuming_on_another_node_neither_skips_nor_repeats(coordctl, node, second_node) -> None:
+    node.responses["Watch"] = second_node.responses["Watch"] = [
+        [message(7, complete=True, groups=[group("a", 1)]), grpc.StatusCode.UNAVAILABLE],
         [
-            news(8, groups=[group("b", 2)], transitions=[transition(8, "a", "b", 2)]),
+            message(8, groups=[group("b", 2)], transitions=[transition(8, "a", "b", 2)]),
             TooMuch("slow"),
         ],
-        [news(9, complete=True, groups=[group("b", 2)]), GONE],
+        [message(9, complete=True, groups=[group("b", 2)]), NOT_FOUND],
     ]
     result = coordctl("watch", "payments", "-e", f"{node.endpoint},{second_node.endpoint}")
     assert result.exit_code == 3
-    asked = sorted(request.after_index for request in node.asked + second_node.asked)
-    assert asked == [0, 7, 8]
-    assert told(result.stdout) == [
+    indexes = sorted(request.after_index for request in node.requests + second_node.requests)
+    assert indexes == [0, 7, 8]
+    assert strip_times(result.stdout) == [
         "payments  a is primary (term 1)",
         "payments  a -> b, term 2, expired: no heartbeat for 3031 ms",
     ]
-    assert "n7 is lost" in result.stderr
-    assert "n8 goes on" in result.stderr
+    assert "lost the connection to n7" in result.stderr
+    assert "resumed on n8" in result.stderr
 
 
-def test_what_no_transition_tells_is_told_from_the_groups(coordctl, node) -> None:
+def test_changes_without_a_transition_are_derived_from_group_state(coordctl, node) -> None:
     pause = {"reason": "migration", "actor": "anna"}
     moving = group("b", 5)
     moving["slots"][0]["moving_to"] = "c"
-    node.answers["Watch"] = [
+    node.responses["Watch"] = [
         [
-            news(7, complete=True, groups=[group("a", 1)]),
-            news(8, complete=True, groups=[group("b", 5, pause=pause)]),
-            news(9, groups=[moving]),
-            news(10, deleted_groups=["payments"]),
-            GONE,
+            message(7, complete=True, groups=[group("a", 1)]),
+            message(8, complete=True, groups=[group("b", 5, pause=pause)]),
+            message(9, groups=[moving]),
+            message(10, deleted_groups=["payments"]),
+            NOT_FOUND,
         ]
     ]
-    assert told(coordctl("watch").stdout)[1:] == [
+    assert strip_times(coordctl("watch").stdout)[1:] == [
         "payments  paused by anna: migration",
         "payments  b is primary (term 5)",
         "payments  resumed",
@@ -123,33 +123,33 @@ def test_what_no_transition_tells_is_told_from_the_groups(coordctl, node) -> Non
     ]
 
 
-def test_as_json_it_is_one_object_a_line(coordctl, node) -> None:
-    node.answers["Watch"] = [[news(7, complete=True), news(8), GONE]]
+def test_json_output_is_one_object_per_line(coordctl, node) -> None:
+    node.responses["Watch"] = [[message(7, complete=True), message(8), NOT_FOUND]]
     lines = coordctl("watch", "-o", "json").stdout.splitlines()
     assert [json.loads(line)["index"] for line in lines] == ["7", "8"]
 
 
-def test_nobody_there_is_an_error_at_first(coordctl) -> None:
+def test_unreachable_cluster_at_start_is_an_error(coordctl) -> None:
     assert coordctl("watch", "-e", "127.0.0.1:1").exit_code == 4
 
 
-def test_it_ends_with_control_c_and_no_complaint(node) -> None:
-    over = threading.Event()
-    node.answers["Watch"] = [
-        [news(7, complete=True, groups=[group("a", 1)]), lambda _: over.wait()]
+def test_ctrl_c_exits_cleanly(node) -> None:
+    done = threading.Event()
+    node.responses["Watch"] = [
+        [message(7, complete=True, groups=[group("a", 1)]), lambda _: done.wait()]
     ]
-    # Whoever runs tests in the background lets them ignore Ctrl-C, and they would hand that on.
-    heeding = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)"
-    program = [sys.executable, "-c", f"{heeding}; from coord.cli.main import main; main()"]
+    # A test run in the background ignores SIGINT, and its children would inherit that.
+    restore_sigint = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)"
+    program = [sys.executable, "-c", f"{restore_sigint}; from coord.cli.main import main; main()"]
     with subprocess.Popen(
         [*program, "watch", "-e", node.endpoint],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-    ) as running:
-        assert "a is primary" in running.stdout.readline()
-        running.send_signal(signal.SIGINT)
-        _, complaints = running.communicate(timeout=30)
-        over.set()
-    assert running.returncode == 0
-    assert complaints.strip() == ""
+    ) as process:
+        assert "a is primary" in process.stdout.readline()
+        process.send_signal(signal.SIGINT)
+        _, stderr = process.communicate(timeout=30)
+        done.set()
+    assert process.returncode == 0
+    assert stderr.strip() == ""

@@ -74,7 +74,7 @@ def role(member, group="payments"):
     return invoke(f"coordctl role {group} --member {member}")[1].strip()
 
 
-class Site:
+class Testbed:
     """A cluster with three gateways, and the examples that have not run yet."""
 
     def __init__(self, cluster, runner, cleanup):
@@ -118,7 +118,7 @@ def kill(process):
 
 
 @pytest.fixture
-def site(tmp_path, monkeypatch):
+def testbed(tmp_path, monkeypatch):
     for program in ("jq", "watch"):
         if not shutil.which(program):
             pytest.skip(f"the examples use {program}, which is not installed")
@@ -133,32 +133,32 @@ def site(tmp_path, monkeypatch):
     with asyncio.Runner() as runner, ExitStack() as cleanup:
         runner.run(cluster.__aenter__())
         cleanup.callback(lambda: runner.run(cluster.close()))
-        yield Site(cluster, runner, cleanup)
+        yield Testbed(cluster, runner, cleanup)
 
 
-def check_roles(site):
+def check_roles(testbed):
     for program in ("nightly-job", "psql"):
         Path(program).write_text('#!/bin/sh\necho "RAN $*"\n')
         Path(program).chmod(0o755)
-    (cron,), (psql,) = site.take("nightly-job"), site.take("psql")
+    (cron,), (psql,) = testbed.take("nightly-job"), testbed.take("psql")
     assert "RAN" in run(cron)
     for other in ("gateway-2", "nobody"):
         assert "RAN" not in invoke(cron.replace("gateway-1", other))[1]
     assert "RAN" not in invoke(psql)[1]  # Without hosts it would connect to a local database.
-    site.join("orders", "db-1", "a")
+    testbed.join("orders", "db-1", "a")
     assert "RAN host=127.0.0.1 port=1 " in run(psql)
 
 
-def check_files(site):
-    for line in site.take("backup save"):
+def check_files(testbed):
+    for line in testbed.take("backup save"):
         run(line)
     for name in ("last.backup", "coord-2026-03-02.backup"):
         run(f"coordctl backup save {name}")
-    for number, line in enumerate(site.take("backup restore")):
-        text = site.cluster.config.read_text().replace("[cluster]", '[cluster]\nid = "new"')
+    for number, line in enumerate(testbed.take("backup restore")):
+        text = testbed.cluster.config.read_text().replace("[cluster]", '[cluster]\nid = "new"')
         Path("new.toml").write_text(re.sub("(?m)^dir = .*", f'dir = "new-{number}"', text))
         run(line)
-    for line in site.take("coordctl certs"):
+    for line in testbed.take("coordctl certs"):
         shutil.rmtree("certs", ignore_errors=True)
         if "init" not in line:
             run("coordctl certs init")
@@ -168,21 +168,21 @@ def check_files(site):
     Path(".config/fish/completions").mkdir(parents=True)
 
 
-def check_fences(site, dsn, redis_socket):
+def check_fences(testbed, dsn, redis_socket):
     sqlite3.connect("ledger.db").close()
     host = psycopg.conninfo.conninfo_to_dict(dsn)["host"]
-    for line in site.take("fence test"):
+    for line in testbed.take("fence test"):
         local = re.sub(r"postgresql://\S+", f"postgresql://coord@/postgres?host={host}", line)
         local = re.sub(r"redis://\S+", f"unix://{redis_socket}", local)
         assert "guard protects" in run(re.sub(r"file:\S+", "file:.", local))
 
 
-def check_watches(site):
+def check_watches(testbed):
     log = Path("watch.log")
-    for line in site.take(r"\bwatch\b"):
+    for line in testbed.take(r"\bwatch\b"):
         as_on_a_terminal = line.replace("| jq", "| jq --unbuffered")
         with log.open("w") as output:
-            process = site.spawn("bash", "-c", as_on_a_terminal, stdout=output, stderr=output)
+            process = testbed.spawn("bash", "-c", as_on_a_terminal, stdout=output, stderr=output)
 
         def shows_a_change():
             invoke("coordctl switchover payments")
@@ -193,81 +193,81 @@ def check_watches(site):
         assert "jq: error" not in log.read_text(errors="replace")
 
 
-def check_schedules(site):
-    for line in site.take("--at "):
+def check_schedules(testbed):
+    for line in testbed.take("--at "):
         run(re.sub(r"20\d\d-\d\d-\d\d", time.strftime("%F", time.gmtime(time.time() + 1e6)), line))
-    for line in site.take("48213"):
+    for line in testbed.take("48213"):
         run("coordctl drill schedule payments --every 7d")
         scheduled = json.loads(run("coordctl agenda list -o json"))["appointments"]
-        run(line.replace("48213", max((one["id"] for one in scheduled), key=int)))
+        run(line.replace("48213", max((operation["id"] for operation in scheduled), key=int)))
 
 
-def check_leadership(site):
+def check_leadership(testbed):
     def n1_leads():
         invoke("coordctl node transfer-leader n1")
-        return site.runner.run(site.cluster.ready()) == "n1"
+        return testbed.runner.run(testbed.cluster.ready()) == "n1"
 
-    for line in site.take("transfer-leader"):
+    for line in testbed.take("transfer-leader"):
         wait_until(n1_leads)
         wait_until(lambda line=line: invoke(line)[0] == 0)  # Refused while the target lags.
-    site.runner.run(site.cluster.ready())
+    testbed.runner.run(testbed.cluster.ready())
 
 
-def check_crashes(site, lines):
+def check_crashes(testbed, lines):
     for line in lines:
-        site.reset()
+        testbed.reset()
         run(line)
         assert role("gateway-1") != "primary"
 
 
-def check_nodes(site, lines):
-    ports = iter(site.cluster.spare_ports)
+def check_nodes(testbed, lines):
+    ports = iter(testbed.cluster.spare_ports)
     for line in sorted(lines):  # add, remove, replace
         if "replace" in line:
-            site.runner.run(site.cluster.kill("n2"))
-            site.runner.run(site.cluster.leader())
+            testbed.runner.run(testbed.cluster.kill("n2"))
+            testbed.runner.run(testbed.cluster.leader())
         run(re.sub(r"10\.[\d.]+:\d+", lambda _: f"127.0.0.1:{next(ports)}", line))
 
 
-def test_every_example_of_coordctl_runs(site, postgres, redis_client):  # noqa: F811
+def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):  # noqa: F811
     for number, zone in enumerate("abc", 1):
-        site.join("payments", f"gateway-{number}", zone)
-    site.reset()
-    check_roles(site)
-    check_files(site)
-    check_fences(site, postgres, redis_client.get_connection_kwargs()["path"])
-    check_watches(site)
-    check_leadership(site)
-    crashes = site.take("--now|drill run.*crash")
-    removals = site.take("member remove") + site.take("group delete")
-    creations, nodes = site.take("group create"), site.take("node (add|remove|replace)")
-    schedules = site.take("drill schedule payments")  # Last, so that no drill disturbs the rest.
-    check_schedules(site)
-    for line in site.take(""):
+        testbed.join("payments", f"gateway-{number}", zone)
+    testbed.reset()
+    check_roles(testbed)
+    check_files(testbed)
+    check_fences(testbed, postgres, redis_client.get_connection_kwargs()["path"])
+    check_watches(testbed)
+    check_leadership(testbed)
+    crashes = testbed.take("--now|drill run.*crash")
+    removals = testbed.take("member remove") + testbed.take("group delete")
+    creations, nodes = testbed.take("group create"), testbed.take("node (add|remove|replace)")
+    schedules = testbed.take("drill schedule payments")  # Last, so that no drill disturbs the rest.
+    check_schedules(testbed)
+    for line in testbed.take(""):
         assert not re.search(r"\b10\.\d|\.example", line), "replace this host by a local one"
         if re.search("over|drain|drill|member", line):
-            site.reset()
+            testbed.reset()
         run(line)
-    check_crashes(site, crashes)
+    check_crashes(testbed, crashes)
     for line in schedules + removals:
         run(line)
     for line in creations:
         wait_until(lambda: "payments" not in run("coordctl group list -o json"))
         run(line)
         run(f"coordctl group delete {line.split()[3]}")
-    check_nodes(site, nodes)
+    check_nodes(testbed, nodes)
 
 
-def test_every_example_of_coord_agent_runs(site):
+def test_every_example_of_coord_agent_runs(testbed):
     lines = re.findall(r"(?m)^ +(coord-agent .*?)  ", run("coord-agent --help"))
     (with_program, from_file, check, status, reload, reinit) = lines
     config = '[agent]\nstate = "agent"\n'
     member = '[member]\ngroup = "payments"\nid = "gateway-1"\n'
-    member += f"endpoints = {json.dumps(site.cluster.endpoints)}\n"
+    member += f"endpoints = {json.dumps(testbed.cluster.endpoints)}\n"
     in_file = '[process]\ncommand = "sleep 600"\n'
     for line, process in ((with_program, ""), (from_file, in_file)):
         Path("agent.toml").write_text(config + member + process)
-        agent = site.spawn(*line.replace("COMMAND...", "sleep 600").split())
+        agent = testbed.spawn(*line.replace("COMMAND...", "sleep 600").split())
         try:
             wait_until(lambda: role("gateway-1") == "primary")
             wait_until(lambda: invoke(status)[0] == 8)

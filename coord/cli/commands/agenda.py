@@ -1,4 +1,4 @@
-"""`coordctl agenda`: what is to be done later, and how to say when."""
+"""`coordctl agenda`: scheduled operations, which the API calls appointments."""
 
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
@@ -7,17 +7,25 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Change, Noun, Settings, changes, duration
-from coord.cli.output.render import WARN, Cell, milliseconds, moment, records, span, timezone
+from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
+from coord.cli.output.render import (
+    WARN,
+    Cell,
+    format_duration,
+    format_time,
+    milliseconds,
+    records,
+    timezone_name,
+)
 from coord.cli.rpc.endpoints import connect
 from coord.system import SystemClock
 
 
-def later(text: str) -> datetime:
-    """A time to come: "02:00", "2026-12-24 02:00", the same with an offset or Z, or "+2h"."""
+def parse_future_time(text: str) -> datetime:
+    """Parse a future time: "02:00", "2026-12-24 02:00" (optionally with offset or Z), or "+2h"."""
     now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000).astimezone()
     if text.startswith("+"):
-        return now + timedelta(milliseconds=duration(text[1:]))
+        return now + timedelta(milliseconds=parse_duration(text[1:]))
     try:
         if len(text) <= 5:
             clock = datetime.strptime(text, "%H:%M").time()
@@ -26,110 +34,120 @@ def later(text: str) -> datetime:
         at = datetime.fromisoformat(text)
     except ValueError:
         raise click.BadParameter(
-            f"{text!r} is no time: write 02:00, '2026-12-24 02:00' or +2h."
+            f"{text!r} is not a time: use 02:00, '2026-12-24 02:00' or +2h."
         ) from None
     at = at if at.tzinfo else at.astimezone()
     if at <= now:
-        raise click.BadParameter(f"{text!r} has passed already.")
+        raise click.BadParameter(f"{text!r} is in the past.")
     return at
 
 
-def schedule(settings: Settings, wanted: types_pb2.Appointment, change: Change) -> None:
-    """Has something done later, and tells when."""
-    request = admin_pb2.ScheduleRequest(appointment=wanted, **change.fields)
-    answer = connect(settings).ask(request, admin_pb2.ScheduleResponse)
-    settings.show(answer, lambda told: scheduled(told.appointment, change))
+def schedule(settings: Settings, operation: types_pb2.Appointment, change: ChangeOptions) -> None:
+    """Schedule an operation and print when it will run."""
+    request = admin_pb2.ScheduleRequest(appointment=operation, **change.fields)
+    response = connect(settings).call(request, admin_pb2.ScheduleResponse)
+    settings.show(response, lambda response: format_scheduled(response.appointment, change))
 
 
-def scheduled(made: types_pb2.Appointment, change: Change) -> Iterator[str]:
-    what = f"{made.kind} drill" if made.act == "drill" else made.act
-    often = f", then every {span(made.every)}" if milliseconds(made.every) else ""
-    when = f"{moment(made.at)} {timezone(made.at)}"
-    yield from change.told(f"{made.group}: {what} on {when}{often}")
+def format_scheduled(operation: types_pb2.Appointment, change: ChangeOptions) -> Iterator[str]:
+    kind = f"{operation.kind} drill" if operation.act == "drill" else operation.act
+    repeat = (
+        f", then every {format_duration(operation.every)}" if milliseconds(operation.every) else ""
+    )
+    when = f"{format_time(operation.at)} {timezone_name(operation.at)}"
+    yield from change.format_result(f"{operation.group}: {kind} on {when}{repeat}")
     if not change.dry_run:
-        yield f"To call it off: coordctl agenda cancel {made.id}"
+        yield f"To cancel: coordctl agenda cancel {operation.id}"
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def agenda() -> None:
-    """What is scheduled: list, cancel."""
+    """List and cancel scheduled switchovers and drills."""
 
 
 @agenda.command("list")
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.pass_obj
 def list_agenda(settings: Settings, group: str) -> None:
-    """Switchovers and drills to come, the next first.
+    """List scheduled switchovers and drills, earliest first.
 
-    They are made with `coordctl switchover --at` and `coordctl drill schedule`.
+    Schedule them with `coordctl switchover --at` and `coordctl drill schedule`.
 
     \b
     Example:
       coordctl agenda list
     """
-    show(settings, group)
+    show_schedule(settings, group)
 
 
-def show(settings: Settings, group: str, act: str = "") -> None:
+def show_schedule(settings: Settings, group: str, act: str = "") -> None:
     request = admin_pb2.ListAppointmentsRequest(group=group)
-    answer = connect(settings).ask(request, admin_pb2.ListAppointmentsResponse)
+    response = connect(settings).call(request, admin_pb2.ListAppointmentsResponse)
     if act:
-        wanted = [one for one in answer.appointments if one.act == act]
-        del answer.appointments[:]
-        answer.appointments.extend(wanted)
-    settings.show(answer, lambda told: lines(told.appointments))
+        matching = [operation for operation in response.appointments if operation.act == act]
+        del response.appointments[:]
+        response.appointments.extend(matching)
+    settings.show(response, lambda response: format_schedule(response.appointments))
 
 
-def lines(appointments: Iterable[types_pb2.Appointment]) -> Iterator[str]:
-    """As a table; what kept each from beginning, or how it went last, below it."""
-    those = [*appointments]
-    if not those:
+def format_schedule(appointments: Iterable[types_pb2.Appointment]) -> Iterator[str]:
+    """Format a table, with each operation's blocker or last outcome below its row."""
+    operations = [*appointments]
+    if not operations:
         yield "Nothing is scheduled."
         return
-    known = next((one.at for one in those if one.HasField("at")), those[0].at)
-    heads = ["ID", f"WHEN ({timezone(known)})", "GROUP", "WHAT", ">EVERY", "BY"]
-    rows: list[tuple[list[str | Cell], str]] = [(_row(one), _about(one)) for one in those]
-    yield from records(heads, rows)
+    first_time = next(
+        (operation.at for operation in operations if operation.HasField("at")), operations[0].at
+    )
+    headers = ["ID", f"WHEN ({timezone_name(first_time)})", "GROUP", "OPERATION", ">EVERY", "BY"]
+    rows: list[tuple[list[str | Cell], str]] = [
+        (_format_row(operation), _format_details(operation)) for operation in operations
+    ]
+    yield from records(headers, rows)
 
 
-def _row(one: types_pb2.Appointment) -> list[str | Cell]:
-    when = moment(one.at) if one.HasField("at") else Cell("never", WARN)
-    what = f"drill: {one.kind}" if one.act == "drill" else f"{one.act} to {one.to or 'the best'}"
+def _format_row(operation: types_pb2.Appointment) -> list[str | Cell]:
+    when = format_time(operation.at) if operation.HasField("at") else Cell("never", WARN)
+    kind = (
+        f"drill: {operation.kind}"
+        if operation.act == "drill"
+        else f"{operation.act} to {operation.to or 'best standby'}"
+    )
     return [
-        one.id,
-        Cell("now", WARN) if one.begun else when,
-        one.group,
-        what,
-        span(one.every) if milliseconds(one.every) else "once",
-        one.actor or "-",
+        operation.id,
+        Cell("now", WARN) if operation.begun else when,
+        operation.group,
+        kind,
+        format_duration(operation.every) if milliseconds(operation.every) else "once",
+        operation.actor or "-",
     ]
 
 
-def _about(one: types_pb2.Appointment) -> str:
-    parts = [one.reason]
-    parts += [f"within {', '.join(one.within)}"] * bool(one.within)
-    parts += [f"not {', '.join(one.blocked)}"] * bool(one.blocked)
-    parts.append(one.outcome)
+def _format_details(operation: types_pb2.Appointment) -> str:
+    parts = [operation.reason]
+    parts += [f"within {', '.join(operation.within)}"] * bool(operation.within)
+    parts += [f"not {', '.join(operation.blocked)}"] * bool(operation.blocked)
+    parts.append(operation.outcome)
     return "; ".join(part for part in parts if part)
 
 
 @agenda.command()
 @click.argument("id")
-@changes
+@mutating
 @click.pass_obj
-def cancel(settings: Settings, id: str, change: Change) -> None:
-    """Call something off. What is being done already goes on.
+def cancel(settings: Settings, id: str, change: ChangeOptions) -> None:
+    """Cancel a scheduled operation. A run that has already started continues.
 
     \b
     Example:
       coordctl agenda cancel 48213
     """
-    call_off(settings, id, change)
+    cancel_operation(settings, id, change)
 
 
-def call_off(settings: Settings, id: str, change: Change) -> None:
+def cancel_operation(settings: Settings, id: str, change: ChangeOptions) -> None:
     request = admin_pb2.CancelAppointmentRequest(id=id, **change.fields)
     settings.show(
-        connect(settings).ask(request, admin_pb2.CancelAppointmentResponse),
-        lambda _: change.told(f"{id} is called off."),
+        connect(settings).call(request, admin_pb2.CancelAppointmentResponse),
+        lambda _: change.format_result(f"{id} is cancelled."),
     )

@@ -1,35 +1,35 @@
-"""`coordctl audit`: who changed what, and whether anybody tampered with that."""
+"""`coordctl audit`: show the audit log and verify its hash chain."""
 
 from collections.abc import Iterator
 
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.options import Settings, Verb
+from coord.cli.options import Command, Settings
 from coord.cli.output.errors import FAILED
-from coord.cli.output.render import count, moment, table, timezone
+from coord.cli.output.render import format_time, pluralize, table, timezone_name
 from coord.cli.rpc.endpoints import connect
 from coord.core.audit import digest_of, find_broken_link
 from coord.core.state import AUDIT_KEPT
 from coord.wire.api import audit_from_proto
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.option(
     "-n",
     "--limit",
     default=20,
     show_default=True,
     type=click.IntRange(1, AUDIT_KEPT),
-    help="Show so many, the newest.",
+    help="Number of most recent entries to show.",
 )
-@click.option("--verify", is_flag=True, help="Check the chain that holds all entries together.")
+@click.option("--verify", is_flag=True, help="Verify the hash chain of all retained entries.")
 @click.pass_obj
 def audit(settings: Settings, limit: int, verify: bool) -> None:
-    """What operators did: when, who, what, to what end.
+    """Show the audit log of operator actions.
 
-    Each entry holds the digest of the one before. --verify checks them all and tells the newest
-    digest: write it down elsewhere, and nobody can ever change what came before it unseen.
+    Each entry contains the digest of the previous one. --verify checks the chain and prints the
+    latest digest. Store that digest elsewhere to detect later changes to earlier entries.
 
     \b
     Examples:
@@ -37,32 +37,34 @@ def audit(settings: Settings, limit: int, verify: bool) -> None:
       coordctl audit --verify
     """
     request = admin_pb2.ListAuditRequest(limit=AUDIT_KEPT if verify else limit)
-    told = connect(settings).ask(request, admin_pb2.ListAuditResponse)
+    response = connect(settings).call(request, admin_pb2.ListAuditResponse)
     if not verify:
-        settings.show(told, lines)
+        settings.show(response, format_entries)
         return
-    log = [audit_from_proto(entry) for entry in reversed(told.entries)]
+    log = [audit_from_proto(entry) for entry in reversed(response.entries)]
     broken = find_broken_link(log)
     newest = digest_of(log[-1]).hex() if log else ""
     if settings.as_json:
-        where = None if broken is None else str(broken.index)
-        settings.show_json({"entries": len(log), "broken_at": where, "digest": newest})
+        broken_index = None if broken is None else str(broken.index)
+        settings.show_json({"entries": len(log), "broken_at": broken_index, "digest": newest})
     elif broken is None:
-        entries = count(len(log), "entry", "entries")
-        click.echo(f"{entries}, none changed or left out. Digest of the newest: {newest}")
+        entries = pluralize(len(log), "entry", "entries")
+        click.echo(f"{entries}, none modified or missing. Latest digest: {newest}")
     else:
-        click.echo(f"BROKEN: entry {broken.index} does not follow the one before it.")
+        click.echo(f"BROKEN: entry {broken.index} does not match the digest of the previous entry.")
         click.echo("Compare with another node: coordctl audit --verify -e HOST:PORT")
     if broken is not None:
         click.get_current_context().exit(FAILED)
 
 
-def lines(told: admin_pb2.ListAuditResponse) -> Iterator[str]:
-    if not told.entries:
-        yield "Nobody has changed anything yet."
+def format_entries(response: admin_pb2.ListAuditResponse) -> Iterator[str]:
+    if not response.entries:
+        yield "The audit log is empty."
         return
     rows = [
-        [moment(entry.at), entry.actor or "coord", entry.action, entry.target, entry.outcome]
-        for entry in told.entries
+        [format_time(entry.at), entry.actor or "coord", entry.action, entry.target, entry.outcome]
+        for entry in response.entries
     ]
-    yield from table([timezone(told.entries[0].at), "WHO", "DID", "TO", "OUTCOME"], rows)
+    yield from table(
+        [timezone_name(response.entries[0].at), "ACTOR", "ACTION", "TARGET", "OUTCOME"], rows
+    )

@@ -1,31 +1,31 @@
-"""`coordctl certs ...`: a small certificate authority, to get started."""
+"""`coordctl certs`: a minimal certificate authority for getting started."""
 
 from pathlib import Path
 from typing import Literal
 
 import click
 
-from coord.cli.options import Noun, Settings
-from coord.cli.rpc.endpoints import HERE
+from coord.cli.options import CommandGroup, Settings
+from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import load
 from coord.errors import ConfigError
 
-folder = click.option(
+directory_option = click.option(
     "--dir",
     "directory",
     default="certs",
     show_default=True,
     type=click.Path(path_type=Path, file_okay=False),
-    help="Where the authority's files are.",
+    help="Directory of the CA and the certificates it issues.",
 )
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def certs() -> None:
-    """Certificates for nodes, services and operators: init, issue, renew.
+    """Create a certificate authority, and issue and renew certificates.
 
     \b
-    For a cluster of three:
+    For a three-node cluster:
       coordctl certs init
       coordctl certs issue n1 --host 10.0.0.1     # and so on for n2, n3
       coordctl certs issue anna --client
@@ -33,14 +33,16 @@ def certs() -> None:
 
 
 @certs.command()
-@folder
-@click.option("--name", default="coord", show_default=True, help="Stands in the certificate.")
-@click.option("--days", default=3650, show_default=True, type=click.IntRange(1), help="Valid for.")
+@directory_option
+@click.option("--name", default="coord", show_default=True, help="Name of the CA.")
+@click.option(
+    "--days", default=3650, show_default=True, type=click.IntRange(1), help="Validity in days."
+)
 @click.pass_obj
 def init(settings: Settings, directory: Path, name: str, days: int) -> None:
-    """Make an authority: ca.crt for everybody, ca.key for nobody.
+    """Create a certificate authority: ca.crt (public) and ca.key (secret).
 
-    Whoever has ca.key can make himself a node: keep it off the nodes.
+    ca.key can issue node certificates, which grant full access: do not store it on the nodes.
 
     \b
     Example:
@@ -48,26 +50,28 @@ def init(settings: Settings, directory: Path, name: str, days: int) -> None:
     """
     from coord.config.certs import create_authority
 
-    made = create_authority(directory, name=name, days=days)
+    ca = create_authority(directory, name=name, days=days)
     if settings.as_json:
-        settings.show_json({"ca": str(made)})
+        settings.show_json({"ca": str(ca)})
         return
-    click.echo(f"{made} is the authority. Copy it to every node and client; its key to none.")
-    click.echo(f"Next: coordctl certs issue n1 --host ADDRESS{_at(directory)}")
+    click.echo(f"Created the CA {ca}. Copy it, but not its key, to every node and client.")
+    click.echo(f"Next: coordctl certs issue n1 --host ADDRESS{_directory_flag(directory)}")
 
 
 @certs.command()
 @click.argument("name")
-@folder
+@directory_option
 @click.option(
     "--host",
     "hosts",
     multiple=True,
     metavar="ADDRESS",
-    help="Where the node is reached; may be repeated. Default: as in cluster.toml.",
+    help="Host name or IP address of the node; repeatable. Default: from cluster.toml.",
 )
-@click.option("--client", is_flag=True, help="For a service or an operator, not a node.")
-@click.option("--days", default=825, show_default=True, type=click.IntRange(1), help="Valid for.")
+@click.option("--client", is_flag=True, help="Issue a certificate for a service or operator.")
+@click.option(
+    "--days", default=825, show_default=True, type=click.IntRange(1), help="Validity in days."
+)
 @click.pass_obj
 def issue(
     settings: Settings,
@@ -77,63 +81,65 @@ def issue(
     client: bool,
     days: int,
 ) -> None:
-    """Make NAME.crt and NAME.key: for the node NAME, or with --client for anybody else.
+    """Issue NAME.crt and NAME.key for a node or, with --client, for a client.
 
     \b
     Examples:
       coordctl certs issue n1 --host 10.0.0.1 --host coord-1.example.com
       coordctl certs issue anna --client
     """
-    from coord.config.certs import issue as make
+    from coord.config.certs import issue as issue_certificate
 
     if not client and not hosts:
-        hosts = _hosts(settings.config or HERE, name)
+        hosts = _configured_hosts(settings.config or DEFAULT_CONFIG, name)
     kind: Literal["node", "client"] = "client" if client else "node"
-    cert, key = make(directory, name, kind=kind, hosts=hosts, days=days)
+    cert, key = issue_certificate(directory, name, kind=kind, hosts=hosts, days=days)
     if settings.as_json:
         settings.show_json({"cert": str(cert), "key": str(key), "kind": kind, "hosts": [*hosts]})
         return
-    click.echo(f"{cert} and {key} are for the {kind} {name}, for {days} days.")
+    click.echo(f"Issued {cert} and {key} for {kind} {name}, valid for {days} days.")
     if client:
         click.echo(f"Use them: coordctl --ca {directory}/ca.crt --cert {cert} --key {key} status")
     else:
-        click.echo(f"Copy both and ca.crt to {name}, and name them under [security] there.")
+        click.echo(f"Copy both and ca.crt to {name}, and set their paths under [security].")
 
 
 @certs.command()
 @click.argument("name")
-@folder
-@click.option("--days", default=825, show_default=True, type=click.IntRange(1), help="Valid for.")
+@directory_option
+@click.option(
+    "--days", default=825, show_default=True, type=click.IntRange(1), help="Validity in days."
+)
 @click.pass_obj
 def renew(settings: Settings, name: str, directory: Path, days: int) -> None:
-    """Replace NAME.crt and NAME.key by new ones that say the same.
+    """Reissue NAME.crt and NAME.key with the same identity and hosts.
 
-    Nodes take up exchanged files within half a minute, without a restart.
+    Nodes load replaced files within 30 seconds, without a restart.
 
     \b
     Example:
       coordctl certs renew n1
     """
-    from coord.config.certs import renew as again
+    from coord.config.certs import renew as renew_certificate
 
-    cert, key = again(directory, name, days=days)
+    cert, key = renew_certificate(directory, name, days=days)
     if settings.as_json:
         settings.show_json({"cert": str(cert), "key": str(key)})
         return
-    click.echo(f"{cert} and {key} are new, for {days} days. Copy them over the old ones.")
+    click.echo(f"Renewed {cert} and {key} for {days} days. Copy them over the old files.")
 
 
-def _hosts(file: Path, name: str) -> tuple[str, ...]:
-    """The hosts of a node's addresses, from the configuration."""
+def _configured_hosts(file: Path, name: str) -> tuple[str, ...]:
+    """Return the hosts of a node's configured addresses."""
     try:
         node = load(file).node(name)
     except ConfigError as error:
         raise click.UsageError(
-            f"name the address where {name} is reached: --host ADDRESS ({error.message})"
+            f"specify the address of {name}: --host ADDRESS ({error.message})"
         ) from None
     addresses = (node.api, node.http, node.peer)
-    return tuple(dict.fromkeys(one.rpartition(":")[0].strip("[]") for one in addresses))
+    return tuple(dict.fromkeys(address.rpartition(":")[0].strip("[]") for address in addresses))
 
 
-def _at(directory: Path) -> str:
+def _directory_flag(directory: Path) -> str:
     return "" if directory == Path("certs") else f" --dir {directory}"

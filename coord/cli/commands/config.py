@@ -1,4 +1,4 @@
-"""`coordctl config check`: is this file right, and do its times fit together?"""
+"""`coordctl config check`: validate a configuration file and its timing constraints."""
 
 from collections.abc import Iterator
 from dataclasses import asdict
@@ -7,92 +7,92 @@ from typing import Any
 
 import click
 
-from coord.cli.options import Noun, Settings
+from coord.cli.options import CommandGroup, Settings
 from coord.cli.output.errors import WRONG_USAGE
-from coord.cli.output.render import GOOD, WARN, count, paint, records, span_ms, table, wrapped
-from coord.cli.rpc.endpoints import HERE
+from coord.cli.output.render import GOOD, WARN, colorize, format_ms, pluralize, records, table, wrap
+from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import Config, TimingReport, analyze_timing, format_finding, load
 from coord.errors import ConfigError
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def config() -> None:
-    """Configuration files: check."""
+    """Validate configuration files."""
 
 
 @config.command()
 @click.argument("file", required=False, type=click.Path(path_type=Path))
 @click.pass_obj
 def check(settings: Settings, file: Path | None) -> None:
-    """Check a cluster.toml: every error at once, with its line.
+    """Validate a cluster.toml and report all errors with line numbers.
 
-    Then shows the inequalities that coord's promises rest on, with this file's numbers, and the
-    longest failover delay that follows from them. Asks no node.
+    For a valid file, prints the timing constraints that coord's guarantees depend on, with the
+    file's values, and the resulting worst-case failover time. Works offline.
 
     \b
     Examples:
       coordctl config check cluster.toml
       coordctl config check cluster.toml -o json | jq .delays
     """
-    file = file or settings.config or HERE
+    file = file or settings.config or DEFAULT_CONFIG
     try:
-        found = load(file)
+        loaded = load(file)
     except ConfigError as error:
         if not settings.as_json:
             raise
         findings = [finding._asdict() for finding in error.findings]
         settings.show_json({"ok": False, "message": error.message, "findings": findings})
         click.get_current_context().exit(WRONG_USAGE)
-    certificate = analyze_timing(found, found.groups)
+    report = analyze_timing(loaded, loaded.groups)
     if settings.as_json:
-        settings.show_json(told(found, certificate))
+        settings.show_json(report_to_json(loaded, report))
         return
-    for line in lines(file, found, certificate):
+    for line in format_report(file, loaded, report):
         click.echo(line)
 
 
-def told(found: Config, certificate: TimingReport) -> dict[str, Any]:
+def report_to_json(loaded: Config, report: TimingReport) -> dict[str, Any]:
     return {
         "ok": True,
-        "cluster": found.cluster.name,
-        "warnings": [warning._asdict() for warning in found.warnings],
-        "certificate": [asdict(line) for line in certificate.lines],
-        "overlap_ms": certificate.overlap_ms,
-        "delays": [asdict(delay) for delay in certificate.delays],
-        "process_died_ms": certificate.process_died_ms,
-        "host_died_ms": certificate.host_died_ms,
+        "cluster": loaded.cluster.name,
+        "warnings": [warning._asdict() for warning in loaded.warnings],
+        "certificate": [asdict(line) for line in report.lines],
+        "overlap_ms": report.overlap_ms,
+        "delays": [asdict(bound) for bound in report.delays],
+        "process_died_ms": report.process_died_ms,
+        "host_died_ms": report.host_died_ms,
     }
 
 
-def lines(file: Path, found: Config, certificate: TimingReport) -> Iterator[str]:
-    for warning in found.warnings:
-        yield paint(wrapped(f" ! {format_finding(warning)}", indent="   "), WARN)
-    nodes, groups = count(len(found.nodes), "node"), count(len(found.groups), "group")
-    yield paint(f"{file} is good", GOOD) + f": {nodes}, {groups}"
+def format_report(file: Path, loaded: Config, report: TimingReport) -> Iterator[str]:
+    for warning in loaded.warnings:
+        yield colorize(wrap(f" ! {format_finding(warning)}", indent="   "), WARN)
+    nodes, groups = pluralize(len(loaded.nodes), "node"), pluralize(len(loaded.groups), "group")
+    yield colorize(f"{file} is valid", GOOD) + f": {nodes}, {groups}"
     yield ""
     rows = [
         ([line.name, f"{line.left} {line.relation} {line.right}"], f"so that {line.sentence}")
-        for line in certificate.lines
+        for line in report.lines
     ]
-    yield from records(["TIMES", "WITH THE NUMBERS OF THIS FILE"], rows)
+    yield from records(["CONSTRAINT", "VALUES"], rows)
     yield ""
-    yield f"Two primaries at once: for {certificate.overlap_ms} ms at worst."
-    yield "Without a primary, from a crash until the next one is told:"
+    yield f"Worst-case overlap of two primaries: {report.overlap_ms} ms."
+    yield "Failover time, from a crash until the new primary is notified:"
     yield from table(
-        ["GROUP", ">LEASE", ">AT WORST", ">IF THE LEADING NODE DIES TOO"],
+        ["GROUP", ">LEASE", ">WORST CASE", ">IF THE RAFT LEADER ALSO FAILS"],
         [
             [
-                delay.group or "all others" * (len(certificate.delays) > 1) or "all",
-                span_ms(delay.lease_ms),
-                f"{delay.crash_ms} ms",
-                f"{delay.crash_with_leader_ms} ms",
+                bound.group or "all others" * (len(report.delays) > 1) or "all",
+                format_ms(bound.lease_ms),
+                f"{bound.crash_ms} ms",
+                f"{bound.crash_with_leader_ms} ms",
             ]
-            for delay in certificate.delays
+            for bound in report.delays
         ],
     )
     yield ""
-    yield "Until leases are renewed again when the leading node dies, and no primary does:"
+    yield "If only the Raft leader fails, lease renewals resume:"
     yield (
-        f"{certificate.process_died_ms} ms after its process ends, {certificate.host_died_ms} ms "
-        f"after its machine goes without a word."
+        f"{report.process_died_ms} ms after its process exits, {report.host_died_ms} ms "
+        f"after its machine stops responding."
     )

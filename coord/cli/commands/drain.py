@@ -1,64 +1,166 @@
-"""`coordctl drain` and `undrain`: a whole zone or region at once."""
+"""`coordctl drain` and `undrain` for zones and regions; `member drain` shares `run_drain`."""
+
+import asyncio
+from collections.abc import Iterator
 
 import click
 
 from coord.api.v1 import admin_pb2
-from coord.cli.commands import departure
-from coord.cli.options import Change, Settings, Verb, changes
+from coord.cli.options import ChangeOptions, Command, Settings, mutating
+from coord.cli.output.errors import FAILED
+from coord.cli.output.render import GOOD, WARN, colorize, format_duration, pluralize, wrap
+from coord.cli.output.transitions import format_movement
+from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
+from coord.errors import after_change
+
+TIMEOUT_MS = 600_000
+"""Groups move one at a time: a thousand of them take several minutes."""
+POLL_INTERVAL_S = 0.3
+MAX_STALLED_POLLS = 10
+"""Stop waiting after this many consecutive polls in which no group has a successor."""
+
+GroupAndMember = tuple[str, str]
 
 
-@click.command(cls=Verb)
-@click.option("--zone", default="", help="Everything in this zone.")
-@click.option("--region", default="", help="Everything in this region.")
+@click.command(cls=Command)
+@click.option("--zone", default="", help="Drain all members in this zone.")
+@click.option("--region", default="", help="Drain all members in this region.")
 @click.option("--reason", default="", help="Shown in `status` and `explain`.")
-@click.option("--no-wait", is_flag=True, help="Return at once.")
-@changes
+@click.option("--no-wait", is_flag=True, help="Do not wait for the primaries to move.")
+@mutating
 @click.pass_obj
 def drain(
-    settings: Settings, zone: str, region: str, reason: str, no_wait: bool, change: Change
+    settings: Settings, zone: str, region: str, reason: str, no_wait: bool, change: ChangeOptions
 ) -> None:
-    """Move every primary out of a zone or region, and keep them out.
+    """Move all primaries out of a zone or region and keep them out.
 
-    Planned hand-overs, one group after another: none is without authority for longer than a
-    switchover. Waits until nothing is left, and fails if something had to stay. A single member:
-    `coordctl member drain`.
+    Switches over one group at a time; each is without a primary only during its own switchover.
+    Waits until all have moved, and fails if one could not. To drain a single member, use `coordctl
+    member drain`.
 
     \b
     Examples:
       coordctl drain --zone b --dry-run
       coordctl drain --zone b --reason "power maintenance"
     """
-    where = place(zone, region)
+    target = describe_target(zone, region)
     request = admin_pb2.DrainRequest(zone=zone, region=region, reason=reason, **change.fields)
-    departure.drain(settings, request, where, change, wait=not no_wait)
+    run_drain(settings, request, target, change, wait=not no_wait)
 
 
-@click.command(cls=Verb)
-@click.option("--zone", default="", help="This zone.")
-@click.option("--region", default="", help="This region.")
-@changes
+@click.command(cls=Command)
+@click.option("--zone", default="", help="Zone to undrain.")
+@click.option("--region", default="", help="Region to undrain.")
+@mutating
 @click.pass_obj
-def undrain(settings: Settings, zone: str, region: str, change: Change) -> None:
-    """Let a drained zone or region have primaries again.
+def undrain(settings: Settings, zone: str, region: str, change: ChangeOptions) -> None:
+    """Allow primaries in a drained zone or region again.
 
-    Nothing moves back by itself, except in groups with `failback = "when_healthy"`.
+    Primaries move back automatically only in groups with `failback = "when_healthy"`.
 
     \b
     Example:
       coordctl undrain --zone b
     """
-    where = place(zone, region)
+    target = describe_target(zone, region)
     request = admin_pb2.UndrainRequest(zone=zone, region=region, **change.fields)
     settings.show(
-        connect(settings).ask(request, admin_pb2.UndrainResponse),
-        lambda _: change.told(f"{where} may have primaries again."),
+        connect(settings).call(request, admin_pb2.UndrainResponse),
+        lambda _: change.format_result(f"{target} may have primaries again."),
     )
 
 
-def place(zone: str, region: str) -> str:
+def describe_target(zone: str, region: str) -> str:
     if bool(zone) == bool(region):
         raise click.UsageError(
-            "Name either --zone or --region. For one member: coordctl member drain GROUP MEMBER."
+            "Specify either --zone or --region. For one member: coordctl member drain GROUP MEMBER."
         )
     return f"zone {zone}" if zone else f"region {region}"
+
+
+def run_drain(
+    settings: Settings,
+    request: admin_pb2.DrainRequest,
+    target: str,
+    change: ChangeOptions,
+    *,
+    wait: bool,
+) -> None:
+    """Drain, print each move as it completes, and exit with 1 if a primary could not move."""
+    cluster = connect(settings)
+    response = cluster.call(request, admin_pb2.DrainResponse)
+    if change.dry_run or not wait or not response.leaving:
+        settings.show(response, lambda response: _format_started(response, target, change))
+        return
+    if not settings.as_json:
+        primaries = pluralize(len(response.leaving), "primary", "primaries")
+        click.echo(f"{target} is drained. Moving {primaries}:")
+    with after_change(f"{target} is drained", request_id=request.request_id):
+        remaining = _wait_for_moves(
+            settings, cluster, request, {(d.group, d.member): d for d in response.leaving}
+        )
+    del response.leaving[:]
+    response.leaving.extend(remaining)
+    settings.show(response, lambda response: _format_finished(response, target))
+    if remaining:
+        click.get_current_context().exit(FAILED)
+
+
+def _format_started(
+    response: admin_pb2.DrainResponse, target: str, change: ChangeOptions
+) -> Iterator[str]:
+    yield from change.format_result(
+        f"{target} is drained{':' if response.moving else ', it owned nothing.'}"
+    )
+    for moving in response.moving:
+        yield f"  {moving}"
+    if response.moving and not change.dry_run:
+        yield "To follow progress: coordctl watch"
+
+
+def _wait_for_moves(
+    settings: Settings,
+    cluster: ClusterClient,
+    request: admin_pb2.DrainRequest,
+    remaining: dict[GroupAndMember, admin_pb2.Departure],
+) -> list[admin_pb2.Departure]:
+    """Poll until nothing moves any more or the timeout expires. Return what has not moved."""
+    poll = admin_pb2.DrainRequest()
+    poll.CopyFrom(request)
+    poll.request_id, poll.dry_run = "", True
+    stalled_polls = 0
+    for _ in range(int((settings.timeout or TIMEOUT_MS) / 1000 / POLL_INTERVAL_S)):
+        response = cluster.call(poll, admin_pb2.DrainResponse)
+        current = {(item.group, item.member): item for item in response.leaving}
+        for group, member in remaining.keys() - current.keys():
+            if not settings.as_json:
+                click.echo(f"  {group}: {_format_move(cluster, group, member)}")
+        stalled_polls = 0 if any(item.to for item in current.values()) else stalled_polls + 1
+        remaining = current
+        if not remaining or stalled_polls > MAX_STALLED_POLLS:
+            break
+        cluster.run(asyncio.sleep(POLL_INTERVAL_S))
+    return [*remaining.values()]
+
+
+def _format_move(cluster: ClusterClient, group: str, member: str) -> str:
+    """Describe the new owner and the duration of the switchover."""
+    request = admin_pb2.ListTransitionsRequest(group=group, limit=10)
+    for item in cluster.call(request, admin_pb2.ListTransitionsResponse).transitions:
+        if any(move.old_owner == member for move in item.moves):
+            return f"{format_movement(item)} in {format_duration(item.total)}"
+    return f"{member} has left"
+
+
+def _format_finished(response: admin_pb2.DrainResponse, target: str) -> Iterator[str]:
+    if not response.leaving:
+        yield colorize(f"{target} no longer owns any slots.", GOOD)
+        return
+    for item in response.leaving:
+        slots = f" with {item.slots} slots" if item.slots > 1 else ""
+        reason = (
+            f"{item.to} did not take over in time" if item.to else "no other member is eligible"
+        )
+        message = f" ! {item.group}: {item.member}{slots} stays: {reason}"
+        yield colorize(wrap(f"{message}; see: coordctl explain {item.group}", indent="   "), WARN)

@@ -1,36 +1,36 @@
-"""`coordctl drill ...`: failing over on purpose, and the record of it."""
+"""`coordctl drill`: run, schedule and report on failover drills."""
 
 from collections.abc import Iterator
 
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.agenda import call_off, schedule, show
+from coord.cli.commands.agenda import cancel_operation, schedule, show_schedule
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Change, Noun, Settings, changes, duration
+from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
 from coord.cli.output.render import (
     BAD,
     GOOD,
     Cell,
-    count,
+    colorize,
+    format_duration,
+    format_time,
     milliseconds,
-    moment,
-    paint,
+    pluralize,
     records,
-    span,
-    timezone,
-    wrapped,
+    timezone_name,
+    wrap,
 )
 from coord.cli.rpc.endpoints import connect
 
 KINDS = ["switchover", "crash", "freeze"]
-DRILL_MS = 120_000
-"""Twice the longest lease that a cluster allows by default: for the failover and the return."""
+DRILL_TIMEOUT_MS = 120_000
+"""Twice the default maximum lease: one for the failover and one for the failback."""
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def drill() -> None:
-    """Failover drills: run one, schedule some, report on all."""
+    """Run, schedule and report on failover drills."""
 
 
 @drill.command()
@@ -40,14 +40,14 @@ def drill() -> None:
     default="switchover",
     show_default=True,
     type=click.Choice(KINDS),
-    help="crash and freeze really do that to the primary, if it agreed to it.",
+    help="crash and freeze really kill or suspend the primary, which must have opted in.",
 )
-@changes
+@mutating
 @click.pass_obj
-def run(settings: Settings, group: str, kind: str, change: Change) -> None:
-    """Really fail a group over, watch, and record how it went.
+def run(settings: Settings, group: str, kind: str, change: ChangeOptions) -> None:
+    """Run a real failover of a group and record the result.
 
-    Refused, and nothing happens, while no standby is fit. Exit code 1 if the drill did not pass.
+    Rejected without effect if no standby is eligible. Exits with 1 if the drill fails.
 
     \b
     Examples:
@@ -55,48 +55,65 @@ def run(settings: Settings, group: str, kind: str, change: Change) -> None:
       coordctl drill run payments --kind crash
     """
     request = admin_pb2.RunDrillRequest(group=group, kind=kind, **change.fields)
-    answer = connect(settings).ask(
-        request, admin_pb2.RunDrillResponse, usual_ms=DRILL_MS, waiting=f"{group}: {kind} drill"
+    response = connect(settings).call(
+        request,
+        admin_pb2.RunDrillResponse,
+        default_timeout_ms=DRILL_TIMEOUT_MS,
+        progress=f"{group}: {kind} drill",
     )
-    settings.show(answer, lambda told: outcome(told.drill, change))
-    if not change.dry_run and not answer.drill.passed:
+    settings.show(response, lambda response: format_outcome(response.drill, change))
+    if not change.dry_run and not response.drill.passed:
         click.get_current_context().exit(1)
 
 
-def outcome(held: admin_pb2.Drill, change: Change) -> Iterator[str]:
+def format_outcome(result: admin_pb2.Drill, change: ChangeOptions) -> Iterator[str]:
     if change.dry_run:
-        yield from change.told(f"the {held.kind} drill of {held.group} can be held")
+        yield from change.format_result(f"the {result.kind} drill of {result.group} can run")
         return
-    verdict = paint("passed", GOOD, bold=True) if held.passed else paint("FAILED", BAD, bold=True)
-    within = f", objective {span(held.objective)}" if milliseconds(held.objective) else ""
-    yield f"{held.group}: {held.kind} drill {verdict} in {span(held.delay)}{within}"
-    if held.detail:
-        yield wrapped(held.detail)
+    verdict = (
+        colorize("passed", GOOD, bold=True) if result.passed else colorize("FAILED", BAD, bold=True)
+    )
+    within = (
+        f", objective {format_duration(result.objective)}" if milliseconds(result.objective) else ""
+    )
+    delay = format_duration(result.delay)
+    yield f"{result.group}: {result.kind} drill {verdict} in {delay}{within}"
+    if result.detail:
+        yield wrap(result.detail)
 
 
 @drill.command("schedule")
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.option(
-    "--every", type=duration, metavar="DURATION", help="For example 7d. Left out: only once."
+    "--every",
+    type=parse_duration,
+    metavar="DURATION",
+    help="Repeat at this interval, e.g. 7d. Default: run once.",
 )
 @click.option(
     "--window",
     "within",
     multiple=True,
     metavar="HOURS",
-    help='When it may be held, in UTC: "Sat 02:00-04:00", "Mon-Fri 09:00-17:00".',
+    help='Allowed time window in UTC: "Sat 02:00-04:00", "Mon-Fri 09:00-17:00".',
 )
 @click.option(
     "--blocked",
     multiple=True,
     metavar="HOURS",
-    help='When it must not: as above, or days: "2026-12-20/2027-01-05".',
+    help='Forbidden time window, as for --window, or a date range: "2026-12-20/2027-01-05".',
 )
-@click.option("--kind", default="switchover", show_default=True, type=click.Choice(KINDS))
-@click.option("--reason", default="", help="Shown in the list.")
-@click.option("--list", "listing", is_flag=True, help="Show what is scheduled.")
-@click.option("--cancel", metavar="ID", help="Call one off.")
-@changes
+@click.option(
+    "--kind",
+    default="switchover",
+    show_default=True,
+    type=click.Choice(KINDS),
+    help="Type of failure to simulate.",
+)
+@click.option("--reason", default="", help="Shown in `agenda list`.")
+@click.option("--list", "listing", is_flag=True, help="List the scheduled drills.")
+@click.option("--cancel", metavar="ID", help="Cancel a scheduled drill.")
+@mutating
 @click.pass_obj
 def schedule_drill(
     settings: Settings,
@@ -108,12 +125,12 @@ def schedule_drill(
     reason: str,
     listing: bool,
     cancel: str | None,
-    change: Change,
+    change: ChangeOptions,
 ) -> None:
-    """Have drills held again and again, while nobody looks.
+    """Schedule unattended drills, once or at an interval.
 
-    A drill waits until every standby is fit. If the objective is missed, or the new primary is not
-    well, the old one gets its role back, and the drill has failed: see `coordctl drill report`.
+    A drill waits until every standby is eligible. If the objective is missed or the new primary is
+    unhealthy, the old primary is restored and the drill fails: see `coordctl drill report`.
 
     \b
     Examples:
@@ -123,25 +140,25 @@ def schedule_drill(
       coordctl drill schedule --cancel 48213
     """
     if listing:
-        show(settings, group, "drill")
+        show_schedule(settings, group, "drill")
     elif cancel:
-        call_off(settings, cancel, change)
+        cancel_operation(settings, cancel, change)
     elif not group:
-        raise click.UsageError("Name a group, or --list, or --cancel ID.")
+        raise click.UsageError("Specify a group, --list or --cancel ID.")
     else:
-        wanted = types_pb2.Appointment(
+        operation = types_pb2.Appointment(
             group=group, act="drill", kind=kind, reason=reason, within=within, blocked=blocked
         )
         if every:
-            wanted.every.FromMilliseconds(every)
-        schedule(settings, wanted, change)
+            operation.every.FromMilliseconds(every)
+        schedule(settings, operation, change)
 
 
 @drill.command()
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.pass_obj
 def report(settings: Settings, group: str) -> None:
-    """All drills on record, of one group or of all: for auditors, and before a change.
+    """Show the recorded drills of one group or of all groups.
 
     \b
     Examples:
@@ -149,32 +166,32 @@ def report(settings: Settings, group: str) -> None:
       coordctl drill report -o json
     """
     request = admin_pb2.ListDrillsRequest(group=group)
-    answer = connect(settings).ask(request, admin_pb2.ListDrillsResponse)
-    settings.show(answer, lines)
+    response = connect(settings).call(request, admin_pb2.ListDrillsResponse)
+    settings.show(response, format_report)
 
 
-def lines(told: admin_pb2.ListDrillsResponse) -> Iterator[str]:
-    if not told.drills:
+def format_report(response: admin_pb2.ListDrillsResponse) -> Iterator[str]:
+    if not response.drills:
         yield "No drill yet. Try one: coordctl drill run GROUP --dry-run"
         return
-    zone = timezone(told.drills[0].at)
-    heads = [f"WHEN ({zone})", "GROUP", "KIND", "RESULT", ">DELAY", ">OBJECTIVE", "BY"]
+    zone = timezone_name(response.drills[0].at)
+    headers = [f"WHEN ({zone})", "GROUP", "KIND", "RESULT", ">DELAY", ">OBJECTIVE", "BY"]
     rows: list[tuple[list[str | Cell], str]] = [
         (
             [
-                moment(held.at),
-                held.group,
-                held.kind,
-                Cell("passed", GOOD) if held.passed else Cell("FAILED", BAD),
-                span(held.delay),
-                span(held.objective) if milliseconds(held.objective) else "-",
-                held.actor or "-",
+                format_time(result.at),
+                result.group,
+                result.kind,
+                Cell("passed", GOOD) if result.passed else Cell("FAILED", BAD),
+                format_duration(result.delay),
+                format_duration(result.objective) if milliseconds(result.objective) else "-",
+                result.actor or "-",
             ],
-            held.detail,
+            result.detail,
         )
-        for held in told.drills
+        for result in response.drills
     ]
-    yield from records(heads, rows)
-    passed = sum(held.passed for held in told.drills)
+    yield from records(headers, rows)
+    passed = sum(result.passed for result in response.drills)
     yield ""
-    yield f"{passed} of {count(len(told.drills), 'drill')} passed"
+    yield f"{passed} of {pluralize(len(response.drills), 'drill')} passed"

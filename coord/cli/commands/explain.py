@@ -1,4 +1,4 @@
-"""`coordctl explain`: why this primary, and who would be next."""
+"""`coordctl explain`: explain the choice of primary and predict the next failover."""
 
 from collections.abc import Iterator
 
@@ -6,33 +6,33 @@ import click
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP, MEMBER
-from coord.cli.options import Settings, Verb
-from coord.cli.output.render import WARN, paint, wrapped
-from coord.cli.output.transitions import verdicts
+from coord.cli.options import Command, Settings
+from coord.cli.output.render import WARN, colorize, wrap
+from coord.cli.output.transitions import format_candidates
 from coord.cli.rpc.endpoints import connect
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
 @click.option(
     "--if",
     "what_if",
     default="",
     metavar="LOSS",
-    help='Suppose this: "lose MEMBER", "lose zone Z" or "lose region R".',
+    help='Failure to simulate: "lose MEMBER", "lose zone Z" or "lose region R".',
 )
 @click.option(
     "--member",
     default="",
     metavar="MEMBER",
     shell_complete=MEMBER,
-    help="Why this one, or why not?",
+    help="Explain why this member is or is not primary.",
 )
 @click.pass_obj
 def explain(settings: Settings, group: str, what_if: str, member: str) -> None:
-    """Why is this member primary? Who would be next, and how fast?
+    """Explain the choice of primary, and predict its successor and the failover time.
 
-    Without --if it tells what would happen if the primary crashed now.
+    Without --if, predicts what would happen if the primary crashed now.
 
     \b
     Examples:
@@ -41,15 +41,15 @@ def explain(settings: Settings, group: str, what_if: str, member: str) -> None:
       coordctl explain payments --member gateway-3
     """
     if what_if and member:
-        raise click.UsageError("Ask one thing at a time: --if or --member.")
+        raise click.UsageError("Specify either --if or --member, not both.")
     request = admin_pb2.ExplainRequest(group=group, what_if=what_if, member=member)
-    settings.show(connect(settings).ask(request, admin_pb2.ExplainResponse), lines)
+    settings.show(connect(settings).call(request, admin_pb2.ExplainResponse), format_explanation)
 
 
-def lines(told: admin_pb2.ExplainResponse) -> Iterator[str]:
-    for sentence in told.summary:
-        yield wrapped(sentence, indent="  ")
-    if not told.successor:
-        yield paint("Nobody would take over by itself.", WARN)
+def format_explanation(response: admin_pb2.ExplainResponse) -> Iterator[str]:
+    for line in response.summary:
+        yield wrap(line, indent="  ")
+    if not response.successor:
+        yield colorize("No member would take over automatically.", WARN)
     yield ""
-    yield from verdicts(told.verdicts, told.successor)
+    yield from format_candidates(response.verdicts, response.successor)

@@ -1,4 +1,4 @@
-"""`coordctl fence test`: does this database really refuse a primary that is none any more?"""
+"""`coordctl fence test`: check that a data store rejects writes from a stale primary."""
 
 import re
 import sqlite3
@@ -9,9 +9,9 @@ from typing import Any, cast
 
 import click
 
-from coord.cli.options import Noun, Settings
+from coord.cli.options import CommandGroup, Settings
 from coord.cli.output.errors import FAILED
-from coord.cli.output.render import BAD, GOOD, paint
+from coord.cli.output.render import BAD, GOOD, colorize
 from coord.errors import CoordError, InvalidArgument, StaleTerm, Unavailable
 from coord.fencing.files import FileGuard
 from coord.fencing.postgres import PostgresGuard
@@ -20,27 +20,28 @@ from coord.fencing.sqlite import SQLiteGuard
 from coord.system import SystemRandomSource
 
 Write = Callable[[int], Any]
-"""Writes its term, under that term. Raises StaleTerm."""
+"""Writes the given term as a value, fenced by that term. Raises StaleTerm."""
 Read = Callable[[], int]
 """Returns the term that was written last."""
 
 TIMEOUT_S = 5
-AGAIN = "the same with an address and an account that work"
+CONNECTION_HINT = "check the address and the credentials, then retry"
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def fence() -> None:
-    """Guards against primaries that are none any more: test."""
+    """Test fencing against stale primaries."""
 
 
 @fence.command()
 @click.argument("target")
 @click.pass_obj
 def test(settings: Settings, target: str) -> None:
-    """Write as a new primary, then as the old one: only the first may succeed.
+    """Check that TARGET rejects a write from a stale primary.
 
-    Under a name of its own, so real terms and data are not touched. Creates in the target what the
-    guard needs, if it is not there yet. Exit code 1 if the old primary got through.
+    Writes with a new term, then with an older one. Uses a temporary resource name, so real terms
+    and data are not touched. Installs what the guard needs in the target if it is missing. Exits
+    with 1 if the stale write is accepted.
 
     \b
     Examples:
@@ -50,28 +51,28 @@ def test(settings: Settings, target: str) -> None:
       coordctl fence test file:/srv/share/folder
     """
     resource = f"coord-fence-test/{SystemRandomSource().token(6).hex()}"
-    with opened(target, resource) as (write, read):
-        steps = [*prove(write, read)]
-    passed = all(well for _, well in steps)
+    with open_target(target, resource) as (write, read):
+        steps = [*run_steps(write, read)]
+    passed = all(ok for _, ok in steps)
     if settings.as_json:
-        told = [{"step": step, "passed": well} for step, well in steps]
-        settings.show_json({"target": without_password(target), "passed": passed, "steps": told})
+        results = [{"step": step, "passed": ok} for step, ok in steps]
+        settings.show_json({"target": mask_password(target), "passed": passed, "steps": results})
     else:
-        for step, well in steps:
-            click.echo(f"{paint('ok    ', GOOD) if well else paint('FAILED', BAD)} {step}")
+        for step, ok in steps:
+            click.echo(f"{colorize('ok    ', GOOD) if ok else colorize('FAILED', BAD)} {step}")
         verdict = "protects" if passed else "DOES NOT protect"
         click.echo(f"This guard {verdict} the data from a stale primary.")
     if not passed:
         click.get_current_context().exit(FAILED)
 
 
-def without_password(target: str) -> str:
+def mask_password(target: str) -> str:
     target = re.sub(r"(://[^:/@]*:)[^/]*@", r"\1***@", target)
     return re.sub(r"(password=)[^&]*", r"\1***", target)
 
 
 @contextmanager
-def _reporting(*kinds: type[Exception]) -> Iterator[None]:
+def _translate_errors(*kinds: type[Exception]) -> Iterator[None]:
     try:
         yield
     except kinds as error:
@@ -81,8 +82,8 @@ def _reporting(*kinds: type[Exception]) -> Iterator[None]:
         ) from None
 
 
-def prove(write: Write, read: Read) -> Iterator[tuple[str, bool]]:
-    """Each step with whether it went as it must."""
+def run_steps(write: Write, read: Read) -> Iterator[tuple[str, bool]]:
+    """Run the test, yielding each step's description and whether it passed."""
     write(1)
     yield "the first primary writes under term 1", read() == 1
     write(2)
@@ -99,29 +100,29 @@ def prove(write: Write, read: Read) -> Iterator[tuple[str, bool]]:
 
 
 @contextmanager
-def opened(target: str, resource: str) -> Iterator[tuple[Write, Read]]:
-    """Raises InvalidArgument for what is no target, Unavailable for one that cannot be reached."""
-    kind, colon, place = target.partition(":")
+def open_target(target: str, resource: str) -> Iterator[tuple[Write, Read]]:
+    """Raises InvalidArgument for an invalid target and Unavailable for an unreachable one."""
+    kind, colon, path = target.partition(":")
     if kind in ("postgresql", "postgres"):
-        found = _postgres(target, resource)
+        opener = _open_postgres(target, resource)
     elif kind in ("redis", "rediss", "unix"):
-        found = _redis(target, resource)
+        opener = _open_redis(target, resource)
     elif kind == "file" and colon:
-        found = _file(Path(place), resource)
+        opener = _open_file(Path(path), resource)
     elif kind == "sqlite" and colon:
-        found = _sqlite(Path(place.removeprefix("//")), resource)
+        opener = _open_sqlite(Path(path.removeprefix("//")), resource)
     elif "://" in target:
         raise InvalidArgument(
-            f"there is no guard for '{kind}'; name an SQLite file, postgresql://, redis:// or file:"
+            f"there is no guard for '{kind}'; use an SQLite file, postgresql://, redis:// or file:"
         )
     else:
-        found = _sqlite(Path(target), resource)
-    with _reporting(OSError, sqlite3.Error), found as ready:
+        opener = _open_sqlite(Path(target), resource)
+    with _translate_errors(OSError, sqlite3.Error), opener as ready:
         yield ready
 
 
 @contextmanager
-def _sqlite(file: Path, resource: str) -> Iterator[tuple[Write, Read]]:
+def _open_sqlite(file: Path, resource: str) -> Iterator[tuple[Write, Read]]:
     if not file.is_file():
         raise InvalidArgument(f"there is no database {file}")
     guard = SQLiteGuard(file, resource, timeout_ms=TIMEOUT_S * 1000)
@@ -144,7 +145,7 @@ def _sqlite(file: Path, resource: str) -> Iterator[tuple[Write, Read]]:
 
 
 @contextmanager
-def _postgres(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
+def _open_postgres(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
     try:
         import psycopg
     except ImportError:
@@ -152,14 +153,16 @@ def _postgres(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
     try:
         connection = psycopg.connect(url, autocommit=True, connect_timeout=TIMEOUT_S)
     except psycopg.Error as error:
-        raise Unavailable(f"cannot reach the database: {str(error).strip()}", next=AGAIN) from None
+        raise Unavailable(
+            f"cannot reach the database: {str(error).strip()}", next=CONNECTION_HINT
+        ) from None
     guard = PostgresGuard(resource)
-    with _reporting(psycopg.Error), connection:
+    with _translate_errors(psycopg.Error), connection:
         # Test the function that applications use; do not replace it.
         installed = "SELECT 1 WHERE to_regprocedure('coord_check_term(text, bigint)') IS NOT NULL"
         if not connection.execute(installed).rowcount:
             guard.install(connection)
-        # Seen by this connection only, and gone with it.
+        # A temporary table is private to this connection and is dropped with it.
         connection.execute("CREATE TEMPORARY TABLE coord_fence_test (id serial, term bigint)")
 
         def write(term: int) -> None:
@@ -178,35 +181,35 @@ def _postgres(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
 
 
 @contextmanager
-def _redis(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
+def _open_redis(url: str, resource: str) -> Iterator[tuple[Write, Read]]:
     try:
         import redis
     except ImportError:
         raise Unavailable("Redis needs its driver: pip install redis") from None
-    with _reporting(ValueError):
+    with _translate_errors(ValueError):
         client = redis.Redis.from_url(
             url, socket_connect_timeout=TIMEOUT_S, socket_timeout=TIMEOUT_S
         )
     guard, key = RedisGuard(client, resource), f"{{{resource}}}:written"
     try:
         client.ping()
-        with _reporting(redis.ResponseError):
+        with _translate_errors(redis.ResponseError):
             yield (
                 lambda term: guard.write(term, ("SET", key, term), keys=[key]),
                 lambda: int(cast(bytes, client.get(key))),
             )
             client.delete(key, f"coord:fence:{{{resource}}}")
     except redis.RedisError as error:
-        raise Unavailable(f"cannot reach Redis: {error}", next=AGAIN) from None
+        raise Unavailable(f"cannot reach Redis: {error}", next=CONNECTION_HINT) from None
     finally:
         client.close()
 
 
 @contextmanager
-def _file(folder: Path, resource: str) -> Iterator[tuple[Write, Read]]:
-    if not folder.is_dir():
-        raise InvalidArgument(f"there is no folder {folder}")
-    file = folder / resource.replace("/", "-")
+def _open_file(directory: Path, resource: str) -> Iterator[tuple[Write, Read]]:
+    if not directory.is_dir():
+        raise InvalidArgument(f"directory {directory} does not exist")
+    file = directory / resource.replace("/", "-")
     guard = FileGuard(file)
     try:
         yield (
@@ -214,6 +217,6 @@ def _file(folder: Path, resource: str) -> Iterator[tuple[Write, Read]]:
             lambda: int(file.read_bytes()),
         )
     finally:
-        for left in [file, *folder.glob(f".{file.name}.*")]:
+        for leftover in [file, *directory.glob(f".{file.name}.*")]:
             with suppress(FileNotFoundError):
-                left.unlink()
+                leftover.unlink()

@@ -11,13 +11,22 @@ from typing import Any
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.agenda import lines as agenda
+from coord.cli.commands.agenda import format_schedule
 from coord.cli.commands.completion import GROUP
-from coord.cli.commands.member import members
-from coord.cli.commands.status import groups as overview
-from coord.cli.options import Change, Noun, Settings, changes, duration
-from coord.cli.output.changes import present
-from coord.cli.output.render import WARN, count, milliseconds, moment, paint, span, table, wrapped
+from coord.cli.commands.member import format_members
+from coord.cli.commands.status import format_groups
+from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
+from coord.cli.output.changes import format_owners
+from coord.cli.output.render import (
+    WARN,
+    colorize,
+    format_duration,
+    format_time,
+    milliseconds,
+    pluralize,
+    table,
+    wrap,
+)
 from coord.cli.rpc.endpoints import connect
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 
@@ -38,7 +47,7 @@ def _make_option(setting: Setting) -> Callable[..., Any]:
         case SettingKind.CHOICE:
             return option(f"--{flag}", setting.name, type=click.Choice(list(setting.choices)))
         case SettingKind.DURATION:
-            return option(f"--{flag}", setting.name, type=duration, metavar="DURATION")
+            return option(f"--{flag}", setting.name, type=parse_duration, metavar="DURATION")
         case SettingKind.TEXT:
             return option(f"--{flag}", setting.name, metavar="TEXT")
         case SettingKind.INTEGER:
@@ -72,9 +81,9 @@ def format_settings(spec: types_pb2.GroupSpec) -> Iterator[tuple[str, str]]:
         value = getattr(spec, setting.name)
         match setting.kind:
             case SettingKind.DURATION:
-                text = span(value) if milliseconds(value) else ""
+                text = format_duration(value) if milliseconds(value) else ""
             case SettingKind.CHOICE:
-                text = next((name for name, one in setting.choices.items() if one + 1 == value), "")
+                text = next((name for name, number in setting.choices.items() if number + 1 == value), "")
             case SettingKind.FLAG:
                 text = "yes" if value else ""
             case _:
@@ -83,27 +92,27 @@ def format_settings(spec: types_pb2.GroupSpec) -> Iterator[tuple[str, str]]:
             yield setting.name, text
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def group() -> None:
-    """Groups: services that need a primary, and how each is run."""
+    """List, create, configure and delete groups (services that need a primary)."""
 
 
 @group.command("list")
 @click.pass_obj
 def list_groups(settings: Settings) -> None:
-    """All groups with their primaries and standbys.
+    """List all groups with their primaries and standbys.
 
     \b
     Examples:
       coordctl group list
       coordctl group list -o json | jq -r '.groups[].name'
     """
-    answer = connect(settings).ask(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
+    response = connect(settings).call(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
     settings.show(
-        answer,
-        lambda told: (
-            overview(told.groups)
-            if told.groups
+        response,
+        lambda response: (
+            format_groups(response.groups)
+            if response.groups
             else ["No groups yet. Create one: coordctl group create payments"]
         ),
     )
@@ -113,52 +122,57 @@ def list_groups(settings: Settings) -> None:
 @click.argument("group", shell_complete=GROUP)
 @click.pass_obj
 def show(settings: Settings, group: str) -> None:
-    """One group: primary, members, warnings and settings.
+    """Show a group's primary, members, warnings and settings.
 
     \b
     Example:
       coordctl group show payments
     """
     request = admin_pb2.GetGroupRequest(name=group)
-    settings.show(connect(settings).ask(request, admin_pb2.GetGroupResponse), lines)
+    settings.show(connect(settings).call(request, admin_pb2.GetGroupResponse), format_group)
 
 
-def lines(answer: admin_pb2.GetGroupResponse) -> Iterator[str]:
-    group = answer.group
+def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
+    group = response.group
     for warning in group.warnings:
-        yield paint(wrapped(f" ! {warning}", indent="   "), WARN)
-    yield f"{paint(group.name, bold=True)}: {present(group)}"
+        yield colorize(wrap(f" ! {warning}", indent="   "), WARN)
+    yield f"{colorize(group.name, bold=True)}: {format_owners(group)}"
     if len(group.slots) == 1 and group.slots[0].owner:
-        yield f"since {moment(group.slots[0].granted_at)}, at {group.slots[0].owner_address or '?'}"
+        slot = group.slots[0]
+        yield f"since {format_time(slot.granted_at)}, at {slot.owner_address or '?'}"
     yield ""
-    yield from members(group.members)
+    yield from format_members(group.members)
     if group.appointments:
         yield ""
-        yield from agenda(group.appointments)
+        yield from format_schedule(group.appointments)
     if group.delays.failovers:
         yield ""
-        yield from kept(group)
+        yield from format_delay_summary(group)
     yield ""
     yield from table([f"SETTING ({group.generation})", "VALUE"], format_settings(group.spec))
 
 
-def kept(group: types_pb2.Group) -> Iterator[str]:
-    """How fast it failed over so far."""
-    known = group.delays
-    figures = f"median {span(known.median)}, p99 {span(known.p99)}, worst {span(known.worst)}"
-    promise = ""
+def format_delay_summary(group: types_pb2.Group) -> Iterator[str]:
+    """Summarize the group's recorded failover delays."""
+    delays = group.delays
+    percentiles = (
+        f"median {format_duration(delays.median)}, p99 {format_duration(delays.p99)}, "
+        f"worst {format_duration(delays.worst)}"
+    )
+    within = ""
     if milliseconds(group.spec.objective):
-        promise = f", {known.within_objective} within the objective of {span(group.spec.objective)}"
-    yield f"{count(known.failovers, 'failover')}{promise}: {figures}"
+        objective = format_duration(group.spec.objective)
+        within = f", {delays.within_objective} within the objective of {objective}"
+    yield f"{pluralize(delays.failovers, 'failover')}{within}: {percentiles}"
 
 
 @group.command()
 @click.argument("group")
 @setting_options
-@changes
+@mutating
 @click.pass_obj
-def create(settings: Settings, /, group: str, change: Change, **given: Any) -> None:
-    """Create a group. What is left out has defaults that suit most services.
+def create(settings: Settings, /, group: str, change: ChangeOptions, **given: Any) -> None:
+    """Create a group. Omitted settings have defaults that suit most services.
 
     \b
     Examples:
@@ -170,20 +184,20 @@ def create(settings: Settings, /, group: str, change: Change, **given: Any) -> N
     request = admin_pb2.CreateGroupRequest(name=group, **change.fields)
     apply_options(request.spec, given)
     settings.show(
-        connect(settings).ask(request, admin_pb2.CreateGroupResponse),
-        lambda _: change.told(f"{group} is created; its first member will be primary."),
+        connect(settings).call(request, admin_pb2.CreateGroupResponse),
+        lambda _: change.format_result(f"{group} is created; its first member will be primary."),
     )
 
 
 @group.command("set")
 @click.argument("group", shell_complete=GROUP)
 @setting_options
-@changes
+@mutating
 @click.pass_obj
-def set_group(settings: Settings, /, group: str, change: Change, **given: Any) -> None:
-    """Change settings of a group; all others stay as they are.
+def set_group(settings: Settings, /, group: str, change: ChangeOptions, **given: Any) -> None:
+    """Change settings of a group. Omitted settings keep their values.
 
-    Rejected if somebody else changes the group in the same moment.
+    Rejected if the group is modified concurrently.
 
     \b
     Examples:
@@ -193,25 +207,25 @@ def set_group(settings: Settings, /, group: str, change: Change, **given: Any) -
     if not apply_options(types_pb2.GroupSpec(), given):
         raise click.UsageError("Name at least one setting, for example --lease 3s.")
     cluster = connect(settings)
-    present = cluster.ask(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse).group
+    current = cluster.call(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse).group
     request = admin_pb2.UpdateGroupRequest(
-        name=group, spec=present.spec, generation=present.generation, **change.fields
+        name=group, spec=current.spec, generation=current.generation, **change.fields
     )
     apply_options(request.spec, given)
     settings.show(
-        cluster.ask(request, admin_pb2.UpdateGroupResponse),
-        lambda answer: change.told(
-            f"{group} has new settings (generation {answer.group.generation})."
+        cluster.call(request, admin_pb2.UpdateGroupResponse),
+        lambda response: change.format_result(
+            f"{group} has new settings (generation {response.group.generation})."
         ),
     )
 
 
 @group.command()
 @click.argument("group", shell_complete=GROUP)
-@changes
+@mutating
 @click.pass_obj
-def delete(settings: Settings, group: str, change: Change) -> None:
-    """Delete a group. Its primary stops work first; members may not join any more.
+def delete(settings: Settings, group: str, change: ChangeOptions) -> None:
+    """Delete a group. Its primary is demoted first, and members can no longer join.
 
     \b
     Examples:
@@ -220,6 +234,8 @@ def delete(settings: Settings, group: str, change: Change) -> None:
     """
     request = admin_pb2.DeleteGroupRequest(name=group, **change.fields)
     settings.show(
-        connect(settings).ask(request, admin_pb2.DeleteGroupResponse),
-        lambda _: change.told(f"{group} is deleted as soon as its owners have released it."),
+        connect(settings).call(request, admin_pb2.DeleteGroupResponse),
+        lambda _: change.format_result(
+            f"{group} will be deleted once its owners have released it."
+        ),
     )

@@ -1,4 +1,4 @@
-"""`coordctl history`: what moved when, why, and how long it took."""
+"""`coordctl history`: past transitions with their causes and delays."""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -8,29 +8,29 @@ from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Settings, Verb
+from coord.cli.options import Command, Settings
 from coord.cli.output.render import (
     BAD,
     GOOD,
     WARN,
     Cell,
-    count,
+    colorize,
+    format_ms,
+    format_time,
     milliseconds,
-    moment,
-    paint,
+    pluralize,
     records,
-    span_ms,
-    timezone,
+    timezone_name,
 )
-from coord.cli.output.transitions import OUTAGES, Transition, movement, percentile
+from coord.cli.output.transitions import OUTAGES, Transition, format_movement, percentile
 from coord.cli.rpc.endpoints import connect
 
-KEPT = 200
-"""The cluster keeps as many for a group; the figures at the end are made of all of them."""
-SHARES = (("median", 50), ("p90", 90), ("p99", 99), ("worst", 100))
+RETAINED = 200
+"""Transitions that the cluster retains per group. The percentiles cover all of them."""
+PERCENTILES = (("median", 50), ("p90", 90), ("p99", 99), ("worst", 100))
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.option(
     "-n",
@@ -38,15 +38,15 @@ SHARES = (("median", 50), ("p90", 90), ("p99", 99), ("worst", 100))
     default=10,
     show_default=True,
     type=click.IntRange(1),
-    help="Show so many, the newest.",
+    help="Number of most recent transitions to show.",
 )
 @click.pass_obj
 def history(settings: Settings, group: str, limit: int) -> None:
-    """Transitions with cause, evidence and delay; percentiles at the end.
+    """Show past transitions with cause, evidence, delay and delay percentiles.
 
     \b
     A delay has three phases:
-      DETECT  from the last sign of the old primary until coord acted
+      DETECT  from the last contact with the old primary until coord acted
       DECIDE  waiting for a candidate, a hold time, or the old primary's release
       ACK     until the new primary acknowledged that it had taken over
 
@@ -56,53 +56,63 @@ def history(settings: Settings, group: str, limit: int) -> None:
       coordctl history payments -n 50 -o json
     """
     cluster = connect(settings)
-    request = admin_pb2.ListTransitionsRequest(group=group, limit=max(limit, KEPT))
-    told = cluster.ask(request, admin_pb2.ListTransitionsResponse)
-    everything = [*told.transitions]
-    del told.transitions[limit:]
+    request = admin_pb2.ListTransitionsRequest(group=group, limit=max(limit, RETAINED))
+    response = cluster.call(request, admin_pb2.ListTransitionsResponse)
+    retained = [*response.transitions]
+    del response.transitions[limit:]
     objective = Duration()
     if group and not settings.as_json:
-        asked = admin_pb2.GetGroupRequest(name=group)
-        objective = cluster.ask(asked, admin_pb2.GetGroupResponse).group.spec.objective
-    settings.show(told, partial(lines, everything=everything, objective=objective, group=group))
+        group_request = admin_pb2.GetGroupRequest(name=group)
+        objective = cluster.call(group_request, admin_pb2.GetGroupResponse).group.spec.objective
+    settings.show(
+        response, partial(format_history, retained=retained, objective=objective, group=group)
+    )
 
 
-def lines(
-    told: admin_pb2.ListTransitionsResponse,
-    everything: Sequence[Transition],
+def format_history(
+    response: admin_pb2.ListTransitionsResponse,
+    retained: Sequence[Transition],
     objective: Duration,
     group: str,
 ) -> Iterator[str]:
-    if not told.transitions:
+    if not response.transitions:
         yield f"No transition{' of ' + group if group else ''} yet."
         return
-    promised_ms = milliseconds(objective)
-    zone = timezone(told.transitions[0].at)
-    heads = [f"WHEN ({zone})", "GROUP", "CHANGE", "CAUSE", ">DETECT", ">DECIDE", ">ACK", ">TOTAL"]
+    objective_ms = milliseconds(objective)
+    zone = timezone_name(response.transitions[0].at)
+    headers = [f"WHEN ({zone})", "GROUP", "CHANGE", "CAUSE", ">DETECT", ">DECIDE", ">ACK", ">TOTAL"]
     yield from records(
-        heads, [(_row(one, promised_ms), "; ".join(_about(one))) for one in told.transitions]
+        headers,
+        [
+            (_format_row(transition, objective_ms), "; ".join(_format_details(transition)))
+            for transition in response.transitions
+        ],
     )
     yield ""
-    yield from figures(everything, promised_ms)
+    yield from format_percentiles(retained, objective_ms)
 
 
-def _row(transition: Transition, promised_ms: float) -> list[str | Cell]:
+def _format_row(transition: Transition, objective_ms: float) -> list[str | Cell]:
     acknowledged = transition.HasField("acknowledged")
-    followed = any(move.new_owner for move in transition.moves)
-    late = transition.cause in OUTAGES and 0 < promised_ms < milliseconds(transition.total)
+    has_successor = any(move.new_owner for move in transition.moves)
+    late = transition.cause in OUTAGES and 0 < objective_ms < milliseconds(transition.total)
     return [
-        moment(transition.at),
+        format_time(transition.at),
         transition.group,
-        movement(transition),
+        format_movement(transition),
         Cell(transition.cause, WARN if transition.cause in OUTAGES else ""),
-        exactly(transition.detect),
-        exactly(transition.decide),
-        exactly(transition.acknowledged) if acknowledged else "not yet" if followed else "-",
-        Cell(exactly(transition.total), BAD if late else "", bold=True),
+        _format_exact_ms(transition.detect),
+        _format_exact_ms(transition.decide),
+        _format_exact_ms(transition.acknowledged)
+        if acknowledged
+        else "not yet"
+        if has_successor
+        else "-",
+        Cell(_format_exact_ms(transition.total), BAD if late else "", bold=True),
     ]
 
 
-def _about(transition: Transition) -> Iterator[str]:
+def _format_details(transition: Transition) -> Iterator[str]:
     if transition.moves and transition.moves[0].new_owner:
         yield f"term {transition.moves[0].term}"
     if transition.evidence not in ("", transition.cause):
@@ -111,21 +121,33 @@ def _about(transition: Transition) -> Iterator[str]:
         yield f"by {transition.actor}"
 
 
-def exactly(duration: Duration) -> str:
-    """Always in ms, so that a column can be compared at a glance."""
+def _format_exact_ms(duration: Duration) -> str:
+    """Always use milliseconds, so that the values in a column are easy to compare."""
     return f"{milliseconds(duration):.0f} ms"
 
 
-def figures(transitions: Sequence[Transition], promised_ms: float) -> Iterator[str]:
-    """How long it took, over all that is known: outages apart from what was planned."""
-    whole = [one for one in transitions if one.HasField("acknowledged") and one.cause != "vacant"]
-    outages = sorted(milliseconds(one.total) for one in whole if one.cause in OUTAGES)
-    planned = sorted(milliseconds(one.total) for one in whole if one.cause not in OUTAGES)
+def format_percentiles(transitions: Sequence[Transition], objective_ms: float) -> Iterator[str]:
+    """Format delay percentiles, separately for failovers and planned changes."""
+    completed = [
+        transition
+        for transition in transitions
+        if transition.HasField("acknowledged") and transition.cause != "vacant"
+    ]
+    outages = sorted(
+        milliseconds(transition.total) for transition in completed if transition.cause in OUTAGES
+    )
+    planned = sorted(
+        milliseconds(transition.total)
+        for transition in completed
+        if transition.cause not in OUTAGES
+    )
     for delays, kind in ((outages, "failover"), (planned, "planned change")):
         if delays:
-            told = [f"{name} {percentile(delays, share):.0f} ms" for name, share in SHARES]
-            yield f"{count(len(delays), kind)}: {', '.join(told)}"
-    if promised_ms and outages:
-        met = sum(delay <= promised_ms for delay in outages)
-        promise = f"{met} of {len(outages)} within the objective of {span_ms(promised_ms)}"
-        yield paint(promise, GOOD if met == len(outages) else BAD)
+            parts = [
+                f"{name} {percentile(delays, percent):.0f} ms" for name, percent in PERCENTILES
+            ]
+            yield f"{pluralize(len(delays), kind)}: {', '.join(parts)}"
+    if objective_ms and outages:
+        met = sum(delay <= objective_ms for delay in outages)
+        summary = f"{met} of {len(outages)} within the objective of {format_ms(objective_ms)}"
+        yield colorize(summary, GOOD if met == len(outages) else BAD)

@@ -1,18 +1,18 @@
-"""`coordctl member ...`: who is in a group, and who may own its slots."""
+"""`coordctl member`: list, drain and remove the members of groups."""
 
 from collections.abc import Iterable, Iterator
 
 import click
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
-from coord.cli.commands import departure
 from coord.cli.commands.completion import GROUP, MEMBER
-from coord.cli.options import Change, Noun, Settings, changes
-from coord.cli.output.render import BAD, GOOD, WARN, Cell, span, table
+from coord.cli.commands.drain import run_drain
+from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
+from coord.cli.output.render import BAD, GOOD, WARN, Cell, format_duration, table
 from coord.cli.rpc.endpoints import connect
 from coord.wire.replication import decode_replication
 
-HEALTH_WORDS = {
+HEALTH_NAMES = {
     types_pb2.HEALTH_UNSPECIFIED: "healthy",
     types_pb2.HEALTH_HEALTHY: "healthy",
     types_pb2.HEALTH_DEGRADED: "degraded",
@@ -20,16 +20,16 @@ HEALTH_WORDS = {
 }
 
 
-@click.group(cls=Noun)
+@click.group(cls=CommandGroup)
 def member() -> None:
-    """Members of groups: list, drain, undrain, remove."""
+    """List, drain, undrain and remove members."""
 
 
 @member.command("list")
 @click.argument("group", required=False, shell_complete=GROUP)
 @click.pass_obj
 def list_members(settings: Settings, group: str | None) -> None:
-    """Members with role, health, progress and lease; of all groups if none is named.
+    """List the members of one or all groups with role, health, progress and lease.
 
     \b
     Examples:
@@ -39,104 +39,110 @@ def list_members(settings: Settings, group: str | None) -> None:
     cluster = connect(settings)
     if group:
         request = discovery_pb2.ListMembersRequest(group=group)
-        answer = cluster.ask(request, discovery_pb2.ListMembersResponse)
-        settings.show(answer, lambda told: members(told.members))
+        response = cluster.call(request, discovery_pb2.ListMembersResponse)
+        settings.show(response, lambda response: format_members(response.members))
     else:
-        everybody = cluster.ask(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
-        settings.show(everybody, by_group)
+        all_groups = cluster.call(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
+        settings.show(all_groups, format_members_by_group)
 
 
-def by_group(told: admin_pb2.ListGroupsResponse) -> Iterator[str]:
-    for number, group in enumerate(told.groups):
+def format_members_by_group(response: admin_pb2.ListGroupsResponse) -> Iterator[str]:
+    for number, group in enumerate(response.groups):
         if number:
             yield ""
         yield f"{group.name}:"
-        yield from members(group.members)
+        yield from format_members(group.members)
 
 
-def members(all_members: Iterable[types_pb2.Member]) -> Iterator[str]:
-    rows = [_member(one) for one in all_members]
+def format_members(all_members: Iterable[types_pb2.Member]) -> Iterator[str]:
+    rows = [_format_row(entry) for entry in all_members]
     if not rows:
         yield "No members. A service joins with coord.Member(...) or under coord-agent."
         return
-    heads = ["MEMBER", "ROLE", "STATE", "ADDRESS", "ZONE", ">SILENT", ">LEASE LEFT", "HEALTH"]
-    yield from table(heads, rows)
+    headers = ["MEMBER", "ROLE", "STATE", "ADDRESS", "ZONE", ">SILENT", ">LEASE LEFT", "HEALTH"]
+    yield from table(headers, rows)
 
 
-def _member(one: types_pb2.Member) -> list[str | Cell]:
-    primary = one.role == types_pb2.ROLE_PRIMARY
-    role = "primary" if primary else "standby" if one.role == types_pb2.ROLE_STANDBY else "-"
-    live = one.state == "live"
-    notes = [HEALTH_WORDS.get(one.health, "?") if live else "-"]
-    if one.unfit and one.health != types_pb2.HEALTH_FAILED:
-        notes = [f"unfit: {one.unfit}"]
-    notes += [one.detail] * bool(one.detail)
-    if replication := decode_replication(one.replication):
+def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
+    primary = entry.role == types_pb2.ROLE_PRIMARY
+    role = "primary" if primary else "standby" if entry.role == types_pb2.ROLE_STANDBY else "-"
+    live = entry.state == "live"
+    notes = [HEALTH_NAMES.get(entry.health, "?") if live else "-"]
+    if entry.unfit and entry.health != types_pb2.HEALTH_FAILED:
+        notes = [f"unfit: {entry.unfit}"]
+    notes += [entry.detail] * bool(entry.detail)
+    if replication := decode_replication(entry.replication):
         notes.append(replication.summary())
-    notes += [f"progress {one.progress}"] * one.HasField("progress")
-    notes += [f"{len(one.slots)} slots"] * (len(one.slots) > 1)
-    notes += [f"drained: {one.drained}"] * bool(one.drained)
-    notes += ["never primary by itself"] * one.nofailover
-    notes += [one.probe] * bool(one.probe)
-    ill = one.health == types_pb2.HEALTH_FAILED or one.unfit
-    colour = BAD if ill else WARN if one.health == types_pb2.HEALTH_DEGRADED or one.drained else ""
+    notes += [f"progress {entry.progress}"] * entry.HasField("progress")
+    notes += [f"{len(entry.slots)} slots"] * (len(entry.slots) > 1)
+    notes += [f"drained: {entry.drained}"] * bool(entry.drained)
+    notes += ["nofailover"] * entry.nofailover
+    notes += [entry.probe] * bool(entry.probe)
+    unhealthy = entry.health == types_pb2.HEALTH_FAILED or entry.unfit
+    colour = (
+        BAD
+        if unhealthy
+        else WARN
+        if entry.health == types_pb2.HEALTH_DEGRADED or entry.drained
+        else ""
+    )
     return [
-        Cell(one.id, bold=primary),
+        Cell(entry.id, bold=primary),
         Cell(role, GOOD if primary else "", bold=primary),
-        Cell(one.state, "" if live else WARN),
-        one.address or "-",
-        one.zone or "-",
-        span(one.silent_for) if one.HasField("silent_for") else "-",
-        span(one.lease_left) if one.HasField("lease_left") else "-",
+        Cell(entry.state, "" if live else WARN),
+        entry.address or "-",
+        entry.zone or "-",
+        format_duration(entry.silent_for) if entry.HasField("silent_for") else "-",
+        format_duration(entry.lease_left) if entry.HasField("lease_left") else "-",
         Cell(", ".join(notes), colour),
     ]
 
 
-def unfit_because(one: types_pb2.Member, group: types_pb2.Group) -> str:
-    """Why a standby could not take over now, as far as its record shows; empty: it could."""
-    if one.state != "live":
-        return one.state
-    if one.nofailover:
-        return "never primary by itself"
-    if one.drained:
+def ineligibility_reason(entry: types_pb2.Member, group: types_pb2.Group) -> str:
+    """Return why a standby cannot take over, judging by its record; empty if it can."""
+    if entry.state != "live":
+        return entry.state
+    if entry.nofailover:
+        return "nofailover"
+    if entry.drained:
         return "drained"
-    if one.health == types_pb2.HEALTH_FAILED:
+    if entry.health == types_pb2.HEALTH_FAILED:
         return "failed"
     furthest = max((other.progress for other in group.members), default=0)
-    if group.spec.max_lag and furthest - one.progress > group.spec.max_lag:
+    if group.spec.max_lag and furthest - entry.progress > group.spec.max_lag:
         return "lags behind"
-    return one.ineligible  # Empty from older nodes, for which the checks above remain.
+    return entry.ineligible  # Empty from older nodes, for which the checks above remain.
 
 
 @member.command()
 @click.argument("group", shell_complete=GROUP)
 @click.argument("member", shell_complete=MEMBER)
 @click.option("--reason", default="", help="Shown in `member list` and `explain`.")
-@click.option("--no-wait", is_flag=True, help="Return at once.")
-@changes
+@click.option("--no-wait", is_flag=True, help="Do not wait for the slots to move.")
+@mutating
 @click.pass_obj
 def drain(
-    settings: Settings, group: str, member: str, reason: str, no_wait: bool, change: Change
+    settings: Settings, group: str, member: str, reason: str, no_wait: bool, change: ChangeOptions
 ) -> None:
-    """Keep slots away from one member, and hand over what it has.
+    """Move all slots off a member and keep it from receiving new ones.
 
-    It stays a member and may come back: `coordctl member undrain`.
+    The member stays in the group. Undo with `coordctl member undrain`.
 
     \b
     Example:
       coordctl member drain payments gateway-1 --reason "new disk"
     """
     request = admin_pb2.DrainRequest(group=group, member=member, reason=reason, **change.fields)
-    departure.drain(settings, request, f"{member} of {group}", change, wait=not no_wait)
+    run_drain(settings, request, f"{member} of {group}", change, wait=not no_wait)
 
 
 @member.command()
 @click.argument("group", shell_complete=GROUP)
 @click.argument("member", shell_complete=MEMBER)
-@changes
+@mutating
 @click.pass_obj
-def undrain(settings: Settings, group: str, member: str, change: Change) -> None:
-    """Let a drained member own slots again.
+def undrain(settings: Settings, group: str, member: str, change: ChangeOptions) -> None:
+    """Allow a drained member to own slots again.
 
     \b
     Example:
@@ -144,20 +150,20 @@ def undrain(settings: Settings, group: str, member: str, change: Change) -> None
     """
     request = admin_pb2.UndrainRequest(group=group, member=member, **change.fields)
     settings.show(
-        connect(settings).ask(request, admin_pb2.UndrainResponse),
-        lambda _: change.told(f"{member} of {group} may own slots again."),
+        connect(settings).call(request, admin_pb2.UndrainResponse),
+        lambda _: change.format_result(f"{member} of {group} may own slots again."),
     )
 
 
 @member.command()
 @click.argument("group", shell_complete=GROUP)
 @click.argument("member", shell_complete=MEMBER)
-@changes
+@mutating
 @click.pass_obj
-def remove(settings: Settings, group: str, member: str, change: Change) -> None:
-    """Forget a member for good.
+def remove(settings: Settings, group: str, member: str, change: ChangeOptions) -> None:
+    """Remove a member from a group permanently.
 
-    A live one first gives up its slots and loses its session; its name is free again after that.
+    A live member first releases its slots and loses its session. Its name can then be reused.
 
     \b
     Example:
@@ -165,6 +171,6 @@ def remove(settings: Settings, group: str, member: str, change: Change) -> None:
     """
     request = admin_pb2.RemoveMemberRequest(group=group, member=member, **change.fields)
     settings.show(
-        connect(settings).ask(request, admin_pb2.RemoveMemberResponse),
-        lambda _: change.told(f"{member} is removed from {group}."),
+        connect(settings).call(request, admin_pb2.RemoveMemberResponse),
+        lambda _: change.format_result(f"{member} is removed from {group}."),
     )

@@ -1,26 +1,34 @@
-"""`coordctl pause` and `resume`: no automatic transition for a while."""
+"""`coordctl pause` and `resume`: suspend and resume a group's automatic transitions."""
 
 import click
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Change, Settings, Verb, changes, duration
-from coord.cli.output.render import span_ms
+from coord.cli.options import ChangeOptions, Command, Settings, mutating, parse_duration
+from coord.cli.output.render import format_ms
 from coord.cli.rpc.endpoints import connect
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
-@click.option("--reason", default="", help="Shown in `status`, so that others know.")
-@click.option("--for", "for_ms", type=duration, metavar="DURATION", help="Resume by itself then.")
-@changes
+@click.option("--reason", default="", help="Shown in `status`.")
+@click.option(
+    "--for",
+    "for_ms",
+    type=parse_duration,
+    metavar="DURATION",
+    help="Resume automatically after this long.",
+)
+@mutating
 @click.pass_obj
-def pause(settings: Settings, group: str, reason: str, for_ms: int | None, change: Change) -> None:
-    """Stop automatic transitions of a group.
+def pause(
+    settings: Settings, group: str, reason: str, for_ms: int | None, change: ChangeOptions
+) -> None:
+    """Suspend automatic failover and other automatic transitions of a group.
 
-    The primary keeps its role as long as it sends heartbeats. If it dies meanwhile, NOBODY takes
-    over until the group is resumed, or somebody calls `coordctl failover`.
+    The primary keeps its role as long as it sends heartbeats. If it fails during the pause, NO
+    member takes over until the group is resumed or you run `coordctl failover`.
 
     \b
     Examples:
@@ -31,19 +39,19 @@ def pause(settings: Settings, group: str, reason: str, for_ms: int | None, chang
     until = "until you resume it: coordctl resume " + group
     if for_ms is not None:
         request.duration.CopyFrom(Duration(seconds=for_ms // 1000, nanos=for_ms % 1000 * 1_000_000))
-        until = f"for {span_ms(for_ms)}"
+        until = f"for {format_ms(for_ms)}"
     settings.show(
-        connect(settings).ask(request, admin_pb2.PauseResponse),
-        lambda _: change.told(f"{group} is paused {until}"),
+        connect(settings).call(request, admin_pb2.PauseResponse),
+        lambda _: change.format_result(f"{group} is paused {until}"),
     )
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
-@changes
+@mutating
 @click.pass_obj
-def resume(settings: Settings, group: str, change: Change) -> None:
-    """Allow automatic transitions of a paused group again.
+def resume(settings: Settings, group: str, change: ChangeOptions) -> None:
+    """Resume automatic transitions of a paused group.
 
     \b
     Example:
@@ -51,6 +59,6 @@ def resume(settings: Settings, group: str, change: Change) -> None:
     """
     request = admin_pb2.ResumeRequest(group=group, **change.fields)
     settings.show(
-        connect(settings).ask(request, admin_pb2.ResumeResponse),
-        lambda _: change.told(f"{group} is run automatically again."),
+        connect(settings).call(request, admin_pb2.ResumeResponse),
+        lambda _: change.format_result(f"{group} is resumed."),
     )

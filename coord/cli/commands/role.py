@@ -1,4 +1,4 @@
-"""`coordctl role`: who is primary, for scripts and resource agents."""
+"""`coordctl role`: query the primary or a member's role, for scripts and resource agents."""
 
 from collections.abc import Iterable
 
@@ -6,35 +6,35 @@ import click
 
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.cli.commands.completion import GROUP, MEMBER
-from coord.cli.options import Settings, Verb
+from coord.cli.options import Command, Settings
 from coord.cli.rpc.endpoints import connect
 
-# What OCF resource agents answer to `monitor`.
+# Exit codes of an OCF resource agent's `monitor` action.
 PRIMARY, STANDBY, NONE = 8, 0, 7
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", envvar="COORD_GROUP", shell_complete=GROUP)
 @click.option(
     "--member",
     envvar="COORD_MEMBER",
     show_envvar=True,
     shell_complete=MEMBER,
-    help="Tell this member's role.",
+    help="Print this member's role.",
 )
 @click.option(
     "--libpq",
     is_flag=True,
-    help="Print where PostgreSQL clients connect: all members, of which they take the primary.",
+    help="Print a libpq connection string that lists all members and selects the primary.",
 )
 @click.pass_obj
 def role(settings: Settings, group: str, member: str | None, libpq: bool) -> None:
-    """Who is primary; or, with --member, what that member is. Confirmed by a majority.
+    """Print a group's primary, or one member's role, as confirmed by a quorum.
 
     \b
     Exit codes with --member, as OCF resource agents use them:
       8  primary     0  standby     7  none: no live session
-    Without it: 0, or 7 if nobody is primary. 3, 4: as everywhere.
+    Without --member: 0, or 7 if there is no primary. Errors use 3 and 4 as usual.
 
     \b
     Examples:
@@ -44,39 +44,39 @@ def role(settings: Settings, group: str, member: str | None, libpq: bool) -> Non
     """
     cluster = connect(settings)
     request = discovery_pb2.ListMembersRequest(group=group)
-    members = cluster.ask(request, discovery_pb2.ListMembersResponse).members
+    members = cluster.call(request, discovery_pb2.ListMembersResponse).members
     if libpq:
-        told, code = libpq_of(members), 0 if any(one.address for one in members) else NONE
-        answer: dict[str, object] = {"group": group, "libpq": told}
+        text, code = format_libpq(members), 0 if any(entry.address for entry in members) else NONE
+        result: dict[str, object] = {"group": group, "libpq": text}
     elif member:
-        told, code = role_of(member, members)
-        answer = {"group": group, "member": member, "role": told}
+        text, code = find_role(member, members)
+        result = {"group": group, "member": member, "role": text}
     else:
-        owners = [one for one in members if one.role == types_pb2.ROLE_PRIMARY]
-        told, code = "\n".join(one.id for one in owners) or "none", 0 if owners else NONE
-        answer = {"group": group, "primaries": [one.id for one in owners]}
+        owners = [entry for entry in members if entry.role == types_pb2.ROLE_PRIMARY]
+        text, code = "\n".join(entry.id for entry in owners) or "none", 0 if owners else NONE
+        result = {"group": group, "primaries": [entry.id for entry in owners]}
     if settings.as_json:
-        settings.show_json(answer)
+        settings.show_json(result)
     else:
-        click.echo(told)
+        click.echo(text)
     click.get_current_context().exit(code)
 
 
-def role_of(name: str, members: Iterable[types_pb2.Member]) -> tuple[str, int]:
+def find_role(name: str, members: Iterable[types_pb2.Member]) -> tuple[str, int]:
     """The member's role and its OCF code."""
-    for one in members:
-        if one.id == name and one.role == types_pb2.ROLE_PRIMARY:
+    for entry in members:
+        if entry.id == name and entry.role == types_pb2.ROLE_PRIMARY:
             return "primary", PRIMARY
-        if one.id == name and one.role == types_pb2.ROLE_STANDBY:
+        if entry.id == name and entry.role == types_pb2.ROLE_STANDBY:
             return "standby", STANDBY
     return "none", NONE
 
 
-def libpq_of(members: Iterable[types_pb2.Member]) -> str:
-    """A connection string with every member, the primary first, since that saves a try."""
-    known = [one for one in members if one.address]
-    known.sort(key=lambda one: (one.role != types_pb2.ROLE_PRIMARY, one.id))
-    places = [one.address.rpartition(":") for one in known]
-    hosts = ",".join(host.strip("[]") for host, _, _ in places)
-    ports = ",".join(port for _, _, port in places)
-    return f"host={hosts} port={ports} target_session_attrs=read-write" if places else ""
+def format_libpq(members: Iterable[types_pb2.Member]) -> str:
+    """A connection string with every member; the primary is first to save connection attempts."""
+    addressable = [entry for entry in members if entry.address]
+    addressable.sort(key=lambda entry: (entry.role != types_pb2.ROLE_PRIMARY, entry.id))
+    addresses = [entry.address.rpartition(":") for entry in addressable]
+    hosts = ",".join(host.strip("[]") for host, _, _ in addresses)
+    ports = ",".join(port for _, _, port in addresses)
+    return f"host={hosts} port={ports} target_session_attrs=read-write" if addresses else ""

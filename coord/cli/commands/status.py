@@ -1,47 +1,47 @@
-"""`coordctl status`: the cluster at a glance, the worst first."""
+"""`coordctl status`: cluster overview, most urgent information first."""
 
 from collections.abc import Iterable, Iterator
 
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.agenda import lines as agenda
-from coord.cli.commands.member import unfit_because
-from coord.cli.options import Settings, Verb
+from coord.cli.commands.agenda import format_schedule
+from coord.cli.commands.member import ineligibility_reason
+from coord.cli.options import Command, Settings
 from coord.cli.output.render import (
     BAD,
     GOOD,
     WARN,
     Cell,
-    count,
-    listed,
+    colorize,
+    format_duration,
+    format_ms,
+    format_size,
+    join_names,
     milliseconds,
-    paint,
-    size,
-    span,
-    span_ms,
+    pluralize,
     table,
-    wrapped,
+    wrap,
 )
 from coord.cli.rpc.endpoints import connect
 from coord.wire.replication import decode_replication
 
 SLOW_SYNC_MS = 50
 """Every transition waits for one fsync on a majority of the nodes."""
-WARNINGS_SHOWN = 12
-"""The tables must stay in sight."""
-COMING_SHOWN = 5
-"""All of them: `coordctl agenda list`."""
-LITTLE_SPACE = 1 << 30
-"""A node whose disk is full stops; a journal can grow by less than this in a night."""
+MAX_WARNINGS = 12
+"""More warnings would push the tables off the screen."""
+MAX_SCHEDULED = 5
+"""`coordctl agenda list` shows all scheduled operations."""
+LOW_DISK_BYTES = 1 << 30
+"""A node stops when its disk is full. A journal grows by less than this overnight."""
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.pass_obj
 def status(settings: Settings) -> None:
-    """The cluster at a glance: warnings, nodes, groups.
+    """Show an overview of the cluster: warnings, nodes and groups.
 
-    Works without a majority too: it then tells what the answering node knows.
+    Also works without a quorum, and then shows the responding node's local view.
 
     \b
     Examples:
@@ -49,174 +49,186 @@ def status(settings: Settings) -> None:
       watch -n1 coordctl status
       coordctl status -o json | jq .warnings
     """
-    answer = connect(settings).ask(
+    response = connect(settings).call(
         admin_pb2.GetStatusRequest(),
         admin_pb2.GetStatusResponse,
-        # A node that is shut out knows nothing of a cluster that is well without it.
-        enough=lambda told: told.quorum,
+        # Prefer a node with a quorum: an isolated one cannot see a healthy majority.
+        accept=lambda response: response.quorum,
     )
-    settings.show(answer, lines)
+    settings.show(response, format_status)
 
 
-def lines(told: admin_pb2.GetStatusResponse) -> Iterator[str]:
-    for colour, sentence in troubles(told):
+def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
+    for colour, message in collect_warnings(response):
         mark = "!!" if colour == BAD else " !"
-        yield paint(wrapped(f"{mark} {sentence}", indent="   "), colour)
-    if told.warnings or told.violations:
+        yield colorize(wrap(f"{mark} {message}", indent="   "), colour)
+    if response.warnings or response.violations:
         yield ""
-    yield headline(told)
+    yield format_headline(response)
     yield ""
-    yield from nodes(told.nodes)
-    yield from timing(told)
+    yield from format_nodes(response.nodes)
+    yield from format_timing(response)
     yield ""
-    if told.groups:
-        yield from groups(told.groups)
-        yield from replication(told.groups)
+    if response.groups:
+        yield from format_groups(response.groups)
+        yield from format_replication(response.groups)
     else:
         yield "No groups yet. Create one: coordctl group create payments"
-    coming = [one for group in told.groups for one in group.appointments]
-    if coming:
-        coming.sort(key=lambda one: (not one.HasField("at"), one.at.ToMilliseconds()))
+    scheduled = [entry for group in response.groups for entry in group.appointments]
+    if scheduled:
+        scheduled.sort(key=lambda entry: (not entry.HasField("at"), entry.at.ToMilliseconds()))
         yield ""
-        yield from agenda(coming[:COMING_SHOWN])
+        yield from format_schedule(scheduled[:MAX_SCHEDULED])
 
 
-def troubles(told: admin_pb2.GetStatusResponse) -> list[tuple[str, str]]:
-    """What somebody should act on, with a colour; the most urgent first."""
-    urgent = [f"broken rule: {violation}; see: coordctl verify" for violation in told.violations]
-    rest = len(told.warnings) - WARNINGS_SHOWN
+def collect_warnings(response: admin_pb2.GetStatusResponse) -> list[tuple[str, str]]:
+    """Return (colour, message) for each violation and warning, most urgent first."""
+    urgent = [
+        f"invariant violated: {violation}; see: coordctl verify"
+        for violation in response.violations
+    ]
+    omitted = len(response.warnings) - MAX_WARNINGS
     return [
-        *((BAD, sentence) for sentence in urgent),
-        *((WARN, sentence) for sentence in told.warnings[:WARNINGS_SHOWN]),
-        *([(WARN, f"and {rest} more: coordctl status -o json")] if rest > 0 else []),
+        *((BAD, message) for message in urgent),
+        *((WARN, message) for message in response.warnings[:MAX_WARNINGS]),
+        *([(WARN, f"and {omitted} more: coordctl status -o json")] if omitted > 0 else []),
     ]
 
 
-def headline(told: admin_pb2.GetStatusResponse) -> str:
-    up = sum(node.role != "unreachable" for node in told.nodes)
-    leaders = listed(node.name for node in told.nodes if node.role == "leader")
-    owned = sum(all(slot.owner for slot in group.slots) for group in told.groups)
+def format_headline(response: admin_pb2.GetStatusResponse) -> str:
+    up = sum(node.role != "unreachable" for node in response.nodes)
+    leaders = join_names(node.name for node in response.nodes if node.role == "leader")
+    owned = sum(all(slot.owner for slot in group.slots) for group in response.groups)
     parts = [
-        f"{up} of {count(len(told.nodes), 'node')} up",
-        f"{leaders} leads (raft term {told.header.raft_term})" if leaders else "nobody leads",
-        f"{owned} of {count(len(told.groups), 'group')} with a primary",
+        f"{up} of {pluralize(len(response.nodes), 'node')} up",
+        f"leader {leaders} (raft term {response.header.raft_term})" if leaders else "no leader",
+        f"{owned} of {pluralize(len(response.groups), 'group')} with a primary",
     ]
-    well = told.quorum and up == len(told.nodes) and owned == len(told.groups)
-    name = paint(told.cluster_name or "cluster", GOOD if well else BAD, bold=True)
-    return f"{name}: {', '.join(parts)}; log index {told.header.applied_index}"
+    healthy = response.quorum and up == len(response.nodes) and owned == len(response.groups)
+    name = colorize(response.cluster_name or "cluster", GOOD if healthy else BAD, bold=True)
+    return f"{name}: {', '.join(parts)}; log index {response.header.applied_index}"
 
 
-def nodes(all_nodes: Iterable[types_pb2.Node]) -> Iterator[str]:
-    heads = ["NODE", "ROLE", ">BEHIND", ">SYNC", ">JOURNAL", ">FREE", ">STREAMS", ">UP", "STALLS"]
-    return table(heads, [_node(node) for node in all_nodes])
+def format_nodes(all_nodes: Iterable[types_pb2.Node]) -> Iterator[str]:
+    headers = ["NODE", "ROLE", ">BEHIND", ">SYNC", ">JOURNAL", ">FREE", ">STREAMS", ">UP", "STALLS"]
+    return table(headers, [_format_node_row(node) for node in all_nodes])
 
 
-def _node(node: types_pb2.Node) -> list[str | Cell]:
+def _format_node_row(node: types_pb2.Node) -> list[str | Cell]:
     if node.role == "unreachable":
         silence = milliseconds(node.silent_for)
-        silent = f"silent for {span(node.silent_for)}" if silence else "never heard"
+        silent = f"silent for {format_duration(node.silent_for)}" if silence else "never seen"
         return [Cell(node.name, BAD), Cell("unreachable", BAD), *["-"] * 6, Cell(silent, BAD)]
-    leads = node.role == "leader"
+    is_leader = node.role == "leader"
     sync_ms = milliseconds(node.sync)
     stalls = "none"
     if node.stalls:
-        stalls = f"{node.stalls}, worst {span(node.worst_stall)}"
+        stalls = f"{node.stalls}, worst {format_duration(node.worst_stall)}"
     return [
-        Cell(node.name, bold=leads),
-        Cell(f"{node.role} *" if leads else node.role, bold=leads),
+        Cell(node.name, bold=is_leader),
+        Cell(f"{node.role} *" if is_leader else node.role, bold=is_leader),
         str(node.lag),
-        Cell(span(node.sync), WARN if sync_ms > SLOW_SYNC_MS else ""),
-        size(node.journal_bytes),
-        Cell(size(node.free_bytes), BAD if node.free_bytes < LITTLE_SPACE else ""),
+        Cell(format_duration(node.sync), WARN if sync_ms > SLOW_SYNC_MS else ""),
+        format_size(node.journal_bytes),
+        Cell(format_size(node.free_bytes), BAD if node.free_bytes < LOW_DISK_BYTES else ""),
         str(node.streams),
-        span_ms(node.uptime.seconds * 1000),
+        format_ms(node.uptime.seconds * 1000),
         stalls,
     ]
 
 
-def timing(told: admin_pb2.GetStatusResponse) -> Iterator[str]:
-    """What `coordctl config check` assumes, as it really is. What does not hold is a warning."""
-    if told.HasField("timing"):
-        seen = told.timing
-        holds = "do not fit together any more" if seen.broken else "fit together"
-        yield paint(
-            f"Times, as measured, {holds}: round trip {span(seen.round_trip)}, fsync "
-            f"{span(seen.sync)}, heartbeat to ack {span(seen.ack)}",
-            WARN if seen.broken else "",
+def format_timing(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
+    """Format the measured values of the latencies that `coordctl config check` assumes."""
+    if response.HasField("timing"):
+        measured = response.timing
+        verdict = "is too high for" if measured.broken else "is within"
+        yield colorize(
+            f"Measured latency {verdict} the configured timeouts: round trip "
+            f"{format_duration(measured.round_trip)}, fsync {format_duration(measured.sync)}, "
+            f"heartbeat ack {format_duration(measured.ack)}",
+            WARN if measured.broken else "",
         )
 
 
-def groups(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
-    heads = ["GROUP", "PRIMARY", ">TERM", ">LEASE LEFT", ">STANDBYS FIT", ">OBJECTIVE", "STATE"]
-    return table(heads, [_group(group) for group in all_groups])
+def format_groups(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
+    headers = [
+        "GROUP",
+        "PRIMARY",
+        ">TERM",
+        ">LEASE LEFT",
+        ">ELIGIBLE STANDBYS",
+        ">OBJECTIVE",
+        "STATE",
+    ]
+    return table(headers, [_format_group_row(group) for group in all_groups])
 
 
-def _group(group: types_pb2.Group) -> list[str | Cell]:
+def _format_group_row(group: types_pb2.Group) -> list[str | Cell]:
     owners = [member for member in group.members if member.slots]
-    # With many slots every member stands by for all others.
-    alone = len(group.slots) == 1
-    standbys = [m for m in group.members if m.state != "left" and not (alone and m.slots)]
-    fit = sum(not (member.unfit or unfit_because(member, group)) for member in standbys)
+    # In a multi-slot group every member is a standby for the others.
+    single_slot = len(group.slots) == 1
+    standbys = [m for m in group.members if m.state != "left" and not (single_slot and m.slots)]
+    eligible = sum(not (member.unfit or ineligibility_reason(member, group)) for member in standbys)
     primary: str | Cell
-    if alone:
+    if single_slot:
         primary = group.slots[0].owner or Cell("nobody", BAD, bold=True)
     else:
-        primary = f"{count(len(group.slots), 'slot')} on {count(len(owners), 'member')}"
+        primary = f"{pluralize(len(group.slots), 'slot')} on {pluralize(len(owners), 'member')}"
     lease = "-"
     if owners:
-        least = min(owners, key=lambda member: milliseconds(member.lease_left))
-        lease = f"{span(least.lease_left)} of {span(least.lease)}"
+        soonest = min(owners, key=lambda member: milliseconds(member.lease_left))
+        lease = f"{format_duration(soonest.lease_left)} of {format_duration(soonest.lease)}"
     return [
         Cell(group.name, bold=True),
         primary,
         str(max((slot.term for slot in group.slots), default=0) or "-"),
         lease,
-        Cell(f"{fit} of {len(standbys)}", "" if fit else WARN),
-        span(group.spec.objective) if milliseconds(group.spec.objective) else "-",
-        state(group),
+        Cell(f"{eligible} of {len(standbys)}", "" if eligible else WARN),
+        format_duration(group.spec.objective) if milliseconds(group.spec.objective) else "-",
+        format_state(group),
     ]
 
 
-def replication(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
-    """A table of the members that report on their replication, if there are any."""
+def format_replication(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
+    """Format a table of the members that report replication status, if any do."""
     rows: list[list[str | Cell]] = [
         [
             f"{group.name}/{member.id}",
-            Cell(one.state.name.lower(), BAD if member.unfit else ""),
-            one.sync.name.lower() if one.sync else "-",
-            str(one.timeline or "-"),
-            "-" if one.lag is None else str(one.lag),
-            "-" if one.lag_ms is None else span_ms(one.lag_ms),
+            Cell(entry.state.name.lower(), BAD if member.unfit else ""),
+            entry.sync.name.lower() if entry.sync else "-",
+            str(entry.timeline or "-"),
+            "-" if entry.lag is None else str(entry.lag),
+            "-" if entry.lag_ms is None else format_ms(entry.lag_ms),
         ]
         for group in all_groups
         for member in group.members
-        if (one := decode_replication(member.replication))
+        if (entry := decode_replication(member.replication))
     ]
     if rows:
         yield ""
         yield from table(["MEMBER", "REPLICATION", "SYNC", ">TIMELINE", ">LAG", ">LAG TIME"], rows)
 
 
-def state(group: types_pb2.Group) -> Cell:
-    """What is special about a group, in a few words."""
+def format_state(group: types_pb2.Group) -> Cell:
+    """Summarize the most important condition of a group."""
     vacant = [slot for slot in group.slots if not slot.owner]
     moving = [slot for slot in group.slots if slot.moving_to]
-    ill = [member for member in group.members if member.slots and member.detail]
+    unhealthy = [member for member in group.members if member.slots and member.detail]
     if group.deleting:
         return Cell("being deleted", WARN)
     if vacant:
-        why = vacant[0].vacant_because or "never had one"
-        which = "no primary" if len(group.slots) == 1 else f"{len(vacant)} slots vacant"
-        return Cell(f"{which}: {why}", BAD)
+        reason = vacant[0].vacant_because or "never had one"
+        summary = "no primary" if len(group.slots) == 1 else f"{len(vacant)} slots vacant"
+        return Cell(f"{summary}: {reason}", BAD)
     if group.HasField("pause"):
         return Cell(f"paused: {group.pause.reason or 'no reason given'}", WARN)
     if moving:
         to = moving[0].moving_to
         return Cell(f"moving to {'the best standby' if to == '*' else to}", WARN)
-    if ill:
-        return Cell(f"{ill[0].id}: {ill[0].detail}", WARN)
+    if unhealthy:
+        return Cell(f"{unhealthy[0].id}: {unhealthy[0].detail}", WARN)
     if unfit := [member.id for member in group.members if member.unfit]:
-        return Cell(f"unfit: {listed(unfit)}", WARN)
+        return Cell(f"unfit: {join_names(unfit)}", WARN)
     if group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL:
         return Cell("manual failover")
     return Cell("ok", GOOD)

@@ -1,4 +1,4 @@
-"""`coordctl switchover` and `failover`: moving a slot on purpose."""
+"""`coordctl switchover` and `failover`: operator-initiated changes of primary."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -6,33 +6,37 @@ from datetime import datetime
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.agenda import later, schedule
+from coord.cli.commands.agenda import parse_future_time, schedule
 from coord.cli.commands.completion import GROUP, MEMBER
-from coord.cli.options import Change, Settings, Verb, changes
-from coord.cli.output.errors import FAILED
-from coord.cli.output.render import BAD, WARN, paint, wrapped
-from coord.cli.output.transitions import delay, movement
+from coord.cli.options import ChangeOptions, Command, Settings, mutating
+from coord.cli.output.prompts import confirm_or_exit
+from coord.cli.output.render import BAD, WARN, colorize, wrap
+from coord.cli.output.transitions import format_delay, format_movement
 from coord.cli.rpc.endpoints import connect
 
-SWITCHOVER_MS = 30_000
-"""An owner gets 10 s to release unless its group says otherwise; then its lease has to run out."""
-FAILOVER_MS = 90_000
-"""The longest lease that a cluster allows by default is 60 s."""
+SWITCHOVER_TIMEOUT_MS = 30_000
+"""An owner has 10 s to release by default; after that its lease has to expire."""
+FAILOVER_TIMEOUT_MS = 90_000
+"""The default maximum lease is 60 s."""
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
 @click.option(
     "--to",
     default="",
     metavar="MEMBER",
     shell_complete=MEMBER,
-    help="Who shall take over. Default: whoever ranks first.",
+    help="Member to promote. Default: the highest-ranked standby.",
 )
-@click.option("--slot", default=0, type=click.IntRange(0), help="For groups with many slots.")
-@click.option("--reason", default="", help="Kept in the history.")
-@click.option("--at", type=later, metavar="TIME", help="Not now, but at 02:00 or in +2h.")
-@changes
+@click.option(
+    "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."
+)
+@click.option("--reason", default="", help="Recorded in the history.")
+@click.option(
+    "--at", type=parse_future_time, metavar="TIME", help="Schedule it for later, e.g. 02:00 or +2h."
+)
+@mutating
 @click.pass_obj
 def switchover(
     settings: Settings,
@@ -41,13 +45,14 @@ def switchover(
     slot: int,
     reason: str,
     at: datetime | None,
-    change: Change,
+    change: ChangeOptions,
 ) -> None:
-    """Hand a group over to another member, as planned.
+    """Move the primary role to another member in a planned switchover.
 
-    The present primary stops work first, then the next one begins: nothing is lost, and there are
-    never two. Waits until it is done and tells how long it took. With --at it is done later, by
-    the cluster itself: see `coordctl agenda list`.
+    The current primary stops before the new one starts, so there is at most one primary, with a gap
+    in between: typically milliseconds, plus the time the members need to change role. Waits for
+    completion and prints the duration. With --at, the cluster runs the switchover later: see
+    `coordctl agenda list`.
 
     \b
     Examples:
@@ -56,36 +61,38 @@ def switchover(
       coordctl switchover payments --at "2027-01-09 02:00"
     """
     if at is not None:
-        wanted = types_pb2.Appointment(group=group, act="switchover", to=to, slot=slot, at=at)
-        wanted.reason = reason
-        schedule(settings, wanted, change)
+        operation = types_pb2.Appointment(group=group, act="switchover", to=to, slot=slot, at=at)
+        operation.reason = reason
+        schedule(settings, operation, change)
         return
     request = admin_pb2.SwitchoverRequest(
         group=group, to=to, slot=slot, reason=reason, **change.fields
     )
-    answer = connect(settings).ask(
+    response = connect(settings).call(
         request,
         admin_pb2.SwitchoverResponse,
-        usual_ms=SWITCHOVER_MS,
-        waiting=f"{group}: waiting for the primary to hand over to {to or 'the best standby'}",
+        default_timeout_ms=SWITCHOVER_TIMEOUT_MS,
+        progress=f"{group}: waiting for the primary to hand over to {to or 'the best standby'}",
     )
-    settings.show(answer, lambda told: moved(told.transition, group, change))
+    settings.show(response, lambda response: format_transition(response.transition, group, change))
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", shell_complete=GROUP)
 @click.option(
-    "--to", required=True, metavar="MEMBER", shell_complete=MEMBER, help="Who shall be primary."
+    "--to", required=True, metavar="MEMBER", shell_complete=MEMBER, help="Member to promote."
 )
-@click.option("--slot", default=0, type=click.IntRange(0), help="For groups with many slots.")
+@click.option(
+    "--slot", default=0, type=click.IntRange(0), help="Slot to move, in a multi-slot group."
+)
 @click.option(
     "--now",
     is_flag=True,
-    help="Do not wait for the old primary's lease: YOU assert that it is dead.",
+    help="Do not wait for the old lease to expire. Unsafe unless the old primary is dead.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@click.option("--reason", default="", help="Kept in the history.")
-@changes
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--reason", default="", help="Recorded in the history.")
+@mutating
 @click.pass_obj
 def failover(
     settings: Settings,
@@ -95,70 +102,73 @@ def failover(
     now: bool,
     yes: bool,
     reason: str,
-    change: Change,
+    change: ChangeOptions,
 ) -> None:
-    """Make a member primary where coord does not do it by itself.
+    """Promote a member when coord does not fail over automatically.
 
-    For groups with manual failover, and where no candidate passed its checks. Tells first what may
-    be lost, and asks. Waits for the old primary's lease unless --now is given. If the old primary
-    is alive and well, `coordctl switchover` is what you want.
+    Use it for groups with manual failover, or when no candidate is eligible. Shows what may be lost
+    and asks for confirmation. Waits for the old primary's lease to expire unless --now is given. If
+    the old primary is healthy, use `coordctl switchover` instead.
 
     \b
     Examples:
       coordctl failover payments --to gateway-2 --dry-run
       coordctl failover payments --to gateway-2
-      coordctl failover payments --to gateway-2 --now --yes --reason "host b is off, I pulled it"
+      coordctl failover payments --to gateway-2 --now --yes --reason "host b is powered off"
     """
     cluster = connect(settings)
     request = admin_pb2.FailoverRequest(
         group=group, to=to, slot=slot, now=now, reason=reason, **change.fields
     )
-    asked = not change.dry_run and not yes
-    if asked:
-        rehearsal = admin_pb2.FailoverRequest()
-        rehearsal.CopyFrom(request)
-        rehearsal.dry_run = True
-        confirm(cluster.ask(rehearsal, admin_pb2.FailoverResponse), request)
-    answer = cluster.ask(
+    prompt = not change.dry_run and not yes
+    if prompt:
+        dry_run = admin_pb2.FailoverRequest()
+        dry_run.CopyFrom(request)
+        dry_run.dry_run = True
+        confirm_failover(cluster.call(dry_run, admin_pb2.FailoverResponse), request)
+    response = cluster.call(
         request,
         admin_pb2.FailoverResponse,
-        usual_ms=FAILOVER_MS,
-        waiting=f"{group}: making {to} primary" + ("" if now else ", once the old lease is over"),
+        default_timeout_ms=FAILOVER_TIMEOUT_MS,
+        progress=f"{group}: making {to} primary" + ("" if now else ", once the old lease expires"),
     )
-    if asked:
-        answer.ClearField("losses")  # Told already.
-    settings.show(answer, lambda told: [*losses(told), *moved(told.transition, group, change)])
+    if prompt:
+        response.ClearField("losses")  # Already printed with the prompt.
+    settings.show(
+        response,
+        lambda response: [
+            *format_losses(response),
+            *format_transition(response.transition, group, change),
+        ],
+    )
 
 
-def confirm(rehearsal: admin_pb2.FailoverResponse, request: admin_pb2.FailoverRequest) -> None:
-    """Says on stderr what would be lost, and asks there: stdout belongs to the answer."""
-    for line in losses(rehearsal) or ["Nothing is known that would be lost."]:
+def confirm_failover(
+    dry_run: admin_pb2.FailoverResponse, request: admin_pb2.FailoverRequest
+) -> None:
+    """Print the possible losses and prompt on stderr; stdout is reserved for the result."""
+    for line in format_losses(dry_run) or ["No data loss is known."]:
         click.echo(line, err=True)
     if request.now:
         assertion = (
-            "You assert that the old primary is DEAD. If it lives, there may be two for a while."
+            "You assert that the old primary is DEAD. If it is alive, two primaries may overlap."
         )
-        click.echo(paint(wrapped(assertion), BAD, bold=True), err=True)
-    try:
-        sure = click.confirm(f"Make {request.to} primary of {request.group}?", err=True)
-    except click.Abort:
-        sure = False
-        click.echo(err=True)
-    if not sure:
-        click.echo("Nothing was done. In a script, where nobody can answer: --yes", err=True)
-        click.get_current_context().exit(FAILED)
+        click.echo(colorize(wrap(assertion), BAD, bold=True), err=True)
+    confirm_or_exit(f"Make {request.to} primary of {request.group}?")
 
 
-def losses(told: admin_pb2.FailoverResponse) -> list[str]:
-    return [paint(wrapped(f" ! {loss}", indent="   "), WARN) for loss in told.losses]
+def format_losses(response: admin_pb2.FailoverResponse) -> list[str]:
+    return [colorize(wrap(f" ! {loss}", indent="   "), WARN) for loss in response.losses]
 
 
-def moved(transition: types_pb2.Transition, group: str, change: Change) -> Iterator[str]:
-    """What a hand-over came to."""
+def format_transition(
+    transition: types_pb2.Transition, group: str, change: ChangeOptions
+) -> Iterator[str]:
+    """Format the result of a switchover or failover."""
     if change.dry_run:
         to = transition.moves[0].new_owner if transition.moves else ""
-        yield from change.told(f"{group} can be handed over{f' to {to}' if to else ''}.")
+        yield from change.format_result(f"{group} can be handed over{f' to {to}' if to else ''}.")
         return
     term = f", term {transition.moves[0].term}" if transition.moves else ""
-    yield f"{group}: {movement(transition)}{term}"
-    yield f"took {delay(transition)}"
+    yield f"{group}: {format_movement(transition)}{term}"
+    yield f"took {format_delay(transition)}"

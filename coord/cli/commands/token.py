@@ -1,8 +1,8 @@
-"""`coordctl token`: a secret for those who show no certificate."""
+"""`coordctl token`: generate an access token for a client without a certificate."""
 
 import click
 
-from coord.cli.options import Settings, Verb
+from coord.cli.options import Command, Settings
 from coord.config.access import TOKEN_BYTES, Role, token_digest
 from coord.core.ids import NAME, NAME_RULE
 from coord.system import SystemRandomSource
@@ -10,33 +10,41 @@ from coord.system import SystemRandomSource
 ROLES = [role.name.lower() for role in Role]
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("name")
-@click.option("--role", type=click.Choice(ROLES), default="viewer", show_default=True)
-@click.option("--group", "groups", multiple=True, help="For a member; may be repeated.")
+@click.option(
+    "--role",
+    type=click.Choice(ROLES),
+    default="viewer",
+    show_default=True,
+    help="Role that the token grants.",
+)
+@click.option(
+    "--group", "groups", multiple=True, help="Group that a member token may join; repeatable."
+)
 @click.pass_obj
 def token(settings: Settings, name: str, role: str, groups: tuple[str, ...]) -> None:
-    """Make a token for NAME, and the section that lets it in. Asks no node.
+    """Generate an access token for NAME and its [[access]] section. Works offline.
 
-    The configuration gets a digest only: the token itself is shown once, here. Programs show it,
-    scripts with COORD_TOKEN, and operators when they sign in on the dashboard.
+    The token is printed only once; the configuration stores its digest. Use it in the SDK, in
+    COORD_TOKEN for scripts, or to sign in to the dashboard.
 
     \b
     Example:
       coordctl token anna --role operator
     """
     if not NAME.fullmatch(name):
-        raise click.BadParameter(f"{name!r} is no name: {NAME_RULE}")
+        raise click.BadParameter(f"{name!r} is not a valid name: {NAME_RULE}")
     if groups and role != "member":
-        raise click.UsageError("--group is for --role member.")
-    made = SystemRandomSource().token(TOKEN_BYTES).hex()
-    digest = f"sha256:{token_digest(made)}"
+        raise click.UsageError("--group requires --role member.")
+    secret = SystemRandomSource().token(TOKEN_BYTES).hex()
+    digest = f"sha256:{token_digest(secret)}"
     if settings.as_json:
-        told = {"name": name, "role": role, "groups": [*groups]}
-        settings.show_json({**told, "token": made, "digest": digest})
+        grant = {"name": name, "role": role, "groups": [*groups]}
+        settings.show_json({**grant, "token": secret, "digest": digest})
         return
     quoted = ", ".join(f'"{group}"' for group in groups)
-    click.echo(f"Token of {name}, shown only now: {made}")
+    click.echo(f"Token for {name} (shown only once): {secret}")
     click.echo("Add this to cluster.toml on every node, and reload them (SIGHUP):\n")
     click.echo(f'[[access]]\nname = "{name}"\nrole = "{role}"')
     if groups:

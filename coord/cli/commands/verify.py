@@ -1,4 +1,4 @@
-"""`coordctl verify`: do all nodes hold the same state, and does it keep the rules?
+"""`coordctl verify`: check that all nodes have the same state and that its invariants hold.
 
 The command requests a checkpoint, at which every node hashes its whole state, and polls until each
 node has been compared with another at a checkpoint made after the command began. Nodes below
@@ -12,56 +12,62 @@ from collections.abc import Iterator
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.options import Settings, Verb, duration
-from coord.cli.output.render import BAD, GOOD, WARN, count, listed, paint, wrapped
+from coord.cli.options import Command, Settings, parse_duration
+from coord.cli.output.render import BAD, GOOD, WARN, colorize, join_names, pluralize, wrap
 from coord.cli.rpc.endpoints import connect
 
 CHECKPOINT_LEVEL = 3
-LOOKS = 40
-PAUSE_S = 0.25
+MIN_POLLS = 40
+POLL_INTERVAL_S = 0.25
 """Nodes report about once a second: ten seconds are enough for a busy cluster, too."""
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.option(
     "--wait",
     "wait_ms",
-    type=duration,
+    type=parse_duration,
     metavar="DURATION",
-    help="So long may nodes be missing, for example one that was just restarted.",
+    help="How long to wait for missing nodes, e.g. one that was just restarted.",
 )
 @click.pass_obj
 def verify(settings: Settings, wait_ms: int | None) -> None:
-    """Check the live cluster: the rules hold, and all nodes agree on the state.
+    """Check that the invariants hold and that all nodes have the same state.
 
     \b
-    Exit codes: 0 all is well; 1 something is broken; 4 not all nodes could be compared.
+    Exit codes: 0 verified; 1 violation found; 4 some nodes could not be compared.
 
     \b
     Examples:
-      coordctl verify && echo all is well
-      coordctl verify --wait 1m          # after a node was upgraded, before the next one is
+      coordctl verify && echo verified
+      coordctl verify --wait 1m          # between the nodes of a rolling upgrade
     """
     cluster = connect(settings)
-    seen = Seen()
-    for look in range(max(LOOKS, int((wait_ms or 0) / 1000 / PAUSE_S))):
-        if look:
-            cluster.run(asyncio.sleep(PAUSE_S))
+    verification = Verification()
+    for poll in range(max(MIN_POLLS, int((wait_ms or 0) / 1000 / POLL_INTERVAL_S))):
+        if poll:
+            cluster.run(asyncio.sleep(POLL_INTERVAL_S))
         request = admin_pb2.GetStatusRequest(compare_state=True)
-        seen.note(cluster.ask(request, admin_pb2.GetStatusResponse))
-        missing = seen.alone if wait_ms else seen.alone - seen.unreachable
-        if seen.violations or not missing:
+        verification.add_status(cluster.call(request, admin_pb2.GetStatusResponse))
+        missing = (
+            verification.not_compared
+            if wait_ms
+            else verification.not_compared - verification.unreachable
+        )
+        if verification.violations or not missing:
             break
     if settings.as_json:
-        settings.show_json(seen.result())
+        settings.show_json(verification.to_json())
     else:
-        for line in seen.lines():
+        for line in verification.format_lines():
             click.echo(line)
-    click.get_current_context().exit(1 if seen.violations else 4 if seen.alone else 0)
+    click.get_current_context().exit(
+        1 if verification.violations else 4 if verification.not_compared else 0
+    )
 
 
-class Seen:
-    """What was seen of all nodes, over several looks."""
+class Verification:
+    """Accumulates digests and violations over several status polls."""
 
     def __init__(self) -> None:
         self.violations: list[str] = []
@@ -77,25 +83,25 @@ class Seen:
         self._terms: dict[tuple[str, int], int] = {}
 
     @property
-    def alone(self) -> set[str]:
+    def not_compared(self) -> set[str]:
         """Nodes that could not be compared with any other yet."""
         return self.nodes - self._compared if len(self.nodes) > 1 else set()
 
-    def note(self, told: admin_pb2.GetStatusResponse) -> None:
-        for violation in told.violations:
-            self._broken(violation)
-        # Another node may answer this time, one that is behind: its terms are old, not wrong.
-        newer = told.header.applied_index >= self.index
-        self.index = max(self.index, told.header.applied_index)
-        self.nodes = {node.name for node in told.nodes}
-        self.unreachable = {node.name for node in told.nodes if node.role == "unreachable"}
-        self._compare([node for node in told.nodes if node.name not in self.unreachable])
-        for group in told.groups if newer else ():
+    def add_status(self, response: admin_pb2.GetStatusResponse) -> None:
+        for violation in response.violations:
+            self._add_violation(violation)
+        # A lagging node may answer this poll: its terms are stale, which is not a violation.
+        newer = response.header.applied_index >= self.index
+        self.index = max(self.index, response.header.applied_index)
+        self.nodes = {node.name for node in response.nodes}
+        self.unreachable = {node.name for node in response.nodes if node.role == "unreachable"}
+        self._compare([node for node in response.nodes if node.name not in self.unreachable])
+        for group in response.groups if newer else ():
             for slot in group.slots:
-                place = (group.name, slot.index)
-                if slot.term < self._terms.get(place, 0):
-                    self._broken(f"{group.name}, slot {slot.index}: its term went back")
-                self._terms[place] = slot.term
+                key = (group.name, slot.index)
+                if slot.term < self._terms.get(key, 0):
+                    self._add_violation(f"{group.name}, slot {slot.index}: the term decreased")
+                self._terms[key] = slot.term
 
     def _compare(self, nodes: list[types_pb2.Node]) -> None:
         if self._first_index is None:
@@ -121,35 +127,37 @@ class Seen:
         digests = self._digests[level, index]
         digests[node] = digest
         if len({*digests.values()}) > 1 and not self.violations:
-            self._broken(f"{listed(sorted(digests))} differ in their state at log index {index}")
+            self._add_violation(
+                f"{join_names(sorted(digests))} differ in their state at log index {index}"
+            )
         return set(digests) if len(digests) > 1 else set()
 
-    def _broken(self, violation: str) -> None:
+    def _add_violation(self, violation: str) -> None:
         if violation not in self.violations:
             self.violations.append(violation)
 
-    def result(self) -> dict[str, object]:
+    def to_json(self) -> dict[str, object]:
         return {
-            "ok": not self.violations and not self.alone,
+            "ok": not self.violations and not self.not_compared,
             "violations": self.violations,
             "log_index": self.index,
-            "compared": sorted(self.nodes - self.alone),
-            "not_compared": sorted(self.alone),
-            "history_only": sorted(self._history_only - self.alone),
+            "compared": sorted(self.nodes - self.not_compared),
+            "not_compared": sorted(self.not_compared),
+            "history_only": sorted(self._history_only - self.not_compared),
         }
 
-    def lines(self) -> Iterator[str]:
+    def format_lines(self) -> Iterator[str]:
         for violation in self.violations:
-            yield paint(wrapped(f"BROKEN: {violation}", indent="  "), BAD, bold=True)
+            yield colorize(wrap(f"BROKEN: {violation}", indent="  "), BAD, bold=True)
         if self.violations:
-            yield "Save what there is before anything else: coordctl backup save NAME"
+            yield "Save a backup before doing anything else: coordctl backup save NAME"
             return
-        agreed = sorted(self.nodes - self.alone - self._history_only)
-        yield paint(f"No broken rule at log index {self.index}.", GOOD)
+        agreed = sorted(self.nodes - self.not_compared - self._history_only)
+        yield colorize(f"No invariant violations at log index {self.index}.", GOOD)
         if len(agreed) > 1:
-            yield f"Same state on {count(len(agreed), 'node')}: {listed(agreed)}."
-        if partly := sorted(self._history_only - self.alone):
-            yield f"Same history on {listed(partly)}. Upgrade all nodes to compare the whole state."
-        for name in sorted(self.alone):
-            why = "unreachable" if name in self.unreachable else "no digest yet (try --wait 2m)"
-            yield paint(f"{name} could not be compared: {why}.", WARN)
+            yield f"Same state on {pluralize(len(agreed), 'node')}: {join_names(agreed)}."
+        if partly := sorted(self._history_only - self.not_compared):
+            yield f"Same history on {join_names(partly)}. Upgrade all nodes to compare full state."
+        for name in sorted(self.not_compared):
+            reason = "unreachable" if name in self.unreachable else "no digest yet (try --wait 2m)"
+            yield colorize(f"{name} could not be compared: {reason}.", WARN)

@@ -1,4 +1,4 @@
-"""`coordctl watch`: what changes, as it happens."""
+"""`coordctl watch`: stream changes as they happen."""
 
 import asyncio
 import json
@@ -10,26 +10,26 @@ import grpc
 
 from coord.api.v1 import discovery_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import Settings, Verb
-from coord.cli.output.changes import Story
-from coord.cli.output.pipes import reader_left
-from coord.cli.output.render import WARN, harmless, paint
+from coord.cli.options import Command, Settings
+from coord.cli.output.changes import ChangeFormatter
+from coord.cli.output.pipes import is_stdout_broken
+from coord.cli.output.render import WARN, colorize, sanitize
 from coord.cli.rpc.channels import Unreachable
-from coord.cli.rpc.client import Cluster, Wish, meant, method_for
+from coord.cli.rpc.client import ClusterClient, PendingRequest, method_for, to_coord_error
 from coord.cli.rpc.endpoints import connect
 from coord.errors import CoordError, TooMuch, Unavailable
 from coord.wire.json import to_json_dict
 
-Change = discovery_pb2.WatchResponse
+WatchResponse = discovery_pb2.WatchResponse
 
 
-@click.command(cls=Verb)
+@click.command(cls=Command)
 @click.argument("group", required=False, default="", shell_complete=GROUP)
 @click.pass_obj
 def watch(settings: Settings, group: str) -> None:
     """Show transitions and role changes as they happen, until Ctrl-C.
 
-    Goes on where it was when a node is lost. With -o json: one JSON object a line.
+    If a node fails, resumes on another one. With -o json, prints one JSON object per line.
 
     \b
     Examples:
@@ -37,21 +37,21 @@ def watch(settings: Settings, group: str) -> None:
       coordctl watch payments -o json | jq -r '.transitions[].cause'
     """
     cluster = connect(settings)
-    story = Story()
+    formatter = ChangeFormatter()
 
-    def on_loss(sentence: str) -> None:
-        click.echo(paint(f"-- {sentence}", WARN), err=True)
+    def on_connection_change(message: str) -> None:
+        click.echo(colorize(f"-- {message}", WARN), err=True)
 
     async def follow() -> None:
-        async with aclosing(changes(cluster, group, on_loss)) as news:
-            async for change in news:
+        async with aclosing(stream_changes(cluster, group, on_connection_change)) as stream:
+            async for change in stream:
                 if settings.as_json:
                     click.echo(json.dumps(to_json_dict(change)))
                 else:
-                    harmless(change)
-                    for line in story.told(change):
+                    sanitize(change)
+                    for line in formatter.format(change):
                         click.echo(line)
-                if reader_left():
+                if is_stdout_broken():
                     return
 
     try:
@@ -60,61 +60,63 @@ def watch(settings: Settings, group: str) -> None:
         click.echo(err=True)
 
 
-async def changes(
-    cluster: Cluster, group: str, on_loss: Callable[[str], None]
-) -> AsyncGenerator[Change]:
-    """Every message, for ever: when a node is lost, the next one goes on after the last message.
+async def stream_changes(
+    cluster: ClusterClient, group: str, on_connection_change: Callable[[str], None]
+) -> AsyncGenerator[WatchResponse]:
+    """Yield watch messages indefinitely, resuming on another node after a disconnection.
 
-    `on_loss` is told what to show about that. Raises Unavailable if no node answers at first, and
-    the Rejected that the cluster answers with (there is no such group).
+    `on_connection_change` receives a message for each disconnection and reconnection. Raises
+    Unavailable if no node is reachable at the start, and Rejected if the group does not exist.
     """
     index = 0
     lost = ""
     loop = asyncio.get_running_loop()
-    ends = loop.time() + cluster.timeout_s()
-    wish = Wish(discovery_pb2.WatchRequest())
+    deadline = loop.time() + cluster.timeout_s()
+    pending = PendingRequest(discovery_pb2.WatchRequest())
     while True:
-        async with aclosing(cluster.links.each()) as links:
-            async for endpoint, channel in links:
+        async with aclosing(cluster.channels.connect_all()) as channels:
+            async for endpoint, channel in channels:
                 if isinstance(channel, Unreachable):
-                    wish.troubles[endpoint] = channel
+                    pending.errors[endpoint] = channel
                     continue
                 node = ""
-                error: CoordError = Unavailable("it ended the watch")
+                error: CoordError = Unavailable("the node closed the stream")
                 try:
-                    async for change in _listen(cluster, channel, group, index):
+                    async for change in _stream_from_node(cluster, channel, group, index):
                         if lost:
-                            on_loss(f"{change.header.node} goes on")
+                            on_connection_change(f"resumed on {change.header.node}")
                         index, node, lost = change.index, change.header.node, ""
                         yield change
                 except (Unavailable, TooMuch) as failure:
                     error = failure
                 if node:
-                    wish = Wish(wish.request)  # The backoff starts again.
-                wish.failed(endpoint, error)
+                    pending = PendingRequest(pending.request)  # The backoff starts again.
+                pending.record_failure(endpoint, error)
                 if node:
                     lost = node
-                    on_loss(f"{node} is lost ({error}); asking the others")
-        pause_s = wish.next_pause_s()
-        if not index and (not wish.overloaded or loop.time() + pause_s >= ends):
-            raise wish.given_up()
+                    on_connection_change(
+                        f"lost the connection to {node} ({error}); trying the other nodes"
+                    )
+        pause_s = pending.next_pause_s()
+        if not index and (not pending.overloaded or loop.time() + pause_s >= deadline):
+            raise pending.final_error()
         await asyncio.sleep(pause_s)
 
 
-async def _listen(
-    cluster: Cluster, channel: grpc.aio.Channel, group: str, after_index: int
-) -> AsyncGenerator[Change]:
-    """One node's messages until its stream ends. Raises the CoordError that ended it."""
+async def _stream_from_node(
+    cluster: ClusterClient, channel: grpc.aio.Channel, group: str, after_index: int
+) -> AsyncGenerator[WatchResponse]:
+    """Yield one node's messages until its stream ends. Raises the CoordError that ended it."""
     request = discovery_pb2.WatchRequest(group=group, after_index=after_index)
     call = channel.unary_stream(
         method_for(request),
         request_serializer=discovery_pb2.WatchRequest.SerializeToString,
-        response_deserializer=Change.FromString,
+        response_deserializer=WatchResponse.FromString,
     )(request, metadata=cluster.metadata)
     try:
         async for change in call:
             yield change
     except grpc.aio.AioRpcError as failure:
-        raise meant(failure) from None
+        raise to_coord_error(failure) from None
     finally:
         call.cancel()

@@ -1,0 +1,1 @@
+"""Text output of `coordctl`. Start with `render` (tables, units) and `errors` (exit codes)."""

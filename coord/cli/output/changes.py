@@ -1,111 +1,116 @@
-"""What `watch` says: each change once, in the order in which it happened."""
+"""Format the messages of a watch stream: one line per change, in order."""
 
 from collections.abc import Iterator
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from coord.api.v1 import discovery_pb2, types_pb2
-from coord.cli.output.render import BAD, GOOD, WARN, count, paint, time_of_day
-from coord.cli.output.transitions import OUTAGES, delay, movement, why
+from coord.cli.output.render import BAD, GOOD, WARN, colorize, format_time_of_day, pluralize
+from coord.cli.output.transitions import OUTAGES, format_cause, format_delay, format_movement
 from coord.system import SystemClock
 
-SLOTS_TOLD = 4
-"""Of a group with more slots only the number of owners is told."""
+MAX_SLOTS_LISTED = 4
+"""For a group with more slots, only the number of owners is printed."""
 
 
-class Story:
-    """Remembers what was said, to say only what is new."""
+class ChangeFormatter:
+    """Remembers the state already printed, so that only differences are printed."""
 
     def __init__(self) -> None:
         self._groups: dict[str, types_pb2.Group] = {}
-        self._open: set[int] = set()
-        """Transitions that were told before their new owner had acknowledged."""
+        self._unacknowledged: set[int] = set()
+        """Indexes of transitions that were printed before the new owner acknowledged them."""
 
-    def told(self, change: discovery_pb2.WatchResponse) -> Iterator[str]:
+    def format(self, change: discovery_pb2.WatchResponse) -> Iterator[str]:
         explained = set()
         for transition in change.transitions:
             explained |= {(transition.group, move.slot) for move in transition.moves}
-            yield from self._transition(transition)
-        gone = {*change.deleted_groups}
+            yield from self._format_transition(transition)
+        deleted = {*change.deleted_groups}
         if change.complete:
-            gone |= self._groups.keys() - {group.name for group in change.groups}
-        for name in sorted(gone & self._groups.keys()):
+            deleted |= self._groups.keys() - {group.name for group in change.groups}
+        for name in sorted(deleted & self._groups.keys()):
             del self._groups[name]
-            yield _line(name, paint("deleted", WARN))
+            yield _format_line(name, colorize("deleted", WARN))
         for group in change.groups:
             before = self._groups.get(group.name)
             self._groups[group.name] = group
             if before is None:
-                yield _line(group.name, present(group))
+                yield _format_line(group.name, format_owners(group))
                 before = types_pb2.Group(generation=group.generation, slots=group.slots)
-            for news in differences(before, group, explained):
-                yield _line(group.name, news)
+            for text in format_differences(before, group, explained):
+                yield _format_line(group.name, text)
 
-    def _transition(self, transition: types_pb2.Transition) -> Iterator[str]:
-        if transition.index in self._open:
+    def _format_transition(self, transition: types_pb2.Transition) -> Iterator[str]:
+        if transition.index in self._unacknowledged:
             if transition.HasField("acknowledged"):
-                self._open.remove(transition.index)
+                self._unacknowledged.remove(transition.index)
                 new_owner = transition.moves[0].new_owner
-                took = f": {delay(transition)}" if transition.cause != "vacant" else ""
-                yield _line(transition.group, paint(f"{new_owner} has taken over{took}", GOOD))
+                took = f": {format_delay(transition)}" if transition.cause != "vacant" else ""
+                yield _format_line(
+                    transition.group, colorize(f"{new_owner} has taken over{took}", GOOD)
+                )
             return
         colour = BAD if transition.cause in OUTAGES else ""
-        parts = [paint(movement(transition), colour, bold=True)]
+        parts = [colorize(format_movement(transition), colour, bold=True)]
         if transition.moves and transition.moves[0].new_owner:
             parts.append(f"term {transition.moves[0].term}")
-        parts.append(why(transition))
+        parts.append(format_cause(transition))
         if transition.HasField("acknowledged"):
-            parts.append(delay(transition))
+            parts.append(format_delay(transition))
         elif any(move.new_owner for move in transition.moves):
-            self._open.add(transition.index)
-        yield _line(transition.group, ", ".join(parts), transition.at.ToMilliseconds())
+            self._unacknowledged.add(transition.index)
+        yield _format_line(transition.group, ", ".join(parts), transition.at.ToMilliseconds())
 
 
-def present(group: types_pb2.Group) -> str:
-    """Who owns it now."""
-    if len(group.slots) <= SLOTS_TOLD:
-        return "; ".join(_owner(slot, alone=len(group.slots) == 1) for slot in group.slots)
+def format_owners(group: types_pb2.Group) -> str:
+    """Describe the current owners of a group's slots."""
+    if len(group.slots) <= MAX_SLOTS_LISTED:
+        return "; ".join(
+            _format_owner(slot, single_slot=len(group.slots) == 1) for slot in group.slots
+        )
     owners = {slot.owner for slot in group.slots} - {""}
     vacant = sum(not slot.owner for slot in group.slots)
-    told = f"{len(group.slots)} slots on {count(len(owners), 'member')}"
-    return f"{told}, {paint(f'{vacant} vacant', BAD)}" if vacant else told
+    text = f"{len(group.slots)} slots on {pluralize(len(owners), 'member')}"
+    return f"{text}, {colorize(f'{vacant} vacant', BAD)}" if vacant else text
 
 
-def _owner(slot: types_pb2.Slot, *, alone: bool) -> str:
-    what = "" if alone else f"slot {slot.index}: "
+def _format_owner(slot: types_pb2.Slot, *, single_slot: bool) -> str:
+    prefix = "" if single_slot else f"slot {slot.index}: "
     if slot.owner:
-        return f"{what}{slot.owner} is primary (term {slot.term})"
-    return what + paint("no primary", BAD) + f" ({slot.vacant_because or 'never had one'})"
+        return f"{prefix}{slot.owner} is primary (term {slot.term})"
+    return prefix + colorize("no primary", BAD) + f" ({slot.vacant_because or 'never had one'})"
 
 
-def differences(
+def format_differences(
     before: types_pb2.Group, group: types_pb2.Group, explained: set[tuple[str, int]]
 ) -> Iterator[str]:
-    """What is new about a group, apart from the slots that a transition has `explained`."""
+    """Describe the changes to a group, skipping slots already `explained` by a transition."""
     if group.deleting and not before.deleting:
-        yield paint("is being deleted: its owners were asked to release", WARN)
+        yield colorize("is being deleted: its owners were asked to release", WARN)
     if group.HasField("pause") and not before.HasField("pause"):
         by = f" by {group.pause.actor}" if group.pause.actor else ""
-        why = f": {group.pause.reason}" if group.pause.reason else ""
-        yield paint(f"paused{by}{why}", WARN)
+        reason = f": {group.pause.reason}" if group.pause.reason else ""
+        yield colorize(f"paused{by}{reason}", WARN)
     if before.HasField("pause") and not group.HasField("pause"):
         yield "resumed"
     if group.generation != before.generation:
         yield f"new settings (generation {group.generation})"
     old = {slot.index: slot for slot in before.slots}
     changed = [slot for slot in group.slots if slot != old.get(slot.index)]
-    for slot in changed[:SLOTS_TOLD]:
-        known = old.get(slot.index, types_pb2.Slot())
-        if slot.moving_to and slot.moving_to != known.moving_to:
+    for slot in changed[:MAX_SLOTS_LISTED]:
+        previous = old.get(slot.index, types_pb2.Slot())
+        if slot.moving_to and slot.moving_to != previous.moving_to:
             to = "the best standby" if slot.moving_to == "*" else slot.moving_to
             yield f"{slot.owner} was asked to hand over to {to}"
-        # A history is bounded: after a long break a new owner may come without its transition.
-        if slot.term != known.term and (group.name, slot.index) not in explained:
-            yield _owner(slot, alone=len(group.slots) == 1)
+        # History is bounded: after a long disconnection a new owner may arrive without its
+        # transition.
+        if slot.term != previous.term and (group.name, slot.index) not in explained:
+            yield _format_owner(slot, single_slot=len(group.slots) == 1)
 
 
-def _line(group: str, text: str, at_ms: int = 0) -> str:
-    """`at_ms`: when it happened, which may have been while no node answered; 0: now."""
+def _format_line(group: str, text: str, at_ms: int = 0) -> str:
+    """`at_ms` is the time of the event, which may precede a reconnection; 0 means now."""
     at = Timestamp()
     at.FromMilliseconds(at_ms or SystemClock().wall_ms())
-    return f"{time_of_day(at)}  {paint(group, bold=True)}  {text}"
+    return f"{format_time_of_day(at)}  {colorize(group, bold=True)}  {text}"

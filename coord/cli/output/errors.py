@@ -1,11 +1,11 @@
-"""What a failure costs the caller: an exit code for scripts, a line and a next command for people.
+"""Map errors to exit codes, and print them with a suggested next command.
 
-0  done
-1  failed: a node, a file or coord itself is broken
-2  wrong usage, or a configuration file with errors
-3  rejected: the cluster's state says no; nothing happened
-4  unavailable: no node, or no majority; nothing happened
-5  outcome unknown: it may have happened; the same command with the same --request-id is safe
+0  success
+1  failure of a node, a file or coord itself
+2  usage error or invalid configuration file
+3  rejected because of the cluster's state; nothing changed
+4  unavailable: no node or no quorum; nothing changed
+5  outcome unknown; repeating the command with the same --request-id is safe
 """
 
 import shlex
@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 import click
 
-from coord.cli.output.render import BAD, WARN, paint, printable
+from coord.cli.output.render import BAD, WARN, colorize, printable
 from coord.errors import (
     AlreadyExists,
     ConfigError,
@@ -48,22 +48,22 @@ def exit_code(error: CoordError) -> int:
             return FAILED
 
 
-def tell(error: CoordError, ctx: click.Context) -> None:
-    """On stderr: what failed; and what to type next, if anything would help."""
-    sentence, following = split(error.message)
-    following = following or error.facts.get("next") or next_command(error, ctx)
-    click.echo(f"{paint('error:', BAD, bold=True)} {sentence or error.reason}", err=True)
-    if following:
-        click.echo(f"{paint('next:', WARN, bold=True)}  {following}", err=True)
+def print_error(error: CoordError, ctx: click.Context) -> None:
+    """Print the error to stderr, followed by a suggested next command if there is one."""
+    summary, hint = split_hint(error.message)
+    hint = hint or error.facts.get("next") or next_command(error, ctx)
+    click.echo(f"{colorize('error:', BAD, bold=True)} {summary or error.reason}", err=True)
+    if hint:
+        click.echo(f"{colorize('next:', WARN, bold=True)}  {hint}", err=True)
 
 
-def split(message: str) -> tuple[str, str]:
-    """Nodes often end their sentence with the command that helps ("...; see: coordctl ...")."""
+def split_hint(message: str) -> tuple[str, str]:
+    """Split off the hint that nodes often append to a message ("...; see: coordctl ...")."""
     message = "\n".join(printable(line) for line in message.splitlines())
-    sentence, _, advice = message.rpartition("; ")
-    if not sentence or "coordctl " not in advice:
+    summary, _, hint = message.rpartition("; ")
+    if not summary or "coordctl " not in hint:
         return message, ""
-    return sentence, advice.removeprefix("see: ")
+    return summary, hint.removeprefix("see: ")
 
 
 def next_command(error: CoordError, ctx: click.Context) -> str:
@@ -71,7 +71,7 @@ def next_command(error: CoordError, ctx: click.Context) -> str:
     member = ctx.params.get("member") or ctx.params.get("to")
     match error:
         case OutcomeUnknown():
-            return again(ctx.obj.words, error.facts.get("request_id", ""))
+            return retry_command(ctx.obj.args, error.facts.get("request_id", ""))
         case Unavailable():
             return "coordctl status"
         case NotFound() if ctx.parent and ctx.parent.info_name == "node":
@@ -87,12 +87,12 @@ def next_command(error: CoordError, ctx: click.Context) -> str:
         case Conflict() if group != "''":
             return f"coordctl explain {group}"
         case PermissionDenied() | Unauthenticated():
-            return "the same with --cert and --key, or --token, of somebody who may"
+            return "retry with authorized credentials: --cert and --key, or --token"
         case _:
             return ""
 
 
-def again(words: Sequence[str], request_id: str) -> str:
-    """The command that is running, as the same wish: done once, however often it is asked for."""
-    named = "--request-id" in words or not request_id
-    return shlex.join(["coordctl", *words, *(() if named else ("--request-id", request_id))])
+def retry_command(args: Sequence[str], request_id: str) -> str:
+    """Return the current command line with its request ID, so that it can be repeated safely."""
+    has_id = "--request-id" in args or not request_id
+    return shlex.join(["coordctl", *args, *(() if has_id else ("--request-id", request_id))])

@@ -1,7 +1,7 @@
-"""Whoever reads coordctl's output may stop at any time: `| head -1`, `| grep -q`.
+"""Tolerate a reader that closes the pipe early, such as `| head -1` or `| grep -q`.
 
-That is no failure of the command. It goes on to its end, and its exit code tells what became of it:
-under `set -o pipefail` a script would otherwise take a switchover that happened for a failed one.
+A broken pipe is not a failure of the command, which runs to completion and exits with its normal
+code. Otherwise a script under `set -o pipefail` would take a successful switchover for a failure.
 """
 
 import io
@@ -10,29 +10,29 @@ from typing import Any, TextIO
 
 
 class _Pipe(io.FileIO):
-    unread = False
+    broken = False
 
     def write(self, data: Any, /) -> int:
         try:
             return super().write(data)
         except BrokenPipeError:
-            self.unread = True
+            self.broken = True
             return len(data)
 
 
-def outlast_readers() -> None:
-    """From now on, what nobody reads of stdout and stderr is dropped. Other errors stay errors."""
-    # None, for a process that was started without them.
-    sys.stdout = sys.stdout and _lasting(sys.stdout)
-    sys.stderr = sys.stderr and _lasting(sys.stderr)
+def ignore_broken_pipes() -> None:
+    """Discard writes to stdout and stderr once their reader is gone. Other errors still raise."""
+    # A stream is None if the process was started without it.
+    sys.stdout = sys.stdout and _wrap_stream(sys.stdout)
+    sys.stderr = sys.stderr and _wrap_stream(sys.stderr)
 
 
-def _lasting(stream: TextIO) -> TextIO:
+def _wrap_stream(stream: TextIO) -> TextIO:
     pipe = io.BufferedWriter(_Pipe(stream.fileno(), "w", closefd=False))
     return io.TextIOWrapper(pipe, stream.encoding, stream.errors, line_buffering=True)
 
 
-def reader_left() -> bool:
-    """Was something of stdout dropped? For commands that have no end of their own."""
+def is_stdout_broken() -> bool:
+    """Return whether stdout's reader is gone. Commands that run indefinitely check this."""
     pipe = getattr(sys.stdout.buffer, "raw", None)
-    return isinstance(pipe, _Pipe) and pipe.unread
+    return isinstance(pipe, _Pipe) and pipe.broken

@@ -1,7 +1,7 @@
-"""How things look in a terminal: aligned, with units, at most `WIDTH` columns, few colours.
+"""Terminal formatting: aligned tables, values with units, at most `WIDTH` columns.
 
-Colour is only ever an extra: what it says is also there as a word. click leaves it out where the
-output is no terminal.
+Colour never carries information that the text lacks. click strips it when the output is not a
+terminal.
 """
 
 import textwrap
@@ -16,8 +16,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 WIDTH = 100
 GAP = "  "
-NARROWEST = 24
-"""A wrapped last column gets at least so many characters, even if a line grows beyond WIDTH."""
+MIN_LAST_COLUMN = 24
+"""Minimum width of a wrapped last column, even if the line then exceeds WIDTH."""
 
 BAD = "red"
 WARN = "yellow"
@@ -25,65 +25,65 @@ GOOD = "green"
 
 
 class Cell(NamedTuple):
-    """A table's cell with a colour; plain strings do for all others."""
+    """A styled table cell. Unstyled cells can be plain strings."""
 
     text: str
     colour: str = ""
     bold: bool = False
 
 
-def paint(text: str, colour: str = "", *, bold: bool = False) -> str:
+def colorize(text: str, colour: str = "", *, bold: bool = False) -> str:
     return click.style(text, fg=colour or None, bold=bold or None) if colour or bold else text
 
 
-def table(heads: Sequence[str], rows: Iterable[Sequence[str | Cell]]) -> Iterator[str]:
-    """Lines of an aligned table. A head that begins with ">" aligns its column to the right.
+def table(headers: Sequence[str], rows: Iterable[Sequence[str | Cell]]) -> Iterator[str]:
+    """Yield the lines of an aligned table. A header starting with ">" right-aligns its column.
 
-    The last column may hold sentences: it is wrapped, and goes on below itself.
+    The last column may contain long text, which is wrapped within the column.
     """
     cells = [[cell if isinstance(cell, Cell) else Cell(cell) for cell in row] for row in rows]
-    right = [head.startswith(">") for head in heads]
-    heads = [head.removeprefix(">") for head in heads]
+    right = [header.startswith(">") for header in headers]
+    headers = [header.removeprefix(">") for header in headers]
     widths = [
-        max(len(text) for text in (head, *(row[i].text for row in cells)))
-        for i, head in enumerate(heads)
+        max(len(text) for text in (header, *(row[i].text for row in cells)))
+        for i, header in enumerate(headers)
     ]
-    before = sum(widths[:-1]) + len(GAP) * (len(heads) - 1)
-    widths[-1] = min(widths[-1], max(NARROWEST, WIDTH - before))
-    for row in [[Cell(head, bold=True) for head in heads], *cells]:
+    before = sum(widths[:-1]) + len(GAP) * (len(headers) - 1)
+    widths[-1] = min(widths[-1], max(MIN_LAST_COLUMN, WIDTH - before))
+    for row in [[Cell(header, bold=True) for header in headers], *cells]:
         *first, last = row
         pieces = textwrap.wrap(last.text, widths[-1]) or [""]
         for piece in pieces:
             line = [*first, last._replace(text=piece)]
             yield GAP.join(
-                _fill(cell, width, to_right=to_right)
+                _pad(cell, width, to_right=to_right)
                 for cell, width, to_right in zip(line, widths, right, strict=True)
             ).rstrip()
             first = [Cell("")] * len(first)
 
 
 def records(
-    heads: Sequence[str], rows: Iterable[tuple[Sequence[str | Cell], str]]
+    headers: Sequence[str], rows: Iterable[tuple[Sequence[str | Cell], str]]
 ) -> Iterator[str]:
-    """A table where each row has a sentence below it. The columns must be short."""
+    """Yield a table with a line of detail below each row. The cells must be short."""
     rows = [*rows]
-    head, *lines = table(heads, [row for row, _ in rows])
-    yield head
-    for line, (_, sentence) in zip(lines, rows, strict=True):
+    header, *lines = table(headers, [row for row, _ in rows])
+    yield header
+    for line, (_, detail) in zip(lines, rows, strict=True):
         yield line
-        if sentence:
-            yield wrapped(f"    {sentence}", indent="    ")
+        if detail:
+            yield wrap(f"    {detail}", indent="    ")
 
 
-def _fill(cell: Cell, width: int, *, to_right: bool) -> str:
-    """The blanks stay outside of the colour, so that they can be cut off at the line's end."""
-    blanks = " " * (width - len(cell.text))
-    text = paint(cell.text, cell.colour, bold=cell.bold) if cell.text else ""
-    return blanks + text if to_right else text + blanks
+def _pad(cell: Cell, width: int, *, to_right: bool) -> str:
+    """Pad outside the colour codes, so that trailing spaces can be stripped from the line."""
+    padding = " " * (width - len(cell.text))
+    text = colorize(cell.text, cell.colour, bold=cell.bold) if cell.text else ""
+    return padding + text if to_right else text + padding
 
 
-def wrapped(text: str, *, indent: str = "") -> str:
-    """A sentence in as many lines as it needs; `indent` goes before all but the first."""
+def wrap(text: str, *, indent: str = "") -> str:
+    """Wrap text to WIDTH, prefixing every line but the first with `indent`."""
     return "\n".join(textwrap.wrap(text, WIDTH, subsequent_indent=indent)) or text
 
 
@@ -91,12 +91,12 @@ def milliseconds(duration: Duration) -> float:
     return duration.seconds * 1000 + duration.nanos / 1_000_000
 
 
-def span(duration: Duration) -> str:
-    """A duration with the unit that a person would choose."""
-    return span_ms(milliseconds(duration))
+def format_duration(duration: Duration) -> str:
+    """Format a duration in the most readable unit."""
+    return format_ms(milliseconds(duration))
 
 
-def span_ms(ms: float) -> str:
+def format_ms(ms: float) -> str:
     seconds = ms / 1000
     if ms < 10 and ms != int(ms):
         return f"{ms:.1f} ms"
@@ -106,20 +106,20 @@ def span_ms(ms: float) -> str:
         return f"{seconds:.{2 if seconds < 10 else 1}f}".rstrip("0").rstrip(".") + " s"
     minutes, rest = divmod(round(seconds), 60)
     if minutes < 60:
-        return _two(minutes, "min", rest, "s")
+        return _join_units(minutes, "min", rest, "s")
     hours, minutes = divmod(minutes, 60)
     if hours < 24:
-        return _two(hours, "h", minutes, "min")
-    return _two(hours // 24, "d", hours % 24, "h")
+        return _join_units(hours, "h", minutes, "min")
+    return _join_units(hours // 24, "d", hours % 24, "h")
 
 
-def _two(large: int, unit: str, small: int, small_unit: str) -> str:
+def _join_units(large: int, unit: str, small: int, small_unit: str) -> str:
     return f"{large} {unit}" + (f" {small} {small_unit}" if small else "")
 
 
-def size(count: int) -> str:
-    """Bytes, with two or three digits."""
-    amount = float(count)
+def format_size(byte_count: int) -> str:
+    """Format a byte count with two or three significant digits."""
+    amount = float(byte_count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if amount < 1024:
             return f"{amount:.1f} {unit}" if amount < 10 and unit != "B" else f"{amount:.0f} {unit}"
@@ -127,40 +127,40 @@ def size(count: int) -> str:
     return f"{amount:.1f} TiB"
 
 
-def moment(at: Timestamp) -> str:
-    """Day and time where the reader is (see `timezone`)."""
-    return _local(at).strftime("%Y-%m-%d %H:%M:%S")
+def format_time(at: Timestamp) -> str:
+    """Format date and time in the local time zone."""
+    return _to_local(at).strftime("%Y-%m-%d %H:%M:%S")
 
 
-def time_of_day(at: Timestamp) -> str:
-    """With ms, for things that are happening now."""
-    return _local(at).strftime("%H:%M:%S.%f")[:-3]
+def format_time_of_day(at: Timestamp) -> str:
+    """Format the local time of day with milliseconds, for live events."""
+    return _to_local(at).strftime("%H:%M:%S.%f")[:-3]
 
 
-def timezone(at: Timestamp) -> str:
-    """Name of the zone that `moment` speaks in, for a table's head."""
-    return _local(at).strftime("%Z")
+def timezone_name(at: Timestamp) -> str:
+    """Return the name of the local time zone, for a table header."""
+    return _to_local(at).strftime("%Z")
 
 
-def _local(at: Timestamp) -> datetime:
+def _to_local(at: Timestamp) -> datetime:
     return at.ToDatetime(tzinfo=UTC).astimezone()
 
 
-def count(number: int, one: str, many: str = "") -> str:
-    """ "1 node", "3 nodes"."""
-    return f"{number} {one if number == 1 else many or one + 's'}"
+def pluralize(number: int, singular: str, plural: str = "") -> str:
+    """Return "1 node" or "3 nodes"."""
+    return f"{number} {singular if number == 1 else plural or singular + 's'}"
 
 
-def listed(names: Iterable[str]) -> str:
-    """ "n1, n2 and n3"."""
+def join_names(names: Iterable[str]) -> str:
+    """Return "n1, n2 and n3"."""
     *first, last = [*names] or [""]
     return f"{', '.join(first)} and {last}" if first else last
 
 
-def harmless(message: Message) -> None:
-    """Takes control characters out of every string of a message, in place.
+def sanitize(message: Message) -> None:
+    """Replace control characters in every string field of a message, in place.
 
-    Members say about themselves what they like; a terminal would obey some of it.
+    Members supply arbitrary text, which could contain terminal escape sequences.
     """
     for field, value in message.ListFields():
         if field.type == field.TYPE_MESSAGE:
@@ -169,7 +169,7 @@ def harmless(message: Message) -> None:
                     value[printable(key)] = printable(value.pop(key))
             else:
                 for part in value if field.is_repeated else [value]:
-                    harmless(part)
+                    sanitize(part)
         elif field.type == field.TYPE_STRING:
             if field.is_repeated:
                 value[:] = [printable(text) for text in value]

@@ -1,55 +1,59 @@
-"""How a transition is told: who, whom, why, how long. Shared by history, watch and hand-overs."""
+"""Format transitions (owners, cause, delay) for history, watch, switchover and drain."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
 from coord.api.v1 import types_pb2
-from coord.cli.output.render import GOOD, WARN, Cell, span, table
+from coord.cli.output.render import GOOD, WARN, Cell, format_duration, table
 
 Transition = types_pb2.Transition
 
 OUTAGES = frozenset({"expired", "witnessed", "asserted"})
-"""Causes where the old owner did not stop by itself: the delay was time without a primary."""
+"""Causes for which the old owner did not release voluntarily, so the delay was an outage."""
 
 
-def movement(transition: Transition) -> str:
-    """ "gateway-1 -> gateway-2"; for many slots, how many and the first."""
+def format_movement(transition: Transition) -> str:
+    """Return "gateway-1 -> gateway-2"; for several slots, their number and the first move."""
     if not transition.moves:
         return f"{transition.move_count} slots"
     first = transition.moves[0]
-    told = f"{first.old_owner or 'nobody'} -> {first.new_owner or 'nobody'}"
+    text = f"{first.old_owner or 'nobody'} -> {first.new_owner or 'nobody'}"
     if transition.move_count > 1:
-        return f"{transition.move_count} slots, first {told}"
-    return told
+        return f"{transition.move_count} slots, first {text}"
+    return text
 
 
-def why(transition: Transition) -> str:
-    """Cause and evidence, unless the one says no more than the other."""
+def format_cause(transition: Transition) -> str:
+    """Return the cause, with the evidence if that adds information."""
     if transition.evidence in ("", transition.cause):
         return transition.cause
     return f"{transition.cause}: {transition.evidence}"
 
 
-def delay(transition: Transition) -> str:
-    """The measured delay with its phases; what is not known yet is said to be."""
-    told = f"detect {span(transition.detect)}, decide {span(transition.decide)}"
+def format_delay(transition: Transition) -> str:
+    """Return the measured delay by phase, noting a pending acknowledgement."""
+    text = (
+        f"detect {format_duration(transition.detect)}, decide {format_duration(transition.decide)}"
+    )
     if not transition.HasField("acknowledged"):
-        return f"{told}, not acknowledged by the new owner yet"
-    acknowledged = f"acknowledged {span(transition.acknowledged)}"
-    return f"{span(transition.total)} ({told}, {acknowledged})"
+        return f"{text}, not acknowledged by the new owner yet"
+    acknowledged = f"acknowledged {format_duration(transition.acknowledged)}"
+    return f"{format_duration(transition.total)} ({text}, {acknowledged})"
 
 
-def verdicts(found: Iterable[types_pb2.Verdict], successor: str = "") -> Iterator[str]:
-    """What was thought of each candidate, the best first."""
+def format_candidates(
+    candidates: Iterable[types_pb2.Verdict], successor: str = ""
+) -> Iterator[str]:
+    """Return a table of the candidates and their eligibility, best first."""
     rows = [
         (
             Cell(verdict.member, bold=verdict.member == successor),
-            Cell("fit", GOOD) if verdict.accepted else Cell("no", WARN),
+            Cell("yes", GOOD) if verdict.accepted else Cell("no", WARN),
             verdict.reason,
         )
-        for verdict in found
+        for verdict in candidates
     ]
-    nobody = ["No candidates: no other member has joined the group."]
-    return table(["CANDIDATE", "FIT", "WHY"], rows) if rows else iter(nobody)
+    empty = ["No candidates: no other member has joined the group."]
+    return table(["CANDIDATE", "ELIGIBLE", "REASON"], rows) if rows else iter(empty)
 
 
 def percentile(sorted_values: Sequence[float], percent: int) -> float:

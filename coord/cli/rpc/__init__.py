@@ -1,0 +1,1 @@
+"""How `coordctl` reaches the cluster. Start with `client` (retries across nodes)."""

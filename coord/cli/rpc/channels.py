@@ -1,4 +1,4 @@
-"""Connections to the nodes: all tried at once, used in the order in which they stand."""
+"""gRPC channels to the nodes, connected concurrently and used in the order they become ready."""
 
 import asyncio
 import re
@@ -6,30 +6,30 @@ from collections.abc import AsyncGenerator, Sequence
 
 import grpc
 
-CONNECT_S = 2.0
-"""A node that takes longer to accept a connection is taken for dead."""
+CONNECT_TIMEOUT_S = 2.0
+"""A node that takes longer to accept a connection is treated as unreachable."""
 
 OPTIONS = (
-    # A node that is stopped or cut off is noticed within two seconds, also in the middle of a call.
+    # Detect a stopped or partitioned node within two seconds, even during a call.
     ("grpc.keepalive_time_ms", 1000),
     ("grpc.keepalive_timeout_ms", 1000),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 300),
     ("grpc.max_reconnect_backoff_ms", 500),
-    # A group with ten thousand slots and a whole backup are longer than gRPC's usual 4 MiB.
+    # A backup, or a group with ten thousand slots, exceeds gRPC's default limit of 4 MiB.
     ("grpc.max_receive_message_length", 1 << 30),
 )
 
 
-HARMLESS = "/coord.api.v1.AdminService/GetStatus"
+PROBE_METHOD = "/coord.api.v1.AdminService/GetStatus"
 
 
 class Unreachable(Exception):
-    """No connection to this endpoint; nothing was sent. The text says why."""
+    """No connection to an endpoint could be made, so nothing was sent. The message says why."""
 
 
-class Links:
-    """One channel for each endpoint, opened when first needed."""
+class ChannelPool:
+    """One channel per endpoint, opened on first use."""
 
     def __init__(
         self, endpoints: Sequence[str], credentials: grpc.ChannelCredentials | None = None
@@ -38,8 +38,8 @@ class Links:
         self._credentials = credentials
         self._channels: dict[str, grpc.aio.Channel] = {}
 
-    async def each(self) -> AsyncGenerator[tuple[str, grpc.aio.Channel | Unreachable]]:
-        """Every endpoint once, first those that answer first. Close it (`aclosing`) when done."""
+    async def connect_all(self) -> AsyncGenerator[tuple[str, grpc.aio.Channel | Unreachable]]:
+        """Yield every endpoint once, fastest first. Close the generator (`aclosing`) after use."""
         connecting = [asyncio.create_task(self._connect(endpoint)) for endpoint in self.endpoints]
         try:
             for connected in asyncio.as_completed(connecting):
@@ -57,48 +57,56 @@ class Links:
         if channel is None:
             channel = self._channels[endpoint] = self._open(endpoint)
         try:
-            async with asyncio.timeout(CONNECT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 while True:
                     state = channel.get_state(try_to_connect=True)
                     if state is grpc.ChannelConnectivity.READY:
                         return endpoint, channel
                     if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
-                        return endpoint, Unreachable(await self._why(channel))
+                        return endpoint, Unreachable(await self._diagnose(channel))
                     await channel.wait_for_state_change(state)
         except TimeoutError:
-            return endpoint, Unreachable(f"no answer within {CONNECT_S:.0f} s")
+            return endpoint, Unreachable(f"no answer within {CONNECT_TIMEOUT_S:.0f} s")
 
     def _open(self, endpoint: str) -> grpc.aio.Channel:
         if self._credentials is None:
             return grpc.aio.insecure_channel(endpoint, options=OPTIONS)
         return grpc.aio.secure_channel(endpoint, self._credentials, options=OPTIONS)
 
-    async def _why(self, channel: grpc.aio.Channel) -> str:
-        """Why a channel could not connect: gRPC tells that only to a call, which it does not
-        send."""
+    async def _diagnose(self, channel: grpc.aio.Channel) -> str:
+        """Return why a channel failed to connect.
+
+        gRPC reports the reason only through a failed call, which it does not actually send.
+        """
         try:
-            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(HARMLESS)
-            await call(b"", timeout=CONNECT_S)
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(PROBE_METHOD)
+            await call(b"", timeout=CONNECT_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            return shortened(error.details() or "", tls=self._credentials is not None)
-        return "it came back just now"
+            return describe_connection_error(
+                error.details() or "", tls=self._credentials is not None
+            )
+        return "the node has only just become reachable"
 
 
-def shortened(details: str, *, tls: bool) -> str:
-    """What an operator needs of gRPC's account of a failed connection, made with or without TLS."""
-    hung_up = (
-        "it hung up: it wants a --cert (with --key) of its own authority, and still valid"
+def describe_connection_error(details: str, *, tls: bool) -> str:
+    """Turn gRPC's connection error details into a short message with a remedy."""
+    closed_by_peer = (
+        "TLS handshake failed: the client certificate (--cert, --key) is missing, expired "
+        "or not signed by the cluster's CA"
         if tls
-        else "it hung up: if it speaks TLS, add --ca, and --cert with --key"
+        else "connection closed: if the node uses TLS, add --ca, --cert and --key"
     )
-    for pattern, meaning in (
+    for pattern, message in (
         (r"connection refused", "connection refused"),
-        (r"wrong_version_number", "it speaks plain text, not TLS: leave --ca, --cert, --key out"),
-        (r"certificate_verify_failed|certificate verify failed", "its certificate is not of --ca"),
-        (r"socket closed|connection reset|broken pipe", hung_up),
+        (r"wrong_version_number", "the node does not use TLS: omit --ca, --cert and --key"),
+        (
+            r"certificate_verify_failed|certificate verify failed",
+            "the node's certificate could not be verified with --ca",
+        ),
+        (r"socket closed|connection reset|broken pipe", closed_by_peer),
         (r"domain name not found|name or service not known", "no such host"),
-        (r"no route to host|network is unreachable", "no route to it"),
+        (r"no route to host|network is unreachable", "no route to host"),
     ):
         if re.search(pattern, details, re.IGNORECASE):
-            return meaning
+            return message
     return details.rpartition("last error: ")[2] or "no connection"

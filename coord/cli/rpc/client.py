@@ -1,8 +1,8 @@
-"""Asking the cluster: any node that answers will do.
+"""Blocking cluster client that retries a request across the nodes.
 
-A call that changes something carries a request id, so asking the next node after a lost connection
-can never do it twice. What is still in doubt after the last try is said to be, with the command
-that settles it.
+A mutating request carries a request ID, so retrying on another node after a lost connection cannot
+apply it twice. If the outcome is still uncertain after the last attempt, the client raises
+OutcomeUnknown with that ID, so that the operator can repeat the command safely.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ import click
 import grpc
 from google.protobuf.message import Message
 
-from coord.cli.rpc.channels import Links, Unreachable
+from coord.cli.rpc.channels import ChannelPool, Unreachable
 from coord.client.channel import error_of, metadata_for
 from coord.errors import (
     CoordError,
@@ -28,219 +28,247 @@ from coord.errors import (
     settles_request,
 )
 
-Answer = TypeVar("Answer", bound=Message)
+Response = TypeVar("Response", bound=Message)
 Result = TypeVar("Result")
 
-USUAL_MS = 10_000
-"""Patience for commands that wait for nothing but a commit."""
-ELECTION_S = 0.3
-"""Pause before all nodes are asked again, when none could do it: about one election."""
-OVERLOAD_MAX_S = 2.0
+DEFAULT_TIMEOUT_MS = 10_000
+"""Timeout for commands that wait only for a commit."""
+RETRY_PAUSE_S = 0.3
+"""Pause between rounds over all nodes: about the duration of one election."""
+MAX_BACKOFF_S = 2.0
 """While nodes are overloaded, the pause doubles up to this."""
-SHARE_LEAST_S = 1.0
-"""A node gets at least this long to answer before the next one is asked."""
-TICK_S = 0.2
+MIN_ATTEMPT_S = 1.0
+"""Minimum time that a node gets to respond before the next one is tried."""
+PROGRESS_INTERVAL_S = 0.2
 
 
-class Wish:
-    """One request, and what became of it so far."""
+class PendingRequest:
+    """A request and the results of the attempts so far."""
 
     def __init__(self, request: Message) -> None:
         self.request = request
         self.method = method_for(request)
         self.request_id = str(getattr(request, "request_id", ""))
-        rehearsed = getattr(request, "dry_run", False)
-        self.changes = hasattr(request, "request_id") and not rehearsed
-        self.under_way = False
-        """Sent and not answered: an interruption now would leave it in doubt."""
+        dry_run = getattr(request, "dry_run", False)
+        self.mutating = hasattr(request, "request_id") and not dry_run
+        self.in_flight = False
+        """Sent but not answered: an interruption now would leave the outcome unknown."""
         self.in_doubt = False
-        """A node may have done it without our hearing of it."""
-        self.troubles: dict[str, Exception] = {}
-        """Endpoint: why it did not do it, the last time it was asked."""
-        self._backoff_s = ELECTION_S
+        """A node may have applied the request although no response arrived."""
+        self.errors: dict[str, Exception] = {}
+        """The most recent error from each endpoint."""
+        self._backoff_s = RETRY_PAUSE_S
 
-    def failed(self, endpoint: str, error: CoordError) -> None:
-        self.under_way = False
-        self.in_doubt |= self.changes and isinstance(error, OutcomeUnknown)
-        self.troubles[endpoint] = error
+    def record_failure(self, endpoint: str, error: CoordError) -> None:
+        self.in_flight = False
+        self.in_doubt |= self.mutating and isinstance(error, OutcomeUnknown)
+        self.errors[endpoint] = error
 
     @property
-    def anybody_there(self) -> bool:
-        return not all(isinstance(error, Unreachable) for error in self.troubles.values())
+    def any_reachable(self) -> bool:
+        return not all(isinstance(error, Unreachable) for error in self.errors.values())
 
     @property
     def overloaded(self) -> bool:
-        return any(isinstance(error, TooMuch) for error in self.troubles.values())
+        return any(isinstance(error, TooMuch) for error in self.errors.values())
 
     def next_pause_s(self) -> float:
-        """How long to wait before all nodes are asked again."""
+        """Return how long to wait before the next round over all nodes."""
         if not self.overloaded:
-            return ELECTION_S
-        pause_s, self._backoff_s = self._backoff_s, min(2 * self._backoff_s, OVERLOAD_MAX_S)
+            return RETRY_PAUSE_S
+        pause_s, self._backoff_s = self._backoff_s, min(2 * self._backoff_s, MAX_BACKOFF_S)
         return pause_s
 
-    def given_up(self) -> CoordError:
-        """The error for when no node did it."""
-        errors = [e for e in self.troubles.values() if not isinstance(e, Unreachable)]
+    def final_error(self) -> CoordError:
+        """Return the error to raise when no node completed the request."""
+        errors = [e for e in self.errors.values() if not isinstance(e, Unreachable)]
         if self.in_doubt:
-            return self.unknown(
-                "; ".join(dict.fromkeys(map(cause_text, errors))) or "the node is gone"
+            return self.outcome_unknown(
+                "; ".join(dict.fromkeys(map(cause_text, errors))) or "lost the node"
             )
         if errors:
             kind = TooMuch if all(isinstance(e, TooMuch) for e in errors) else Unavailable
             return kind("; ".join(dict.fromkeys(map(str, errors))))
-        told: dict[str, list[str]] = {}
-        for endpoint, error in self.troubles.items():
-            told.setdefault(str(error), []).append(endpoint)
-        where = "; ".join(f"{', '.join(sorted(those))}: {why}" for why, those in told.items())
+        by_reason: dict[str, list[str]] = {}
+        for endpoint, error in self.errors.items():
+            by_reason.setdefault(str(error), []).append(endpoint)
+        where = "; ".join(f"{', '.join(sorted(e))}: {reason}" for reason, e in by_reason.items())
         return Unavailable(
-            f"no node answers ({where})",
-            next="name a node that runs (-e HOST:PORT), or start one: "
+            f"no node is reachable ({where})",
+            next="specify a running node (-e HOST:PORT), or start one: "
             "coordd --config cluster.toml --node NAME",
         )
 
-    def unknown(self, why: str) -> OutcomeUnknown:
-        return OutcomeUnknown(f"it may or may not have happened: {why}", request_id=self.request_id)
+    def outcome_unknown(self, reason: str) -> OutcomeUnknown:
+        return OutcomeUnknown(
+            f"the request may or may not have been applied: {reason}", request_id=self.request_id
+        )
 
 
-class Cluster:
-    """The nodes, as one that answers. Blocking; made for one command and closed at its end."""
+class ClusterClient:
+    """Sends each request to any available node. Blocking; lives for one command."""
 
-    def __init__(self, links: Links, *, timeout_ms: int | None = None, token: str = "") -> None:
-        self.links = links
-        # Shown in the audit log where no certificate says who asks.
+    def __init__(
+        self, channels: ChannelPool, *, timeout_ms: int | None = None, token: str = ""
+    ) -> None:
+        self.channels = channels
+        # Recorded in the audit log when no certificate identifies the caller.
         actor = f"{getpass.getuser()}@{socket.gethostname()}"
         self.metadata = (("x-coord-actor", actor), *metadata_for(token))
         self._timeout_ms = timeout_ms
         self._runner = asyncio.Runner()
 
-    def timeout_s(self, usual_ms: int = USUAL_MS) -> float:
-        """The operator's timeout, or else `usual_ms`."""
-        return (self._timeout_ms or usual_ms) / 1000
+    def timeout_s(self, default_timeout_ms: int = DEFAULT_TIMEOUT_MS) -> float:
+        """Return the value of --timeout, or else the default, in seconds."""
+        return (self._timeout_ms or default_timeout_ms) / 1000
 
-    def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        return self._runner.run(work)
+    def run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+        return self._runner.run(coroutine)
 
     def close(self) -> None:
-        self._runner.run(self.links.close())
+        self._runner.run(self.channels.close())
         self._runner.close()
 
-    def ask(
+    def call(
         self,
         request: Message,
-        answer: type[Answer],
+        response_type: type[Response],
         *,
-        usual_ms: int = USUAL_MS,
-        waiting: str = "",
-        enough: Callable[[Answer], bool] = lambda _: True,
-    ) -> Answer:
-        """The first answer that any node gives, and that is `enough`; else the first of the others.
+        default_timeout_ms: int = DEFAULT_TIMEOUT_MS,
+        progress: str = "",
+        accept: Callable[[Response], bool] = lambda _: True,
+    ) -> Response:
+        """Return the first response that `accept` approves, or else the first response received.
 
-        `usual_ms`: patience where the operator named none. `waiting`: given when the answer takes
-        as long as something in the cluster takes; shown on a terminal, with the seconds. Raises the
-        CoordError that the cluster answers with; Unavailable or OutcomeUnknown if no node did it.
+        `default_timeout_ms` applies unless --timeout was given. Pass `progress` for a request that
+        waits for a cluster operation: on a terminal it is displayed with the elapsed time.
+
+        Raises the CoordError that the cluster returned, or Unavailable or OutcomeUnknown if no node
+        completed the request.
         """
-        return self.run(self._ask(Wish(request), answer, self.timeout_s(usual_ms), waiting, enough))
+        return self.run(
+            self._call_with_retries(
+                PendingRequest(request),
+                response_type,
+                self.timeout_s(default_timeout_ms),
+                progress,
+                accept,
+            )
+        )
 
-    async def _ask(
+    async def _call_with_retries(
         self,
-        wish: Wish,
-        answer: type[Answer],
+        pending: PendingRequest,
+        response_type: type[Response],
         timeout_s: float,
-        waiting: str,
-        enough: Callable[[Answer], bool],
-    ) -> Answer:
+        progress: str,
+        accept: Callable[[Response], bool],
+    ) -> Response:
         loop = asyncio.get_running_loop()
-        ends = loop.time() + timeout_s
+        deadline = loop.time() + timeout_s
         try:
-            async with ticking(waiting):
+            async with show_progress(progress):
                 while True:
-                    found = await self._ask_each(wish, answer, ends, enough, whole=bool(waiting))
-                    if found is not None:
-                        return found
-                    hopeless = not wish.anybody_there and not wish.in_doubt
-                    pause_s = wish.next_pause_s()
-                    if hopeless or loop.time() + pause_s >= ends:
-                        raise wish.given_up()
+                    response = await self._try_each_node(
+                        pending, response_type, deadline, accept, long_running=bool(progress)
+                    )
+                    if response is not None:
+                        return response
+                    all_unreachable = not pending.any_reachable and not pending.in_doubt
+                    pause_s = pending.next_pause_s()
+                    if all_unreachable or loop.time() + pause_s >= deadline:
+                        raise pending.final_error()
                     await asyncio.sleep(pause_s)
         except asyncio.CancelledError:
-            if wish.in_doubt or (wish.under_way and wish.changes):
-                raise wish.unknown("it was interrupted while under way") from None
+            if pending.in_doubt or (pending.in_flight and pending.mutating):
+                raise pending.outcome_unknown(
+                    "interrupted while waiting for the response"
+                ) from None
             raise
 
-    async def _ask_each(
+    async def _try_each_node(
         self,
-        wish: Wish,
-        answer: type[Answer],
-        ends: float,
-        enough: Callable[[Answer], bool],
+        pending: PendingRequest,
+        response_type: type[Response],
+        deadline: float,
+        accept: Callable[[Response], bool],
         *,
-        whole: bool,
-    ) -> Answer | None:
-        """Asks every node that can be reached, once. None: no node did it.
+        long_running: bool,
+    ) -> Response | None:
+        """Try every reachable node once. Return None if none completed the request.
 
-        `whole`: the first node gets all the time there is, since the answer itself takes long.
+        With `long_running`, the first node gets all the remaining time instead of a share.
         """
         loop = asyncio.get_running_loop()
-        left = len(self.links.endpoints)
-        second_best: Answer | None = None
-        async with aclosing(self.links.each()) as links:
-            async for endpoint, channel in links:
+        nodes_left = len(self.channels.endpoints)
+        fallback: Response | None = None
+        async with aclosing(self.channels.connect_all()) as channels:
+            async for endpoint, channel in channels:
                 if isinstance(channel, Unreachable):
-                    wish.troubles[endpoint] = channel
+                    pending.errors[endpoint] = channel
                 else:
-                    rest_s = max(0.0, ends - loop.time())
-                    share_s = rest_s if whole else max(SHARE_LEAST_S, rest_s / left)
+                    remaining_s = max(0.0, deadline - loop.time())
+                    attempt_s = (
+                        remaining_s
+                        if long_running
+                        else max(MIN_ATTEMPT_S, remaining_s / nodes_left)
+                    )
                     try:
-                        found = await self._call(channel, wish, answer, share_s)
-                        if enough(found):
-                            return found
-                        second_best = second_best or found
+                        response = await self._call_node(channel, pending, response_type, attempt_s)
+                        if accept(response):
+                            return response
+                        fallback = fallback or response
                     except (Unavailable, OutcomeUnknown) as error:
-                        wish.failed(endpoint, error)
+                        pending.record_failure(endpoint, error)
                     except CoordError as error:
                         if isinstance(error, TooMuch) and not settles_request(error):
-                            wish.failed(endpoint, error)
-                        elif wish.in_doubt and not settles_request(error):
-                            why = f"one attempt got no answer, and the next failed: {cause_text(error)}"
-                            raise wish.unknown(why) from None
+                            pending.record_failure(endpoint, error)
+                        elif pending.in_doubt and not settles_request(error):
+                            reason = f"no response, then a retry failed: {cause_text(error)}"
+                            raise pending.outcome_unknown(reason) from None
                         else:
                             raise
-                left -= 1
-        return second_best
+                nodes_left -= 1
+        return fallback
 
-    async def _call(
-        self, channel: grpc.aio.Channel, wish: Wish, answer: type[Answer], timeout_s: float
-    ) -> Answer:
-        call = channel.unary_unary(
-            wish.method,
-            request_serializer=type(wish.request).SerializeToString,
-            response_deserializer=answer.FromString,
+    async def _call_node(
+        self,
+        channel: grpc.aio.Channel,
+        pending: PendingRequest,
+        response_type: type[Response],
+        timeout_s: float,
+    ) -> Response:
+        rpc = channel.unary_unary(
+            pending.method,
+            request_serializer=type(pending.request).SerializeToString,
+            response_deserializer=response_type.FromString,
         )
-        wish.under_way = True
+        pending.in_flight = True
         try:
-            given: Answer = await call(wish.request, timeout=timeout_s, metadata=self.metadata)
+            response: Response = await rpc(
+                pending.request, timeout=timeout_s, metadata=self.metadata
+            )
         except grpc.aio.AioRpcError as failure:
-            raise meant(failure, changing=wish.changes) from None
-        return given
+            raise to_coord_error(failure, changing=pending.mutating) from None
+        return response
 
 
-def meant(failure: grpc.aio.AioRpcError, *, changing: bool = False) -> CoordError:
-    """The node's own error; or, where it is gRPC that speaks, that in plain words."""
+def to_coord_error(failure: grpc.aio.AioRpcError, *, changing: bool = False) -> CoordError:
+    """Convert a failed call to the node's own error, or to a readable form of gRPC's status."""
     if failure.code() is grpc.StatusCode.UNIMPLEMENTED:
         return Unavailable("a node is too old for this command: upgrade every node first")
     error = error_of(failure, changing=changing)
     if any(key == "grpc-status-details-bin" for key, _ in failure.trailing_metadata() or ()):
         return error
-    plain = {
+    messages = {
         grpc.StatusCode.DEADLINE_EXCEEDED: "no answer in time",
         grpc.StatusCode.UNAVAILABLE: "the connection to the node was lost",
     }
-    return type(error)(plain.get(failure.code(), error.message))
+    return type(error)(messages.get(failure.code(), error.message))
 
 
 def method_for(request: Message) -> str:
-    """The path of the one method that takes this kind of request."""
+    """Return the path of the only RPC method that takes this request type."""
     kind = request.DESCRIPTOR
     return next(
         f"/{service.full_name}/{method.name}"
@@ -251,8 +279,8 @@ def method_for(request: Message) -> str:
 
 
 @asynccontextmanager
-async def ticking(text: str) -> AsyncIterator[None]:
-    """Shows `text` and the seconds on stderr while something lasts; only where somebody looks."""
+async def show_progress(text: str) -> AsyncIterator[None]:
+    """Show `text` and the elapsed time on stderr, if that is a terminal."""
     if not text or not sys.stderr.isatty():
         yield
         return
@@ -262,7 +290,7 @@ async def ticking(text: str) -> AsyncIterator[None]:
         since = loop.time()
         while True:
             click.echo(f"\r{text} ... {loop.time() - since:.1f} s", nl=False, err=True)
-            await asyncio.sleep(TICK_S)
+            await asyncio.sleep(PROGRESS_INTERVAL_S)
 
     ticker = asyncio.create_task(tick())
     try:

@@ -1,0 +1,17 @@
+"""Confirmation prompts for dangerous operations."""
+
+import click
+
+from coord.cli.output.errors import FAILED
+
+
+def confirm_or_exit(question: str) -> None:
+    """Ask on stderr, and exit with 1 unless the answer is yes. End of input counts as no."""
+    try:
+        confirmed = click.confirm(question, err=True)
+    except click.Abort:
+        confirmed = False
+        click.echo(err=True)
+    if not confirmed:
+        click.echo("Nothing was done. To skip this prompt in a script, add --yes.", err=True)
+        click.get_current_context().exit(FAILED)
