@@ -83,7 +83,9 @@ def format_settings(spec: types_pb2.GroupSpec) -> Iterator[tuple[str, str]]:
             case SettingKind.DURATION:
                 text = format_duration(value) if milliseconds(value) else ""
             case SettingKind.CHOICE:
-                text = next((name for name, number in setting.choices.items() if number + 1 == value), "")
+                text = next(
+                    (name for name, number in setting.choices.items() if number + 1 == value), ""
+                )
             case SettingKind.FLAG:
                 text = "yes" if value else ""
             case _:

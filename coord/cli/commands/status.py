@@ -156,7 +156,7 @@ def format_groups(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
         "PRIMARY",
         ">TERM",
         ">LEASE LEFT",
-        ">ELIGIBLE STANDBYS",
+        ">STANDBYS OK",
         ">OBJECTIVE",
         "STATE",
     ]
