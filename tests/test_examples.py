@@ -17,7 +17,7 @@ def test_a_region_is_closed_and_customers_hardly_notice() -> None:
     )
     assert done.returncode == 0, done.stderr
     found = json.loads(done.stdout)
-    assert "region east owns nothing any more" in found["told"]
+    assert "region east no longer owns any slots" in found["told"]
     assert set(found["services"]) == {"search", "profiles", "playback"}
     for one in found["services"].values():
         assert one["answers"] > 1

@@ -109,7 +109,7 @@ def running(reader: Reader) -> Iterator[Reader]:
     nodes = "\n".join(f"systemctl enable coordd@{name}" for name in places.nodes)
     reader.type(nodes)
     try:
-        wait = "until coordctl status --timeout 2s | grep -q ', n[123] leads'; do sleep 0.2; done"
+        wait = "until coordctl status --timeout 2s | grep -q ', leader n[123] '; do sleep 0.2; done"
         reader.type(wait)
         yield reader
     finally:
@@ -119,7 +119,7 @@ def running(reader: Reader) -> Iterator[Reader]:
 
 def test_three_machines_are_set_up_as_told(reader: Reader) -> None:
     told = reader.follow("install.md", until="## 4.")
-    assert "cluster.toml is good: 3 nodes, 1 group" in told
+    assert "cluster.toml is valid: 3 nodes, 1 group" in told
     assert "systemctl restart coordd@n1.service" in told
 
 
@@ -132,7 +132,7 @@ def test_the_audit_log_is_read_as_told(running: Reader) -> None:
     running.type("coordctl pause payments --reason upgrade")
     told = running.follow("security.md", since="## The audit log")
     assert "pause" in told
-    assert "none changed or left out" in told
+    assert "none modified or missing" in told
 
 
 def test_nodes_come_and_go_as_told(running: Reader) -> None:
@@ -145,7 +145,7 @@ def test_nodes_come_and_go_as_told(running: Reader) -> None:
         running.type("".join(commands[:4]))
         running.type("until coordctl node list | grep -q 'n4 .*follower'; do sleep 0.2; done")
         told = running.type("".join(commands[4:]))
-        assert "n4 begins anew" in told
+        assert "n4 was replaced" in told
         assert "n4 was removed" in told
     finally:
         running.type("systemctl disable coordd@n4 || true")
@@ -162,7 +162,7 @@ def test_a_lost_majority_is_replaced_as_told(running: Reader) -> None:
     running.type("coordctl pause payments --reason upgrade")
     running.follow("backup.md", until="**5. Wait.**")
     running.type(
-        "until coordctl status --timeout 2s | grep -q ', n[123] leads'; do sleep 0.2; done"
+        "until coordctl status --timeout 2s | grep -q ', leader n[123] '; do sleep 0.2; done"
     )
     told = running.follow("backup.md", since="**5. Wait.**")
     assert "paused" in told
