@@ -22,52 +22,52 @@ clock = SystemClock()
 
 
 def build_parser() -> argparse.ArgumentParser:
-    options = argparse.ArgumentParser(
+    parser = argparse.ArgumentParser(
         prog=COMMAND,
         description="Simulate clusters with injected clock, network, disk and process faults. "
         "Checks safety (at most one primary, nothing acknowledged is lost) and liveness (the "
         "cluster recovers once the faults stop). Exit status: 0 success, 1 safety violation "
         "or undetected mutant, 2 liveness failure or invalid input.",
     )
-    options.add_argument(
+    parser.add_argument(
         "--seeds", type=int, metavar="N", help="number of seeds to run (default: 20)"
     )
-    options.add_argument(
+    parser.add_argument(
         "--from", type=int, default=1, dest="first", metavar="K", help="first seed (default: 1)"
     )
-    options.add_argument(
+    parser.add_argument(
         "--minutes", type=float, metavar="M", help="start no new run after M minutes"
     )
-    options.add_argument(
+    parser.add_argument(
         "--jobs", type=int, default=1, metavar="J", help="worker processes (default: 1)"
     )
-    options.add_argument("--json", action="store_true", help="print the results as JSON")
-    options.add_argument("--trace", action="store_true", help="print the events of each run")
-    options.add_argument(
+    parser.add_argument("--json", action="store_true", help="print the results as JSON")
+    parser.add_argument("--trace", action="store_true", help="print the events of each run")
+    parser.add_argument(
         "--until", type=float, metavar="S", help="stop each run after S simulated seconds"
     )
-    options.add_argument(
+    parser.add_argument(
         "--config", type=Path, help="take nodes, groups and timing from this cluster.toml"
     )
-    options.add_argument(
+    parser.add_argument(
         "--shrink",
         action="store_true",
         help="reduce a failing run to the few faults that reproduce it",
     )
-    options.add_argument(
+    parser.add_argument(
         "--faults",
         type=_numbers,
         metavar="1,5,9",
         help="inject only the faults with these numbers, as shown by --trace",
     )
-    options.add_argument(
+    parser.add_argument(
         "--mutants",
         nargs="*",
         metavar="NAME",
         help="mutation test: disable each named safeguard in turn (default: all) and require a "
         f"failure within {mutants.RUNS_MAX} runs of about a second each",
     )
-    return options
+    return parser
 
 
 def _numbers(text: str) -> list[int]:
@@ -149,9 +149,9 @@ def _results(args: argparse.Namespace, campaign: Campaign) -> Iterator[Result]:
 
 def _seeds(args: argparse.Namespace) -> Iterator[str]:
     end_s = clock.engine_s() + args.minutes * 60 if args.minutes else None
-    selected = args.seeds or (None if args.minutes else 20)
+    limit = args.seeds or (None if args.minutes else 20)
     for number in count(args.first):
-        if selected is not None and number >= args.first + selected:
+        if limit is not None and number >= args.first + limit:
             return
         if end_s is not None and clock.engine_s() >= end_s:
             return

@@ -43,8 +43,8 @@ class SafetyChecker:
     brief_outages: bool = False
     """See `Options.brief_outages`."""
     excess_drift: bool = False
-    """See `Options.excess_drift`. Two members may then act as primary at once. Fencing by term (G2)
-    and all invariants of the log must still hold."""
+    """See `Options.excess_drift`. Two members may then act as primary at once. Fencing by term and
+    all invariants of the log must still hold."""
     violations: list[str] = field(default_factory=list)
     trace: Callable[[str], None] | None = None
     """Receives a message for each notable event, if set."""
@@ -301,7 +301,7 @@ class SafetyChecker:
 
     def wrote(self, member: SimMember, slot: int, term: int) -> None:
         """A write, possibly much delayed, reaches a fenced resource. It is accepted unless the
-        resource has seen a higher term. If it is accepted, no other member may be primary (G2)."""
+        resource has seen a higher term. If it is accepted, no other member may be primary."""
         key = (member.group, slot)
         if term < self._written.get(key, 0):
             return

@@ -137,25 +137,25 @@ class SimAgent(SimMember):
         settings = self._settings()
         witness = resume_witness(self.rng, self.reporter)
         self.kernel.witness = current(), witness
-        processes = GuardianClient(self.clock, self._connect, self.kernel.kill)
-        handoff = await processes.open()
+        guardian = GuardianClient(self.clock, self._connect, self.kernel.kill)
+        handoff = await guardian.open()
         self.kernel.read("settings")  # A driver may read its files here.
-        holders = {current().pid: START_TIME, processes.guardian: START_TIME}
+        holders = {current().pid: START_TIME, guardian.guardian: START_TIME}
         # "ward" is the exit report's key for the monitored member.
         secret = handoff.exit_report["ward"]["secret"] if handoff else ""
         monitored = witness.guard(self.group, self.name, holders, secret)
-        processes.set_exit_report({"ward": {"secret": monitored.secret}})
-        driver = _ReportingDriver(settings.program, settings.hooks, processes)
+        guardian.set_exit_report({"ward": {"secret": monitored.secret}})
+        driver = _ReportingDriver(settings.program, settings.hooks, guardian)
         driver.member = self
         connection = cast(SharedConnection, self)  # The agent only calls `member`.
         agent = ManagedMember(
-            settings, driver, processes, handoff, connection=connection, clock=self.clock
+            settings, driver, guardian, handoff, connection=connection, clock=self.clock
         )
         await agent.run(self._stop)
         witness.forget(monitored)
-        processes.set_exit_report(None)
-        processes.set_handoff(None)
-        processes.close()
+        guardian.set_exit_report(None)
+        guardian.set_handoff(None)
+        guardian.close()
 
     def _settings(self) -> MemberConfig:
         rng = self.rng.child("settings")

@@ -87,6 +87,7 @@ def _read_registry(folder: Path) -> list[registry.MonitoredMember]:
 
 def _write_registry(folder: Path, members: list[registry.MonitoredMember]) -> None:
     kernel = current().kernel
+    # "wards" is the file's key for the monitored members.
     kernel.write(
         registry.FILE, {**kernel.boot_identity, "wards": [asdict(member) for member in members]}
     )

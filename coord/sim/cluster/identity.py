@@ -28,7 +28,7 @@ ROLLED_BACK = -5
 class SimIdentity:
     """The identity of one node incarnation. Replacing the node creates a new one."""
 
-    admission: JoinGuard
+    join_guard: JoinGuard
     stored: Identity
 
     def __init__(
@@ -56,7 +56,7 @@ class SimIdentity:
 
     def incarnation_of(self, node: Node) -> bytes:
         """The incarnation that this node has on record for another node."""
-        return self.admission.incarnation(node) if self._started else b""
+        return self.join_guard.incarnation(node) if self._started else b""
 
     def open(self, disk: Disk, rng: RandomSource) -> None:
         """Raises StorageError if the node may not join the cluster with this disk."""
@@ -64,10 +64,10 @@ class SimIdentity:
             disk, rng, cluster_id=self._cluster_id, node=self._name, create=True
         )
         # Only at the first start does the operator confirm that an empty disk is expected.
-        self.admission = JoinGuard(
+        self.join_guard = JoinGuard(
             disk, self._peers, first_start=not self._started, joins=self._joins
         )
-        if not self.admission.admitted.is_set():
+        if not self.join_guard.admitted.is_set():
             raise StorageError(f"{self._name} is new and must first connect to all its peers")
         self._started = True
 
@@ -85,14 +85,14 @@ class SimIdentity:
         return peer_pb2.Hello(
             node=self._name,
             incarnation=self.stored.incarnation,
-            epoch=self.admission.roster.epoch,
+            epoch=self.join_guard.roster.epoch,
             feature_level=FEATURE_LEVEL,
-            origin=self.admission.origin,
+            origin=self.join_guard.origin,
         )
 
     def check_peer(self, hello: peer_pb2.Hello, state: State) -> str | None:
         """Returns the reason to reject the peer that sent `hello`, or None."""
-        self.admission.update_roster(state, Roster)
+        self.join_guard.update_roster(state, Roster)
         if hello.incarnation in state.roster.removed:
             return "it was removed from the cluster"
-        return self.admission.check_peer(NodeName(hello.node), hello)
+        return self.join_guard.check_peer(NodeName(hello.node), hello)

@@ -92,7 +92,7 @@ class CrashOnError:
 
 
 class SimNode:
-    """Implements `network.Host`."""
+    """One node's machine and process, across restarts. Implements `network.Host`."""
 
     def __init__(
         self,
@@ -184,7 +184,7 @@ class SimNode:
             rng=rng.child(f"engine {self.starts}"),
             disk=self.disk,
             settings=options.engine,
-            joins=self.identity.admission.joins,
+            joins=self.identity.join_guard.joins,
         )
         self.replica = WatchedReplica(
             name=self.name,
@@ -202,7 +202,7 @@ class SimNode:
         self.replica.leader.planner = planner = CheckedPlanner()
         planner.fail = self._watcher.fail
         self.replica.start()
-        self.identity.admission.set_roster_from_log(*self.engine.roster)
+        self.identity.join_guard.set_roster_from_log(*self.engine.roster)
 
     def crash(self, *, power: bool) -> None:
         """Kills the process. With `power`, unsynced data may be lost too."""

@@ -108,9 +108,9 @@ def _try_to_join(sim: FaultContext, node: SimNode, *, met: bool) -> None:
             continue
         accepted = other.accepts_peer(node.identity.hello())
         if accepted and node.identity.check_peer(other.hello(), State()) is None:
-            node.identity.admission.peer_connected(other.name)
+            node.identity.join_guard.peer_connected(other.name)
     node.start()
-    if met and node.alive and not node.identity.admission.joins:
+    if met and node.alive and not node.identity.join_guard.joins:
         sim.checker.fail(f"{node.name} was admitted although its disk was emptied")
 
 

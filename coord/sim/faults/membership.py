@@ -93,12 +93,12 @@ def operator_adds_a_node(sim: FaultContext) -> str:
 def reconcile_until_done(sim: FaultContext, times: int = 40) -> None:
     """Calls `reconcile_nodes` periodically until the cluster is fully redundant."""
 
-    def again() -> None:
+    def poll() -> None:
         reconcile_nodes(sim)
         if times and not is_fully_redundant(sim):
             reconcile_until_done(sim, times - 1)
 
-    sim.later(RECONCILE_INTERVAL_S, 2 * RECONCILE_INTERVAL_S, again)
+    sim.later(RECONCILE_INTERVAL_S, 2 * RECONCILE_INTERVAL_S, poll)
 
 
 def reconcile_nodes(sim: FaultContext) -> None:
