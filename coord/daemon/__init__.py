@@ -1,8 +1,8 @@
-"""The program `coordd`: one node, put together from its parts.
+"""The `coordd` program, which assembles and runs one node.
 
-`wiring` is the only place that knows every room: it makes the real disk, clock and links, hands
-them to the machines that know none of them, and starts the servers. `main` is the process around
-it: arguments, signals, exit codes, the drain. `admission` decides whether an empty data directory
-may take part at all. `telemetry` decides whether it sends spans. `local` runs a whole cluster on
-one machine.
+Read `wiring` first. It is the only module that knows every layer: it creates the real disk, clock
+and peer connections, injects them into the components that do no I/O, and starts the servers.
+`main` handles arguments, signals, exit codes and graceful shutdown. `join_guard` and `peers` decide
+which nodes may connect, `credentials` reloads certificates and access rules, and `local` runs a
+whole cluster on one machine.
 """

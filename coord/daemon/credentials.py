@@ -1,8 +1,8 @@
-"""A node's certificates and its list of callers, exchanged while it runs.
+"""A node's TLS certificates and access rules, reloaded while it runs.
 
-Certificates are looked at every half minute, so that whatever renews them need not know coord. The
-configuration's [[access]] entries are read again on SIGHUP only: nobody wants a file to count while
-he is still typing. What cannot be used is told in the log, and the old goes on to count.
+Certificate files are checked every 30 s, so a renewal tool need not notify coord. The [[access]]
+entries are reloaded only on SIGHUP, so that a half-edited file never takes effect. Invalid files
+are logged and ignored; the previous ones stay in use.
 """
 
 import asyncio
@@ -22,84 +22,90 @@ from coord.server.rpc.transport import server_credentials
 
 log = logging.getLogger("coord.daemon")
 
-LOOK_S: Final = 30.0
+CHECK_INTERVAL_S: Final = 30.0
 WARNING_DAYS: Final = 21
-"""A certificate that ends so soon is told in the log once a day."""
-LOOKS_A_DAY: Final = int(24 * 3600 / LOOK_S)
+"""A certificate that expires within this many days is logged once a day."""
+CHECKS_PER_DAY: Final = int(24 * 3600 / CHECK_INTERVAL_S)
 
-Links = tuple[ssl.SSLContext, ssl.SSLContext]
+PeerContexts = tuple[ssl.SSLContext, ssl.SSLContext]
 
 
-class Papers:
+class Credentials:
     def __init__(
-        self, config: Config, name: str, authorizer: Authorizer, read: Callable[[], Config] | None
+        self,
+        config: Config,
+        name: str,
+        authorizer: Authorizer,
+        load_config: Callable[[], Config] | None,
     ) -> None:
-        """`read`: gets the configuration anew. Raises ConfigError, as `config.tls.identity`."""
+        """`load_config` rereads the configuration. Raises ConfigError for invalid certificates."""
         self._config = config
         self._name = name
         self._authorizer = authorizer
-        self._read = read
-        self._own = load_identity(config, name)
-        asking = config.security.pages is WebAuth.CERTIFICATE
-        self.pages = self._own.http_context(request_cert=asking) if self._own else None
-        """For the HTTP port: the same object, whatever is in it."""
-        self.on_links: Callable[[Links], None] = lambda links: None
+        self._load_config = load_config
+        self._identity = load_identity(config, name)
+        request_cert = config.security.pages is WebAuth.CERTIFICATE
+        self.http_context = (
+            self._identity.http_context(request_cert=request_cert) if self._identity else None
+        )
+        """For the HTTP port. A new certificate is loaded into the same object."""
+        self.on_peer_contexts: Callable[[PeerContexts], None] = lambda contexts: None
 
-    def links(self) -> Links | None:
-        return self._own.peer_contexts() if self._own else None
+    def peer_contexts(self) -> PeerContexts | None:
+        return self._identity.peer_contexts() if self._identity else None
 
     def api_credentials(self) -> grpc.ServerCredentials | None:
         """For the gRPC port. New connections use the certificate and CA that were loaded last."""
-        if (first := self._own) is None:
+        if (first := self._identity) is None:
             return None
         required = self._config.security.require_client_cert
-        return server_credentials(lambda: self._own or first, require_client_cert=required)
+        return server_credentials(lambda: self._identity or first, require_client_cert=required)
 
     def reload(self) -> None:
-        """Reads configuration and certificates again."""
-        if self._read is not None:
+        """Reloads the access rules, the certificate paths and the certificates."""
+        if self._load_config is not None:
             try:
-                config = self._read()
+                config = self._load_config()
             except CoordError as error:
-                log.error("the configuration was not read again", extra={"why": error.message})
+                log.error("could not reload the configuration", extra={"why": error.message})
                 return
             new = config.security
             files = replace(self._config.security, ca=new.ca, cert=new.cert, key=new.key)
             self._config = replace(self._config, security=files)
-            self._authorizer.renew(new.access)
-            log.info("callers read again", extra={"entries": len(new.access)})
-        self.look()
+            self._authorizer.set_access(new.access)
+            log.info("access rules reloaded", extra={"entries": len(new.access)})
+        self.reload_certificates()
 
-    def look(self) -> None:
-        """Takes up certificates that were exchanged, if they are right."""
+    def reload_certificates(self) -> None:
+        """Switches to the certificate files if they have changed and are valid."""
         try:
-            found = load_identity(self._config, self._name)
+            loaded = load_identity(self._config, self._name)
         except CoordError as error:
             log.error("the certificates cannot be used", extra={"why": error.message})
             return
-        if found is None or found == self._own or self.pages is None:
+        if loaded is None or loaded == self._identity or self.http_context is None:
             return
-        self._own = found
-        self.pages.load_cert_chain(found.cert_file, found.key_file)
-        self.on_links(found.peer_contexts())
-        log.info("new certificates count from now on", extra={"file": found.cert_file})
+        self._identity = loaded
+        self.http_context.load_cert_chain(loaded.cert_file, loaded.key_file)
+        self.on_peer_contexts(loaded.peer_contexts())
+        log.info("certificates reloaded", extra={"file": loaded.cert_file})
 
     async def watch(self) -> None:
-        """Until cancelled."""
-        looks = 0
-        while self._own is not None:
-            if looks % LOOKS_A_DAY == 0:
-                self._warn(self._own)
-            looks += 1
-            await asyncio.sleep(LOOK_S)
-            self.look()
+        """Checks the certificate files until cancelled. Returns at once without TLS."""
+        checks = 0
+        while self._identity is not None:
+            if checks % CHECKS_PER_DAY == 0:
+                self._warn_if_expiring(self._identity)
+            checks += 1
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            self.reload_certificates()
 
-    def _warn(self, own: Identity) -> None:
+    def _warn_if_expiring(self, current: Identity) -> None:
         from coord.config.certs import days_left
 
-        days = days_left(own.cert)
+        days = days_left(current.cert)
         if days < WARNING_DAYS:
             log.warning(
-                "the certificate ends soon; make a new one with: coordctl certs renew",
-                extra={"file": own.cert_file, "days": days},
+                "the certificate expires soon; renew it with: coordctl certs renew",
+                extra={"file": current.cert_file, "days": days},
             )

@@ -1,4 +1,4 @@
-"""Python's garbage collector, as a node needs it."""
+"""Tunes Python's garbage collector so that its pauses do not delay heartbeats."""
 
 import gc
 from collections.abc import Iterator
@@ -8,7 +8,7 @@ from coord.system import trim_memory
 
 
 def tune_gc() -> None:
-    """Lets the collector look at new objects only, and at all of them very seldom.
+    """Makes collections of the older generations rare.
 
     The state consists of records without cycles, which reference counting frees at once. grpcio
     leaves a short-lived cycle behind for each call, with its headers, so the youngest generation is
@@ -23,8 +23,8 @@ def tune_gc() -> None:
 
 @contextmanager
 def gc_disabled() -> Iterator[None]:
-    """Meanwhile it does not look at all: what a large state is made of stays, every bit of it. Then
-    the memory that only loading took goes back to the system: a third of all."""
+    """Disables collection while the state is loaded, since all of its objects stay alive. Then
+    returns the memory that only loading needed, about a third of the total, to the system."""
     gc.disable()
     try:
         yield

@@ -1,22 +1,21 @@
-"""Who may take part: the guard against nodes that lost their memory.
+"""Decides when this node may join Raft and which peers it accepts.
 
-A node whose disk was emptied has forgotten which entries it acknowledged and whom it voted for. If
-it came back under its old name, two majorities could disagree. So every node remembers the
-incarnation (see `engine.identity`) of each peer that it ever had a link with, and refuses another
-one. The way back is `coordctl node replace`: then the name stands for a new node, which begins by
-learning.
+A node whose disk was emptied has lost its vote and the entries that it acknowledged. If it rejoined
+under its old name, two majorities could disagree. So every node stores the incarnation (the id of
+the data directory, see `engine.storage.identity`) of each peer that it has connected to, and
+refuses that peer with any other incarnation. `coordctl node replace` assigns the name to a new
+node, which starts as a learner.
 
-That alone would not do at the very beginning: a peer that never met this node cannot know that it
-is not new. So a node with a new directory takes part only once it has met ALL others, none of which
-knew it before. From then on it starts alone.
+That is not enough at bootstrap, because a peer that has never connected to this node cannot know
+that it ran before. So a node with a new data directory joins only after ALL other nodes have
+accepted it. Later starts do not wait.
 
-Nodes that are new together must have begun alike, too. If one of them was made from a backup and
-another one begins with nothing, the empty ones could be a majority, and forget the backup.
+Nodes that bootstrap together must also have the same initial state. If one was restored from a
+backup and the others are empty, the empty ones could form a majority and discard the backup.
 
-The nodes that a cluster is founded with are those of the configuration, at that moment: they are
-remembered here, and a file that is changed later adds and removes nobody. A new node that is let in
-by a cluster which has changed its nodes founds nothing, and need not wait for the rest: it has no
-vote before the others give it one.
+The initial nodes are those in the configuration at bootstrap. They are stored here, so editing the
+file later adds and removes no node. A new node that is accepted by a cluster whose membership has
+changed is not bootstrapping and need not wait for all peers: it has no vote until it is promoted.
 """
 
 import asyncio
@@ -32,45 +31,46 @@ from coord.errors import StorageError
 from coord.ports import Disk
 from coord.store.v1 import peer_pb2
 
-NAME = "admission"
-NEW = "admission.new"
+FILE_NAME = "admission"
+"""In the data directory. The name is part of the storage format."""
+TEMPORARY_NAME = "admission.new"
 
 
 class JoinGuard:
-    """What this node knows about its peers' directories, on disk before it is acted upon."""
+    """The incarnations of this node's peers. Each is written to disk before it is relied on."""
 
     def __init__(
         self, disk: Disk, others: Sequence[NodeName], *, first_start: bool, joins: bool = False
     ) -> None:
-        """`others`: as configured. `first_start`: an operator vouches that this node is new, and
-        waits for nobody. `joins`: it is new to a cluster that runs."""
+        """`others`: the other nodes in the configuration. `first_start`: the operator confirms that
+        this node is new, so it waits for no peer. `joins`: it is joining a running cluster."""
         self._disk = disk
         self._origin = read_origin(disk)
-        self._known: dict[str, str] = {}
-        self._met: set[NodeName] = set()
+        self._incarnations: dict[str, str] = {}
+        self._connected: set[NodeName] = set()
         self.joins = joins
-        """This node came later than the cluster."""
+        """This node was added after the cluster was bootstrapped."""
         self.others = frozenset(() if joins else others)
-        """With whom this node founds the cluster, or did."""
+        """The other initial nodes of the cluster."""
         self.roster = Roster()
-        """The newest list of nodes that was applied here, or that the log has (see `recall`)."""
-        self._recalled = LogIndex(0)
+        """The newest cluster configuration: applied, or from the log (`set_roster_from_log`)."""
+        self._log_roster_index = LogIndex(0)
         self._feature_level = 0
         self.admitted = asyncio.Event()
-        if NAME in disk.names():
+        if FILE_NAME in disk.names():
             try:
-                stored = json.loads(disk.read(NAME))
+                stored = json.loads(disk.read(FILE_NAME))
                 if stored.pop("digest", None) not in (None, _digest(stored)):
                     raise ValueError("its digest does not match")
-                self._known = dict(stored["peers"])
+                self._incarnations = dict(stored["peers"])
                 admitted = bool(stored["admitted"])
                 if admitted:
                     self.joins = bool(stored.get("joins", False))
                     self.others = frozenset(stored.get("others", self.others))
             except (ValueError, KeyError, TypeError) as error:
                 raise StorageError(
-                    f"the file '{NAME}' in the data directory is damaged ({error}); restore it "
-                    f"from a copy, or remove the node and add it anew with an empty directory"
+                    f"the file '{FILE_NAME}' in the data directory is damaged ({error}); restore "
+                    f"it from a copy, or remove the node and add it again with an empty directory"
                 ) from error
             if admitted:
                 self.admitted.set()
@@ -79,81 +79,85 @@ class JoinGuard:
 
     @property
     def missing(self) -> list[NodeName]:
-        """Nodes that must be met before this one takes part."""
-        return sorted(self.others - self._met)
+        """The peers that must still connect before this node joins."""
+        return sorted(self.others - self._connected)
 
     @property
     def origin(self) -> bytes:
-        """What this node tells the others about how it began; nothing once it takes part."""
+        """Identifies this node's initial state to its peers. Empty once the node has joined."""
         return b"" if self.admitted.is_set() else self._origin
 
     def set_roster_from_log(self, roster: Roster, index: LogIndex) -> None:
-        """At the start: the list that the log has at `index`, committed or not. The state comes to
-        it only under a leader, whom nodes that refused each other by an older list would never
-        elect."""
-        if roster.epoch:
-            self.roster, self._recalled = roster, index
+        """At startup, adopts the cluster configuration at log `index`, committed or not.
 
-    def update_roster(self, state: State, founders: Callable[[], Roster]) -> bool:
-        """Takes up the list of nodes that was applied. True: it is another one. `founders` has the
-        nodes that no list names yet."""
+        The state reaches that entry only once there is a leader, and nodes that refuse each other
+        because of an older configuration could never elect one.
+        """
+        if roster.epoch:
+            self.roster, self._log_roster_index = roster, index
+
+    def update_roster(self, state: State, initial_roster: Callable[[], Roster]) -> bool:
+        """Adopts the applied cluster configuration and returns whether it changed. `initial_roster`
+        supplies the nodes while the state has no configuration."""
         self._feature_level = state.feature_level
-        if state.applied < self._recalled:
+        if state.applied < self._log_roster_index:
             return False
-        self._recalled = LogIndex(0)
+        self._log_roster_index = LogIndex(0)
         if state.roster == self.roster or state.roster.epoch == self.roster.epoch == 0:
             return False
-        self.roster = state.roster if state.roster.epoch else founders()
+        self.roster = state.roster if state.roster.epoch else initial_roster()
         return True
 
     def check_peer(self, peer: NodeName, hello: peer_pb2.Hello) -> str | None:
-        """A reason to refuse this peer, or None. Remembers who it is before it is answered."""
+        """Returns a reason to refuse the peer, or None. Stores a new peer's incarnation first."""
         if hello.origin and self.origin not in (b"", hello.origin):
             return (
-                f"node '{peer}' is new and did not begin with the same state as the others: either "
-                f"all nodes are made from one backup, by the same `coordctl backup restore` with "
-                f"the same --epoch, or none is"
+                f"node '{peer}' is new and its initial state differs from that of the others: "
+                f"restore all nodes from the same backup with `coordctl backup restore` and the "
+                f"same --epoch, or start all of them empty"
             )
         level = max(self.roster.level, self._feature_level)
         if hello.feature_level < level:
             return (
-                f"the cluster uses features of level {level}, and node '{peer}' knows "
+                f"the cluster uses features of level {level}, and node '{peer}' supports only "
                 f"{hello.feature_level}: upgrade it"
             )
         if hello.epoch and not self.admitted.is_set():
-            # The cluster has changed its nodes before: this one cannot be founding it.
+            # The membership has changed before, so this node is not bootstrapping.
             self.joins, self.others = True, frozenset()
             self._admit()
         if hello.epoch > self.roster.epoch:
-            return None  # It knows better who belongs to the cluster; the log will tell.
+            return None  # The peer has a newer configuration, which will arrive in the log.
         incarnation = hello.incarnation.hex()
         listed = self.roster.node(peer)
-        name = _key(peer, listed.since if listed else 0)
-        known = (listed.incarnation.hex() if listed else "") or self._known.get(name)
-        if known is None and self._recalled:
-            return None  # Whom the name stands for is not certain yet.
-        if known is None:
-            self._known[name] = incarnation
+        key = _peer_key(peer, listed.since if listed else 0)
+        expected = (listed.incarnation.hex() if listed else "") or self._incarnations.get(key)
+        if expected is None and self._log_roster_index:
+            return None  # The configuration that assigns this name may not be committed.
+        if expected is None:
+            self._incarnations[key] = incarnation
             try:
                 self._write()
             except StorageError as error:
-                del self._known[name]  # Whoever is not on the disk would be forgotten.
-                return f"it cannot be noted who you are: {error.message}"
-        elif known != incarnation:
+                del self._incarnations[key]  # A restart would lose what is not on disk.
+                return f"could not store the peer's incarnation: {error.message}"
+        elif expected != incarnation:
             return (
                 f"node '{peer}' ran with another data directory before. If its disk was emptied or "
-                f"exchanged, it has forgotten what it promised and must not take part: give it its "
-                f"old directory back, or let it begin anew with: coordctl node replace {peer}"
+                f"replaced, it has lost its Raft vote and log and must not rejoin: restore its old "
+                f"directory, or run: coordctl node replace {peer}"
             )
         return None
 
     def incarnation(self, node: Node) -> bytes:
-        """Of its data directory, as far as this node knows."""
-        return node.incarnation or bytes.fromhex(self._known.get(_key(node.name, node.since), ""))
+        """The id of `node`'s data directory. Empty if this node does not know it."""
+        return node.incarnation or bytes.fromhex(
+            self._incarnations.get(_peer_key(node.name, node.since), "")
+        )
 
     def peer_connected(self, peer: NodeName) -> None:
-        """A link stands: both sides have accepted each other."""
-        self._met.add(peer)
+        """Called when both sides of a connection have accepted each other."""
+        self._connected.add(peer)
         if not self.admitted.is_set() and not self.missing:
             self._admit()
 
@@ -162,24 +166,24 @@ class JoinGuard:
         self._write()
 
     def _write(self) -> None:
-        """Raises StorageError: what is not on the disk does not count."""
+        """Replaces the file atomically and durably. Raises StorageError."""
         content: dict[str, object] = {
-            "peers": self._known,
+            "peers": self._incarnations,
             "admitted": self.admitted.is_set(),
             "joins": self.joins,
             "others": sorted(self.others),
         }
         content["digest"] = _digest(content)
         try:
-            if NEW in self._disk.names():
-                self._disk.remove(NEW)
-            self._disk.append(NEW, json.dumps(content, indent=1).encode())
-            self._disk.sync(NEW)
-            self._disk.rename(NEW, NAME)
+            if TEMPORARY_NAME in self._disk.names():
+                self._disk.remove(TEMPORARY_NAME)
+            self._disk.append(TEMPORARY_NAME, json.dumps(content, indent=1).encode())
+            self._disk.sync(TEMPORARY_NAME)
+            self._disk.rename(TEMPORARY_NAME, FILE_NAME)
             self._disk.sync_names()
         except OSError as error:
             raise StorageError(
-                f"the file '{NAME}' in the data directory cannot be written: {error}. Check the "
+                f"the file '{FILE_NAME}' in the data directory cannot be written: {error}. Check the "
                 f"disk's health and free space"
             ) from error
 
@@ -188,6 +192,6 @@ def _digest(content: dict[str, object]) -> str:
     return sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()
 
 
-def _key(name: NodeName, since: int) -> str:
-    """A name that was given anew stands for another node."""
+def _peer_key(name: NodeName, since: int) -> str:
+    """After `node replace` the same name denotes a different node, so it gets a new key."""
     return f"{name}#{since}" if since else name

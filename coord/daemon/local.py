@@ -1,7 +1,7 @@
-"""A whole cluster on this machine, each node a process of its own.
+"""Runs a whole cluster on this machine, with one process per node.
 
-For trying coord out (`coordd dev`), for demonstrations, measurements, and tests that kill: what is
-killed here is what would run on a machine of its own.
+Used by `coordd dev`, the examples, the benchmarks and the tests that kill nodes. Each process is
+the same `coordd` that would run on a machine of its own.
 """
 
 import asyncio
@@ -23,16 +23,16 @@ from coord.errors import Unavailable
 from coord.system import SystemRandomSource
 
 START_S = 30.0
-"""Until a cluster just started must be of one mind. It takes 1-2 s; on a busy machine far more."""
+"""Timeout for a new cluster to agree on a leader. It takes 1-2 s, far more on a busy machine."""
 STOP_S = 10.0
-"""Until a node that was asked to stop is killed."""
+"""The time between SIGTERM and SIGKILL."""
 POLL_S = 0.02
 CALL_S = 1.0
 
 LOOPBACK = "127.0.0.1"
 FIRST_PORT, LAST_PORT, BLOCK = 10_000, 32_000, 20
-"""Ports are taken below those that the kernel gives to outgoing connections (from 32768): one of
-these could sit on a killed node's port when it comes back, and even connect to itself there."""
+"""Ports are chosen below the kernel's ephemeral range (from 32768). An outgoing connection could
+otherwise occupy a killed node's port before it restarts, or even connect to itself there."""
 
 _ENDS_WITH_PARENT = (
     "import ctypes, os, signal, sys; "
@@ -40,17 +40,17 @@ _ENDS_WITH_PARENT = (
     "os.getppid() == int(sys.argv[1]) or sys.exit(1); "
     "os.execv(sys.argv[2], sys.argv[2:])"
 )
-"""Asks Linux to kill this process when its parent is gone (1 is PR_SET_PDEATHSIG), which a parent
-that is killed itself cannot do; then becomes the program."""
+"""A launcher that has Linux kill the process when its parent exits (1 is PR_SET_PDEATHSIG), then
+executes the program. A parent that gets SIGKILL cannot clean up its children itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a node runs: beside all others, unless hosts were made for them."""
+    """Where a node runs: on loopback by default, or in a network namespace made for it."""
 
     address: str = LOOPBACK
     enter: tuple[str, ...] = ()
-    """What a command starts with that shall run there, such as ("/usr/bin/nsenter", ...)."""
+    """The prefix that runs a command there, such as ("/usr/bin/nsenter", ...)."""
 
 
 @dataclass(slots=True)
@@ -74,8 +74,8 @@ class LocalCluster:
             leader = await cluster.leader()
             await cluster.kill(leader)
 
-    Entering starts all nodes and waits until they agree on a leader; leaving ends them all.
-    `settings` is TOML that goes into the configuration: groups, timing.
+    Entering starts all nodes and waits until they agree on a leader; exiting kills them all.
+    `settings` is TOML that is appended to the configuration, such as groups and timing.
     """
 
     def __init__(
@@ -89,9 +89,9 @@ class LocalCluster:
         credentials: grpc.ChannelCredentials | None = None,
         places: Sequence[Place] = (),
     ) -> None:
-        """`usual_ports`: where coordctl looks by itself, if nobody else has them. `security`: that
-        section's lines; `credentials`: for asking nodes that want to know who asks. `places`: one
-        for each node."""
+        """`usual_ports`: use coordctl's default ports if they are free. `security`: the body of the
+        [security] section. `credentials`: for status calls to nodes that require TLS. `places`: one
+        per node."""
         self.folder = folder
         self.config = folder / "cluster.toml"
         usual = [(7000 + n, 7100 + n, 7200 + n) for n in range(1, nodes + 1)]
@@ -114,7 +114,7 @@ class LocalCluster:
             )
         }
         self.spare_ports = range(first + 3 * nodes + 1, first + BLOCK)
-        """For the services that use this cluster: nobody else takes them while it lasts."""
+        """Ports for the services that use this cluster, reserved until it is closed."""
         folder.mkdir(parents=True, exist_ok=True)
         self.config.write_text(self._toml() + settings)
 
@@ -145,7 +145,7 @@ class LocalCluster:
         await self.close()
 
     async def start(self, name: str) -> None:
-        """Starts a node that is not running; its data is as it left it. Does not wait for it."""
+        """Starts a stopped node with its existing data. Does not wait until it is ready."""
         node = self.nodes[name]
         if not node.running:
             node.process = await spawn(
@@ -156,11 +156,11 @@ class LocalCluster:
             )
 
     async def kill(self, name: str) -> None:
-        """SIGKILL: no goodbye, nothing flushed. Returns when the process is gone."""
+        """Sends SIGKILL, so the node neither drains nor flushes. Returns when it has exited."""
         await self._signal(name, signal.SIGKILL)
 
     async def stop(self, name: str) -> None:
-        """SIGTERM: the node drains and leaves; SIGKILL if it takes longer than STOP_S."""
+        """Sends SIGTERM for a graceful stop, then SIGKILL if that takes longer than STOP_S."""
         try:
             async with asyncio.timeout(STOP_S):
                 await self._signal(name, signal.SIGTERM)
@@ -168,21 +168,21 @@ class LocalCluster:
             await self.kill(name)
 
     async def close(self) -> None:
-        """Ends every node at once: nobody is left who would need a drain."""
+        """Kills all nodes, without draining, and releases the ports."""
         await asyncio.gather(*(self.kill(node.name) for node in self.running))
         self._ports.close()
 
     async def ready(self, timeout_s: float = START_S) -> str:
-        """Waits until every running node follows the same leader, and has all that it has applied.
-        Returns the leader. Raises Unavailable, with the last lines of a node that gave up."""
-        return await self._agreed(timeout_s, everyone=True)
+        """Waits until all running nodes report the same leader, and returns it. Raises Unavailable,
+        with the end of its log if a node has exited."""
+        return await self._wait_for_leader(timeout_s, everyone=True)
 
     async def leader(self, timeout_s: float = START_S) -> str:
-        """The node that leads, as a majority of the cluster says. Raises Unavailable."""
-        return await self._agreed(timeout_s, everyone=False)
+        """The leader that a majority of the nodes reports. Raises Unavailable."""
+        return await self._wait_for_leader(timeout_s, everyone=False)
 
     async def status(self, name: str) -> admin_pb2.GetStatusResponse | None:
-        """What one node answers about the cluster; None if it does not answer."""
+        """One node's GetStatus response, or None if the call fails."""
         api = self.nodes[name].api
         async with (
             grpc.aio.secure_channel(api, self._credentials)
@@ -190,39 +190,41 @@ class LocalCluster:
             else grpc.aio.insecure_channel(api)
         ) as channel:
             try:
-                answer: admin_pb2.GetStatusResponse = await admin_pb2_grpc.AdminServiceStub(
+                response: admin_pb2.GetStatusResponse = await admin_pb2_grpc.AdminServiceStub(
                     channel
                 ).GetStatus(admin_pb2.GetStatusRequest(), timeout=CALL_S)
             except grpc.aio.AioRpcError:
                 return None
-            return answer
+            return response
 
-    async def _agreed(self, timeout_s: float, *, everyone: bool) -> str:
+    async def _wait_for_leader(self, timeout_s: float, *, everyone: bool) -> str:
         majority = len(self.nodes) // 2 + 1
         try:
             async with asyncio.timeout(timeout_s):
                 while True:
-                    self._check_nobody_gave_up()
+                    self._check_no_node_exited()
                     needed = len(self.running) if everyone else majority
-                    answers = await asyncio.gather(*(self.status(n.name) for n in self.running))
-                    leader = _common_leader([answer for answer in answers if answer], needed)
+                    responses = await asyncio.gather(*(self.status(n.name) for n in self.running))
+                    leader = _common_leader(
+                        [response for response in responses if response], needed
+                    )
                     if leader and self.nodes[leader].running:
                         return leader
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
             raise Unavailable(
                 f"the cluster in {self.folder} did not agree on a leader within {timeout_s:g} s; "
-                f"its nodes' logs are there"
+                f"see the nodes' logs in that directory"
             ) from None
 
-    def _check_nobody_gave_up(self) -> None:
+    def _check_no_node_exited(self) -> None:
         for node in self.nodes.values():
             code = node.process.returncode if node.process else None
             if code is not None and code >= 0:
                 log = (self.folder / f"{node.name}.log").read_text(errors="replace")
                 last = "\n".join(log.splitlines()[-8:])
                 raise Unavailable(
-                    f"node {node.name} ended by itself with exit code {code}:\n{last}"
+                    f"node {node.name} exited unexpectedly with exit code {code}:\n{last}"
                 )
 
     async def _signal(self, name: str, number: signal.Signals) -> None:
@@ -252,14 +254,13 @@ async def spawn(
     endpoints: Sequence[str] = (),
     variables: Mapping[str, str] | None = None,
 ) -> asyncio.subprocess.Process:
-    """Runs a program (its full path, and arguments) that ends, at the latest, with this process.
+    """Starts a program (full path and arguments) that is killed when this process exits.
 
-    In its own session, so that Ctrl-C in a terminal reaches only the parent, which then decides in
-    what order things end. What it prints is appended to `log`; with `pipe`, only what it prints as
-    errors, and its output is there to be read. `endpoints` become its COORD_ENDPOINTS; `variables`
-    are others for its environment.
+    It runs in its own session, so Ctrl-C in a terminal reaches only the parent, which controls the
+    order of shutdown. Its output is appended to `log`. With `pipe`, only stderr is, and stdout can
+    be read. `endpoints` sets COORD_ENDPOINTS, and `variables` adds other environment variables.
     """
-    told = {"COORD_ENDPOINTS": ",".join(endpoints)} if endpoints else {}
+    endpoint_variables = {"COORD_ENDPOINTS": ",".join(endpoints)} if endpoints else {}
     with log.open("ab") as errors:
         return await asyncio.create_subprocess_exec(
             *(sys.executable, "-ISc", _ENDS_WITH_PARENT, str(os.getpid())),
@@ -268,15 +269,15 @@ async def spawn(
             stdout=asyncio.subprocess.PIPE if pipe else errors,
             stderr=errors,
             start_new_session=True,
-            env={**os.environ, **told, **(variables or {})},
+            env={**os.environ, **endpoint_variables, **(variables or {})},
         )
 
 
-def _common_leader(answers: Sequence[admin_pb2.GetStatusResponse], needed: int) -> str | None:
+def _common_leader(responses: Sequence[admin_pb2.GetStatusResponse], needed: int) -> str | None:
     """The leader that at least `needed` nodes follow in one Raft term."""
-    said = [(answer.header.raft_term, answer.header.leader) for answer in answers]
-    newest = max(said, default=(0, ""))
-    return newest[1] or None if said.count(newest) >= needed else None
+    views = [(response.header.raft_term, response.header.leader) for response in responses]
+    newest = max(views, default=(0, ""))
+    return newest[1] or None if views.count(newest) >= needed else None
 
 
 def _is_free(port: int) -> bool:
@@ -290,20 +291,20 @@ def _is_free(port: int) -> bool:
 
 
 def _reserve_ports() -> tuple[socket.socket, int]:
-    """Finds a block of free ports. It is this process's until the socket is closed: the socket sits
-    on the block's first port, which tells everybody else who looks for a block."""
+    """Reserves a block of free ports until the returned socket is closed. The socket is bound to
+    the block's first port, which makes other processes that call this skip the block."""
     blocks = (LAST_PORT - FIRST_PORT) // BLOCK
     start = int(SystemRandomSource().fraction() * blocks)
     for number in range(blocks):
         first = FIRST_PORT + (start + number) % blocks * BLOCK
-        guard = socket.socket()
+        reservation = socket.socket()
         try:
-            guard.bind((LOOPBACK, first))
+            reservation.bind((LOOPBACK, first))
             for port in range(first + 1, first + BLOCK):
                 with socket.socket() as probe:
                     probe.bind((LOOPBACK, port))
         except OSError:
-            guard.close()
+            reservation.close()
             continue
-        return guard, first
+        return reservation, first
     raise Unavailable(f"no {BLOCK} free ports in a row between {FIRST_PORT} and {LAST_PORT}")

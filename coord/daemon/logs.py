@@ -1,5 +1,4 @@
-"""How a node writes its log: one line an event, the facts behind the sentence as name=value, or all
-of it as JSON."""
+"""Log formats of a node: one line per event, as text with name=value fields or as JSON."""
 
 import json
 import logging
@@ -9,45 +8,51 @@ from typing import Any
 
 from coord.logqueue import stderr
 
-_OWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_STANDARD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {
+    "message",
+    "asctime",
+    "taskName",
+}
 
 
-def _facts(record: logging.LogRecord) -> Iterator[tuple[str, Any]]:
-    return ((name, value) for name, value in vars(record).items() if name not in _OWN)
+def _extra_fields(record: logging.LogRecord) -> Iterator[tuple[str, Any]]:
+    return (
+        (name, value) for name, value in vars(record).items() if name not in _STANDARD_ATTRIBUTES
+    )
 
 
-def _time(record: logging.LogRecord) -> str:
-    moment = datetime.fromtimestamp(record.created, UTC)
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+def _timestamp(record: logging.LogRecord) -> str:
+    created = datetime.fromtimestamp(record.created, UTC)
+    return created.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-class TextLines(logging.Formatter):
+class TextFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        told = [_time(record), record.levelname.lower(), record.getMessage()]
-        for name, value in _facts(record):
+        parts = [_timestamp(record), record.levelname.lower(), record.getMessage()]
+        for name, value in _extra_fields(record):
             text = str(value)
             quoted = json.dumps(text, ensure_ascii=False) if set(text) & set(' "=\n') else text
-            told.append(f"{name}={quoted}")
-        line = " ".join(told)
+            parts.append(f"{name}={quoted}")
+        line = " ".join(parts)
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 
-class JsonLines(logging.Formatter):
+class JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        told = {
-            "time": _time(record),
+        entry = {
+            "time": _timestamp(record),
             "level": record.levelname.lower(),
             "logger": record.name,
             "message": record.getMessage(),
-        } | {name: str(value) for name, value in _facts(record)}
+        } | {name: str(value) for name, value in _extra_fields(record)}
         if record.exc_info:
-            told["exception"] = self.formatException(record.exc_info)
-        return json.dumps(told, ensure_ascii=False)
+            entry["exception"] = self.formatException(record.exc_info)
+        return json.dumps(entry, ensure_ascii=False)
 
 
 def configure_logging(*, as_json: bool, level: str) -> None:
     """Logs go to stderr: service managers collect them there."""
-    stderr.setFormatter(JsonLines() if as_json else TextLines())
+    stderr.setFormatter(JsonFormatter() if as_json else TextFormatter())
     root = logging.getLogger()
     root.handlers[:] = [stderr]
     root.setLevel(level.upper())

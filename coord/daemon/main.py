@@ -1,4 +1,4 @@
-"""The process `coordd`: arguments, signals, exit codes."""
+"""Entry point of `coordd`: arguments, signals and exit codes."""
 
 import os
 
@@ -28,13 +28,13 @@ from coord.system import ServiceManager, start_thread_pool
 
 log = logging.getLogger("coord.daemon")
 
-WRONG_CONFIG, FAILED = 2, 1
+EXIT_BAD_CONFIG, EXIT_FAILURE = 2, 1
 THREADS = 8
-"""For what blocks: each peer's name is looked up in one, and may take long where DNS is down."""
+"""For blocking calls. Each peer's name lookup takes one, for a long time if DNS is down."""
 
 
 def run(main: Coroutine[Any, Any, int]) -> int:
-    """In uvloop where it is installed: a fifth less latency and CPU."""
+    """Runs `main` on uvloop if it is installed, which saves a fifth of latency and CPU."""
     try:
         import uvloop
     except ImportError:
@@ -44,28 +44,36 @@ def run(main: Coroutine[Any, Any, int]) -> int:
 
 
 @click.group(invoke_without_command=True)
-@click.option("--config", type=click.Path(path_type=Path), help="The cluster's TOML file.")
-@click.option("--node", help="Which of its nodes this process is.")
+@click.option(
+    "--config", type=click.Path(path_type=Path), help="The cluster's configuration file (TOML)."
+)
+@click.option("--node", help="The name of the [[node]] entry to run.")
 @click.option(
     "--first-start",
     is_flag=True,
-    help="This node is new: it takes part without having met all others first.",
+    help="Start with an empty data directory without waiting for all other nodes to connect. "
+    "Only for a node that has never run: it is unsafe after a disk was emptied.",
 )
 @click.option(
     "--join",
     "joins",
     is_flag=True,
-    help="This node is new to a cluster that runs already. It finds out by itself, too, as soon as "
-    "the cluster knows it (see: coordctl node add).",
+    help="Join a running cluster instead of bootstrapping one. Optional: a new node detects this "
+    "once it has been added with `coordctl node add`.",
 )
 @click.option(
-    "--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True
+    "--log-format",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    show_default=True,
+    help="The format of the log on stderr.",
 )
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
     default="info",
     show_default=True,
+    help="The lowest level that is logged.",
 )
 @click.version_option(coord_version(), prog_name="coordd")
 @click.pass_context
@@ -78,25 +86,27 @@ def main(
     log_format: str,
     log_level: str,
 ) -> None:
-    """One node of a coord cluster.
+    """Run one node of a coord cluster.
 
     \b
     coordd --config cluster.toml --node n1    run a node
-    coordd dev                                try a whole cluster on this machine
+    coordd dev                                run a test cluster on this machine
+
+    SIGTERM stops the node gracefully. SIGHUP reloads certificates and access rules.
     """
     configure_logging(as_json=log_format == "json", level=log_level)
     if context.invoked_subcommand is not None:
         return
     if config is None or node is None:
         raise click.UsageError(
-            "name the file and the node: --config cluster.toml --node n1 (or try: coordd dev)"
+            "--config and --node are required: --config cluster.toml --node n1 (or try: coordd dev)"
         )
-    sys.exit(run(_live(config, node, first_start, joins)))
+    sys.exit(run(_serve_and_exit(config, node, first_start, joins)))
 
 
-async def _live(path: Path, name: str, first_start: bool, joins: bool) -> int:
-    """Ends the process here: asyncio would now start a thread, only to end the others, and a node
-    that stops for want of memory might wait for it for ever."""
+async def _serve_and_exit(path: Path, name: str, first_start: bool, joins: bool) -> int:
+    """Exits the process directly. asyncio's shutdown starts a thread to join the others, which can
+    hang forever on a node that has run out of memory."""
     asyncio.get_running_loop().set_exception_handler(_exit_if_out_of_memory)
     code = await _serve(path, name, first_start, joins)
     logging.shutdown()
@@ -111,10 +121,10 @@ def _exit_if_out_of_memory(loop: asyncio.AbstractEventLoop, context: dict[str, A
         loop.default_exception_handler(context)
         return
     try:
-        _failed(error)
+        _report_failure(error)
         logging.shutdown()
     finally:
-        os._exit(FAILED)
+        os._exit(EXIT_FAILURE)
 
 
 async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
@@ -129,26 +139,34 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
         for warning in config.warnings:
             log.warning("configuration", extra={"line": warning.line, "finding": warning.message})
         node = await start_node(
-            config, name, first_start=first_start, joins=joins, read=lambda: load(path)
+            config, name, first_start=first_start, joins=joins, load_config=lambda: load(path)
         )
     except CoordError as error:
         click.echo(f"coordd: {error.message}", err=True)
-        return WRONG_CONFIG if isinstance(error, ConfigError) else FAILED
+        return EXIT_BAD_CONFIG if isinstance(error, ConfigError) else EXIT_FAILURE
     tune_gc()
-    own = config.node(name)
-    log.info("listening", extra={"node": name, "api": own.api, "http": own.http, "peer": own.peer})
+    node_config = config.node(name)
+    log.info(
+        "listening",
+        extra={
+            "node": name,
+            "api": node_config.api,
+            "http": node_config.http,
+            "peer": node_config.peer,
+        },
+    )
     manager = ServiceManager()
     async with node:
         loop.add_signal_handler(signal.SIGHUP, node.reload)
-        # Now, not when the node takes part: for that it may have to wait for the others.
+        # Report readiness before joining Raft, which may have to wait for the other nodes.
         manager.notify(READY="1", STATUS=f"node {name} of cluster {config.cluster.name}")
-        pinging = loop.create_task(_ping(manager))
+        pinging = loop.create_task(_ping_watchdog(manager))
         stopping = loop.create_task(stop.wait())
         await asyncio.wait({stopping, node.failure}, return_when=asyncio.FIRST_COMPLETED)
         if node.failure.done():
             stopping.cancel()
-            return _failed(node.failure.exception())
-        log.info("leaving", extra={"node": name})
+            return _report_failure(node.failure.exception())
+        log.info("shutting down", extra={"node": name})
         manager.notify(STOPPING="1")
         await node.drain()
         pinging.cancel()
@@ -156,29 +174,32 @@ async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
     return 0
 
 
-async def _ping(manager: ServiceManager) -> None:
-    """Shows that the event loop turns. A node that hangs for good is started anew."""
+async def _ping_watchdog(manager: ServiceManager) -> None:
+    """Shows systemd that the event loop is running, so that it restarts a node that hangs."""
     while manager.watchdog_s is not None:
         manager.notify(WATCHDOG="1")
         await asyncio.sleep(manager.watchdog_s)
 
 
-def _failed(error: BaseException | None) -> int:
-    """The node cannot go on. What is on disk is sound: nothing was told that is not there."""
+def _report_failure(error: BaseException | None) -> int:
+    """Logs a fatal error and returns the exit code. The data directory is consistent, because
+    nothing is acknowledged before it is on disk."""
     if isinstance(error, MemoryError):
-        log.critical("the node stops", extra={"why": "there is no memory left for this process"})
-        return FAILED
+        log.critical(
+            "fatal error; the node stops", extra={"why": "there is no memory left for this process"}
+        )
+        return EXIT_FAILURE
     if isinstance(error, CoordError):
-        log.critical("the node stops", extra={"why": error.message})
-        return WRONG_CONFIG if isinstance(error, ConfigError) else FAILED
-    log.critical("the node stops: an error that should not happen", exc_info=error)
-    return FAILED
+        log.critical("fatal error; the node stops", extra={"why": error.message})
+        return EXIT_BAD_CONFIG if isinstance(error, ConfigError) else EXIT_FAILURE
+    log.critical("unexpected exception; the node stops", exc_info=error)
+    return EXIT_FAILURE
 
 
 @main.command()
-@click.option("--nodes", default=3, show_default=True, help="How many.")
+@click.option("--nodes", default=3, show_default=True, help="The number of nodes.")
 def dev(nodes: int) -> None:
-    """A whole cluster on this machine, with data in a temporary folder, until Ctrl-C."""
+    """Run a cluster on this machine, with temporary data, until Ctrl-C."""
     sys.exit(run(_dev(nodes)))
 
 
@@ -195,14 +216,14 @@ async def _dev(nodes: int) -> int:
                 f"{nodes} nodes are up, with one group: payments\n\n"
                 f"  dashboard        http://{first.http}/\n"
                 f"  for your shell   export COORD_ENDPOINTS={','.join(cluster.endpoints)}\n"
-                f"  look at it       coordctl status\n"
+                f"  cluster status   coordctl status\n"
                 f"  logs and data    {folder}\n\n"
                 f"Ctrl-C stops everything and removes the data."
             )
             await stop.wait()
     except CoordError as error:
         click.echo(f"coordd dev: {error.message}", err=True)
-        return FAILED  # The folder stays: it has the nodes' logs.
+        return EXIT_FAILURE  # Keep the directory: it has the nodes' logs.
     shutil.rmtree(folder)
     return 0
 

@@ -1,7 +1,8 @@
-"""What this node knows of the others: who they are, where they are, whom it lets in.
+"""Tracks the cluster's nodes and their addresses, for the peer transport and the authorizer.
 
-Until the cluster has changed its nodes for the first time that is what the configuration says. From
-then on it is the replicated list, and a file that names others is only a hint at where they are.
+Until the first membership change, the nodes come from the configuration file. After it they come
+from the replicated cluster configuration (`Roster`), and the file only supplies other addresses to
+try.
 """
 
 from collections.abc import Iterator, Mapping
@@ -19,95 +20,95 @@ from coord.store.v1 import peer_pb2
 
 
 class Addresses(Mapping[NodeName, str]):
-    """Where to call each node. If list and file differ, each is tried in turn: an operator may have
-    moved a node, and written it into the file only."""
+    """The peer address of each node. If the roster and the file differ, lookups alternate between
+    them, because an operator may have moved a node and updated only the file."""
 
     def __init__(self, roster: Roster, configured: Mapping[NodeName, str]) -> None:
-        self._known = {
+        self._candidates = {
             node.name: sorted({node.peer, configured.get(node.name, "")} - {""}) or [""]
             for node in roster.nodes
         }
-        self._turn = 0
+        self._lookups = 0
 
     def __getitem__(self, name: NodeName) -> str:
-        known = self._known[name]
-        self._turn += 1
-        return known[self._turn % len(known)]
+        candidates = self._candidates[name]
+        self._lookups += 1
+        return candidates[self._lookups % len(candidates)]
 
     def __iter__(self) -> Iterator[NodeName]:
-        return iter(self._known)
+        return iter(self._candidates)
 
     def __len__(self) -> int:
-        return len(self._known)
+        return len(self._candidates)
 
 
-class Neighbours:
+class Peers:
     links: PeerLinks
 
     def __init__(
         self,
         config: Config,
         name: NodeName,
-        admission: JoinGuard,
+        guard: JoinGuard,
         authorizer: Authorizer,
         incarnation: bytes,
     ) -> None:
         self._config = config
         self.name = name
-        self._admission = admission
-        self.check_peer = admission.check_peer
+        self._guard = guard
+        self.check_peer = guard.check_peer
         self._authorizer = authorizer
-        names = [] if admission.joins else [name, *admission.others]
+        names = [] if guard.joins else [name, *guard.others]
         self.hello = peer_pb2.Hello(
             cluster_id=config.cluster.id,
             incarnation=incarnation,
             config_digest=config_digest(config, names) if names else b"",
             feature_level=FEATURE_LEVEL,
-            origin=admission.origin,
+            origin=guard.origin,
         )
-        """What this node tells of itself, with each new link."""
+        """The handshake message that this node sends on each new connection."""
 
-    def founders(self) -> Roster:
-        """The nodes, as long as nobody has written them down."""
-        if self._admission.joins:
+    def initial_roster(self) -> Roster:
+        """The initial nodes, which apply until the log has a cluster configuration."""
+        if self._guard.joins:
             return Roster()
-        names = {self.name, *self._admission.others}
-        return Roster(nodes=tuple(map(self._founder, sorted(names))))
+        names = {self.name, *self._guard.others}
+        return Roster(nodes=tuple(map(self._initial_node, sorted(names))))
 
-    def _founder(self, name: NodeName) -> Node:
+    def _initial_node(self, name: NodeName) -> Node:
         node = Node(name=name)
-        incarnation = self._admission.incarnation(node)
+        incarnation = self._guard.incarnation(node)
         if name == self.name:
             incarnation = self.hello.incarnation
-        found = next((found for found in self._config.nodes if found.name == name), None)
-        if found is None:
+        configured = next((entry for entry in self._config.nodes if entry.name == name), None)
+        if configured is None:
             return replace(node, incarnation=incarnation)
         return Node(
             name=name,
             incarnation=incarnation,
-            peer=found.peer,
-            api=found.api,
-            http=found.http,
-            zone=found.zone,
+            peer=configured.peer,
+            api=configured.api,
+            http=configured.http,
+            zone=configured.zone,
         )
 
     def peer_connected(self, peer: NodeName) -> None:
-        self._admission.peer_connected(peer)
-        self.hello.origin = self._admission.origin
+        self._guard.peer_connected(peer)
+        self.hello.origin = self._guard.origin
 
     def set_roster_from_log(self, roster: Roster, index: LogIndex) -> None:
-        """What this node's log says, until the state has come that far. Nobody is told yet that he
-        was removed: that may not be committed."""
-        self._admission.set_roster_from_log(roster, index)
+        """Uses the configuration in the log until the state has caught up with it. Removed nodes
+        are not notified yet, because their removal may not be committed."""
+        self._guard.set_roster_from_log(roster, index)
         if roster.epoch:
-            self._take_up(replace(roster, removed=()))
+            self._apply_roster(replace(roster, removed=()))
 
     def update_roster(self, state: State) -> None:
-        """Takes up the list of nodes that was applied, if it is a new one."""
-        if self._admission.update_roster(state, self.founders):
-            self._take_up(self._admission.roster)
+        """Adopts the applied cluster configuration if it has changed."""
+        if self._guard.update_roster(state, self.initial_roster):
+            self._apply_roster(self._guard.roster)
 
-    def _take_up(self, roster: Roster) -> None:
+    def _apply_roster(self, roster: Roster) -> None:
         check_feature_level(roster.level)
         self.hello.epoch = roster.epoch
         self.hello.config_digest = b""

@@ -1,7 +1,6 @@
-"""Whether this node sends OpenTelemetry spans, and where to: as OTEL_* in its environment says.
+"""Sets up OpenTelemetry tracing from the OTEL_* environment variables.
 
-Without them nothing of OpenTelemetry is loaded. Spans are only watched: whatever is wrong with
-them, the node goes on without.
+Without them OpenTelemetry is not imported. A tracing error never stops the node.
 """
 
 import asyncio
@@ -17,44 +16,44 @@ from coord.node.port import Coordinator
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider
 
-    from coord.server.rpc.tracing import Spans
+    from coord.server.rpc.tracing import Tracing
 
 log = logging.getLogger("coord.daemon")
 
-NEEDS = "pip install opentelemetry-sdk opentelemetry-exporter-otlp-proto-http"
+INSTALL_COMMAND = "pip install opentelemetry-sdk opentelemetry-exporter-otlp-proto-http"
 
-WANTED: Final = (
+ENABLING_VARIABLES: Final = (
     "OTEL_TRACES_EXPORTER",
     "OTEL_EXPORTER_OTLP_ENDPOINT",
     "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
 )
-"""Any of these asks for spans. (OpenTelemetry's own default is to send them to localhost.)"""
-GOODBYE_S: Final = 1.0
-"""For the last spans to leave; a collector that hangs must not hold up the node's end."""
+"""Any of these enables tracing. OpenTelemetry's own default is to send spans to localhost."""
+FLUSH_TIMEOUT_S: Final = 1.0
+"""The time to export the last spans. A collector that hangs must not delay shutdown."""
 
 
-def open_spans(coordinator: Coordinator, parts: AsyncExitStack) -> "Spans | None":
-    """None: none are wanted, or they cannot be sent, which is logged."""
+def start_tracing(coordinator: Coordinator, stack: AsyncExitStack) -> "Tracing | None":
+    """Returns None if tracing is not enabled, or if it cannot be set up, which is logged."""
     exporter = os.environ.get("OTEL_TRACES_EXPORTER") or "otlp"
-    if exporter == "none" or not any(os.environ.get(name) for name in WANTED):
+    if exporter == "none" or not any(os.environ.get(name) for name in ENABLING_VARIABLES):
         return None
     try:
-        provider = _provider(exporter, coordinator.name)
-        from coord.server.rpc.tracing import Spans
+        provider = _create_provider(exporter, coordinator.name)
+        from coord.server.rpc.tracing import Tracing
     except Exception as error:
         log.warning(
-            "no spans are sent: OTEL_* asks for them, but they cannot be",
-            extra={"why": str(error), "needs": NEEDS},
+            "OTEL_* enables tracing, but it could not be set up; no spans are sent",
+            extra={"why": str(error), "needs": INSTALL_COMMAND},
         )
         return None
-    spans = Spans(coordinator, provider)
-    parts.push_async_callback(_flush, provider)
-    parts.callback(spans.close)
-    return spans
+    tracing = Tracing(coordinator, provider)
+    stack.push_async_callback(_flush, provider)
+    stack.callback(tracing.close)
+    return tracing
 
 
-def _provider(exporter: str, node: str) -> "TracerProvider":
-    """Sampling, limits, headers and the rest the SDK reads from the environment by itself."""
+def _create_provider(exporter: str, node: str) -> "TracerProvider":
+    """The SDK itself reads sampling, limits and headers from the environment."""
     from opentelemetry.sdk.resources import OTELResourceDetector, Resource
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import BatchSpanProcessor
@@ -67,15 +66,15 @@ def _provider(exporter: str, node: str) -> "TracerProvider":
     found = entry_points(group="opentelemetry_traces_exporter", name=exporter)
     if not found:
         raise LookupError(f"the exporter {exporter} is not installed")
-    known = Resource({"service.name": "coord", "service.instance.id": node})
+    defaults = Resource({"service.name": "coord", "service.instance.id": node})
     provider = TracerProvider(
-        resource=known.merge(OTELResourceDetector().detect()), shutdown_on_exit=False
+        resource=defaults.merge(OTELResourceDetector().detect()), shutdown_on_exit=False
     )
     provider.add_span_processor(BatchSpanProcessor(next(iter(found)).load()()))
     return provider
 
 
 async def _flush(provider: "TracerProvider") -> None:
-    last = Thread(target=provider.shutdown, name="last spans", daemon=True)
-    last.start()
-    await asyncio.to_thread(last.join, GOODBYE_S)
+    thread = Thread(target=provider.shutdown, name="last spans", daemon=True)
+    thread.start()
+    await asyncio.to_thread(thread.join, FLUSH_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Puts one node together and takes it apart again: the only place that knows every room."""
+"""Assembles a node from its components, and shuts them down in reverse order."""
 
 import asyncio
 import logging
@@ -14,12 +14,12 @@ from coord.config.timing import append_period_ms
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Group, Slot
-from coord.daemon.credentials import Papers
+from coord.daemon.credentials import Credentials
 from coord.daemon.gc_tuning import gc_disabled
 from coord.daemon.join_guard import JoinGuard
-from coord.daemon.peers import Neighbours
+from coord.daemon.peers import Peers
 from coord.daemon.quarantine import check_quarantine, quarantine
-from coord.daemon.telemetry import open_spans
+from coord.daemon.telemetry import start_tracing
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.identity import open_identity
@@ -29,7 +29,7 @@ from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.state_check import StateDiverged
-from coord.server.monitoring.ack_latency import Acks
+from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.auth import Authorizer
 from coord.server.serve import Server, start_server
 from coord.store.v1 import peer_pb2
@@ -50,7 +50,7 @@ def coord_version() -> str:
 
 @dataclass(slots=True)
 class Node:
-    """A running node. `failure` ends, with the exception, if it cannot go on."""
+    """A running node. `failure` completes with an exception if the node cannot continue."""
 
     name: NodeName
     coordinator: Coordinator
@@ -58,11 +58,11 @@ class Node:
     http: HttpServer
     failure: asyncio.Task[None]
     reload: Callable[[], None]
-    """Reads certificates, and who may call, again."""
-    _parts: AsyncExitStack
+    """Reloads the certificates and access rules."""
+    _stack: AsyncExitStack
 
     async def drain(self) -> None:
-        """Leaves politely: leadership first, then the members, then the servers."""
+        """Shuts down gracefully: transfers leadership, redirects members, stops the server."""
         await self.coordinator.drain()
         await self.server.drain()
 
@@ -70,7 +70,7 @@ class Node:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._parts.aclose()
+        await self._stack.aclose()
 
 
 async def start_node(
@@ -79,60 +79,72 @@ async def start_node(
     *,
     first_start: bool = False,
     joins: bool = False,
-    read: Callable[[], Config] | None = None,
+    load_config: Callable[[], Config] | None = None,
 ) -> Node:
-    """Starts a node and returns when its servers listen. It may still have to wait for the others.
+    """Starts a node and returns once its ports are open, possibly before it has joined Raft.
 
-    `joins`: it is new to a cluster that runs. `read`: gets the configuration anew, for
-    `Node.reload`. Raises ConfigError or StorageError for everything that an operator has to mend.
+    `first_start` and `joins`: see `JoinGuard`. `load_config` rereads the configuration for
+    `Node.reload`. Raises ConfigError or StorageError for problems that an operator must fix.
     """
-    own = config.node(name)
+    node_config = config.node(name)
     clock, rng = SystemClock(), SystemRandomSource()
-    authorizer = _authorizer(config, clock)
-    papers = Papers(config, name, authorizer, read)
-    async with AsyncExitStack() as parts:
+    authorizer = _create_authorizer(config, clock)
+    credentials = Credentials(config, name, authorizer, load_config)
+    async with AsyncExitStack() as stack:
         disk = SystemDisk(config.data_dir(name))
-        parts.callback(disk.close)
+        stack.callback(disk.close)
         check_quarantine(disk)
         identity = open_identity(
-            disk, rng, cluster_id=config.cluster.id, node=own.name, create=True
+            disk, rng, cluster_id=config.cluster.id, node=node_config.name, create=True
         )
         others = [node.name for node in config.nodes if node.name != name]
-        admission = JoinGuard(disk, others, first_start=first_start, joins=joins)
-        neighbours = Neighbours(config, own.name, admission, authorizer, identity.incarnation)
-        links = _Links()
-        coordinator, replica, engine = _coordinator(config, clock, rng, disk, links, neighbours)
+        guard = JoinGuard(disk, others, first_start=first_start, joins=joins)
+        peers = Peers(config, node_config.name, guard, authorizer, identity.incarnation)
+        links = _DeferredLinks()
+        coordinator, replica, engine = _create_coordinator(config, clock, rng, disk, links, peers)
         removed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        await _connect(config, coordinator, rng, links, neighbours, papers, parts, removed)
-        server, http = await _open_ports(config, coordinator, clock, rng, authorizer, papers, parts)
+        await _connect_peers(config, coordinator, rng, links, peers, credentials, stack, removed)
+        server, http = await _open_ports(
+            config, coordinator, clock, rng, authorizer, credentials, stack
+        )
         links.acks = server.acks
-        watching = asyncio.get_running_loop().create_task(papers.watch())
-        parts.callback(watching.cancel)
+        watching = asyncio.get_running_loop().create_task(credentials.watch())
+        stack.callback(watching.cancel)
 
         async def run() -> None:
-            if not admission.admitted.is_set():
+            if not guard.admitted.is_set():
                 log.warning(
-                    "first start with this data directory: waiting until every node has been met",
-                    extra={"missing": ", ".join(admission.missing)},
+                    "first start with this data directory: waiting for all other nodes to connect",
+                    extra={"missing": ", ".join(guard.missing)},
                 )
-                await admission.admitted.wait()
-            if admission.joins:
+                await guard.admitted.wait()
+            if guard.joins:
                 engine.join()
             with gc_disabled():
                 replica.start()
-            neighbours.set_roster_from_log(*engine.roster)
-            neighbours.update_roster(replica.state)
-            coordinator.subscribe(lambda events: neighbours.update_roster(replica.state))
-            log.info("taking part", extra={"node": name, "applied": replica.state.applied})
+            peers.set_roster_from_log(*engine.roster)
+            peers.update_roster(replica.state)
+            coordinator.subscribe(lambda events: peers.update_roster(replica.state))
+            log.info(
+                "taking part in the cluster", extra={"node": name, "applied": replica.state.applied}
+            )
             try:
                 await coordinator.run()
             except StateDiverged as error:
                 quarantine(disk, error.message)
                 raise
 
-        running = asyncio.get_running_loop().create_task(_unless(removed, run()))
-        parts.push_async_callback(_end, running, coordinator)
-        return Node(own.name, coordinator, server, http, running, papers.reload, parts.pop_all())
+        running = asyncio.get_running_loop().create_task(_run_until_removed(removed, run()))
+        stack.push_async_callback(_stop_coordinator, running, coordinator)
+        return Node(
+            node_config.name,
+            coordinator,
+            server,
+            http,
+            running,
+            credentials.reload,
+            stack.pop_all(),
+        )
 
 
 async def _open_ports(
@@ -141,56 +153,60 @@ async def _open_ports(
     clock: SystemClock,
     rng: SystemRandomSource,
     authorizer: Authorizer,
-    papers: Papers,
-    parts: AsyncExitStack,
+    credentials: Credentials,
+    stack: AsyncExitStack,
 ) -> tuple[Server, HttpServer]:
-    """For everybody who is no node."""
-    own = config.node(coordinator.name)
+    """Starts the servers for clients: gRPC, HTTP and, if configured, DNS."""
+    node_config = config.node(coordinator.name)
     limits = connection_limits(raise_descriptor_limit())
     log.info("connection limits", extra=asdict(limits))
-    spans = open_spans(coordinator, parts)
+    tracing = start_tracing(coordinator, stack)
     server = await start_server(
         coordinator,
-        address=own.api,
+        address=node_config.api,
         clock=clock,
         rng=rng,
-        credentials=papers.api_credentials(),
+        credentials=credentials.api_credentials(),
         connections_max=limits.api,
         heartbeat_ms=config.timing.heartbeat_ms,
         authorizer=authorizer,
         config=config,
-        around=spans.around if spans else None,
+        wrapper=tracing.wrap if tracing else None,
     )
-    parts.push_async_callback(server.stop)
+    stack.push_async_callback(server.stop)
     http = await start_http(
         coordinator,
-        address=own.http,
+        address=node_config.http,
         call=server.calls.ask,
-        tls=papers.pages,
-        knows=authorizer.look if config.security.pages is not WebAuth.OPEN else None,
-        admit=authorizer.admit,
+        tls=credentials.http_context,
+        knows=authorizer.authenticate_page if config.security.pages is not WebAuth.OPEN else None,
+        admit=authorizer.authorize,
         connections_max=limits.http,
-        signing=Signing(authorizer, server.calls.ask, clock, rng, host=own.http.rpartition(":")[0]),
+        signing=Signing(
+            authorizer, server.calls.ask, clock, rng, host=node_config.http.rpartition(":")[0]
+        ),
     )
-    parts.push_async_callback(http.close)
+    stack.push_async_callback(http.close)
     server.discovery.on_stale_term = http.metrics.stale_term
     server.acks.on_ack = http.metrics.acknowledged
-    if own.dns:
-        # Loaded only where it is wanted.
+    if node_config.dns:
+        # Imported only if DNS is configured.
         from coord.web.dns import start_dns
 
-        dns = await start_dns(coordinator, own.dns, connections_max=limits.dns)
-        parts.callback(dns.close)
+        dns = await start_dns(coordinator, node_config.dns, connections_max=limits.dns)
+        stack.callback(dns.close)
     return server, http
 
 
-def _authorizer(config: Config, clock: SystemClock) -> Authorizer:
+def _create_authorizer(config: Config, clock: SystemClock) -> Authorizer:
     nodes, security = [node.name for node in config.nodes], config.security
     return Authorizer(clock, nodes, security.access, insecure=security.insecure)
 
 
-async def _unless(removed: asyncio.Future[None], run: Coroutine[None, None, None]) -> None:
-    """A node that was removed stops by itself, wherever it is."""
+async def _run_until_removed(
+    removed: asyncio.Future[None], run: Coroutine[None, None, None]
+) -> None:
+    """Runs `run`, and cancels it at any stage if this node is removed from the cluster."""
     running = asyncio.get_running_loop().create_task(run)
     try:
         await asyncio.wait({running, removed}, return_when=asyncio.FIRST_COMPLETED)
@@ -200,34 +216,34 @@ async def _unless(removed: asyncio.Future[None], run: Coroutine[None, None, None
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def _end(running: asyncio.Task[None], coordinator: Coordinator) -> None:
+async def _stop_coordinator(running: asyncio.Task[None], coordinator: Coordinator) -> None:
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
     coordinator.close()
 
 
-class _Links:
-    """The links report to the coordinator, which sends over them: one of them has to come first."""
+class _DeferredLinks:
+    """Stands in for the peer transport, because it and the coordinator each need the other."""
 
     def __init__(self) -> None:
-        self.real: PeerLinks | None = None
-        self.acks: Acks | None = None
-        """As slow as members find this node; the others are told, too."""
+        self.transport: PeerLinks | None = None
+        self.acks: AckLatency | None = None
+        """Set once the server runs. Its latency goes into this node's reports."""
 
     def send(self, peer: NodeName, envelope: peer_pb2.Envelope) -> bool:
-        return self.real is not None and self.real.send(peer, envelope)
+        return self.transport is not None and self.transport.send(peer, envelope)
 
 
-def _coordinator(
+def _create_coordinator(
     config: Config,
     clock: SystemClock,
     rng: SystemRandomSource,
     disk: SystemDisk,
-    links: _Links,
-    neighbours: Neighbours,
+    links: _DeferredLinks,
+    peers: Peers,
 ) -> tuple[Coordinator, Replica, SyncObjEngine]:
-    """The machines that know no socket, over this machine's disk and clocks."""
-    name, founders = neighbours.name, neighbours.founders()
+    """Creates the components that use no sockets, on the real disk and clock."""
+    name, founders = peers.name, peers.initial_roster()
     engine = SyncObjEngine(
         name=name,
         peers=[node.name for node in founders.nodes],
@@ -257,74 +273,74 @@ def _coordinator(
         engine=engine,
         links=links,
         rng=rng,
-        founders=neighbours.founders,
-        describe=_describer(config, neighbours, clock, disk, links),
+        founders=peers.initial_roster,
+        describe=_create_reporter(config, peers, clock, disk, links),
     )
     return coordinator, replica, engine
 
 
-def _describer(
-    config: Config, neighbours: Neighbours, clock: SystemClock, disk: SystemDisk, links: _Links
+def _create_reporter(
+    config: Config, peers: Peers, clock: SystemClock, disk: SystemDisk, links: _DeferredLinks
 ) -> Callable[[], peer_pb2.NodeReport]:
-    """What this node tells of itself, but for what the engine knows."""
-    own, started_ms = config.node(neighbours.name), clock.node_ms()
+    """Returns a function that builds this node's report, except for the engine's fields."""
+    node_config, started_ms = config.node(peers.name), clock.node_ms()
 
     def describe() -> peer_pb2.NodeReport:
         report = peer_pb2.NodeReport(
             version=coord_version(),
             free_bytes=disk.free_bytes(),
             rss_bytes=resident_bytes(),
-            zone=own.zone,
-            api=own.api,
-            http=own.http,
+            zone=node_config.zone,
+            api=node_config.api,
+            http=node_config.http,
             uptime_ms=clock.node_ms() - started_ms,
             feature_level=FEATURE_LEVEL,
-            incarnation=neighbours.hello.incarnation,
+            incarnation=peers.hello.incarnation,
         )
-        if links.real is not None:
-            trips_ms = [link.round_trip_ms for link in links.real.connected.values()]
-            report.round_trip_ms = max(trips_ms, default=0.0)
+        if links.transport is not None:
+            round_trips_ms = [link.round_trip_ms for link in links.transport.connected.values()]
+            report.round_trip_ms = max(round_trips_ms, default=0.0)
         if links.acks is not None:
-            links.acks.tell(report)
+            links.acks.add_to_report(report)
         return report
 
     return describe
 
 
-async def _connect(
+async def _connect_peers(
     config: Config,
     coordinator: Coordinator,
     rng: SystemRandomSource,
-    links: _Links,
-    neighbours: Neighbours,
-    papers: Papers,
-    parts: AsyncExitStack,
+    links: _DeferredLinks,
+    peers: Peers,
+    credentials: Credentials,
+    stack: AsyncExitStack,
     removed: asyncio.Future[None],
 ) -> None:
-    """Calls the other nodes. `removed` fails if they want this one no more."""
+    """Starts the peer transport. `removed` fails if a peer reports that this node was removed."""
     name = coordinator.name
 
     def connected(peer: NodeName) -> None:
-        neighbours.peer_connected(peer)
+        peers.peer_connected(peer)
         coordinator.connected(peer)
 
-    def unwanted(reason: str) -> None:
+    def on_removed(reason: str) -> None:
         if not removed.done():
-            removed.set_exception(StorageError(f"node {name} cannot go on: {reason}"))
+            removed.set_exception(StorageError(f"node {name} cannot continue: {reason}"))
 
-    links.real = neighbours.links = PeerLinks(
+    links.transport = peers.links = PeerLinks(
         name=name,
         addresses={node.name: node.peer for node in config.nodes},
         listen=config.node(name).peer,
-        hello=neighbours.hello,
+        hello=peers.hello,
         rng=rng,
         on_message=coordinator.receive,
         on_connected=connected,
         on_disconnected=coordinator.disconnected,
-        on_hello=neighbours.check_peer,
-        on_removed=unwanted,
-        tls=papers.links(),
+        on_hello=peers.check_peer,
+        on_removed=on_removed,
+        tls=credentials.peer_contexts(),
     )
-    papers.on_links = links.real.reload_tls
-    await links.real.start()
-    parts.push_async_callback(links.real.close)
+    credentials.on_peer_contexts = links.transport.reload_tls
+    await links.transport.start()
+    stack.push_async_callback(links.transport.close)

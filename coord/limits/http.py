@@ -120,12 +120,12 @@ class HttpGuard(asyncio.Protocol):
         self._protocol.connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        room = max(0, INPUT_BYTES_MAX - self._received)
+        allowed = max(0, INPUT_BYTES_MAX - self._received)
         self._received += max(len(data), READ_BYTES_MIN)
-        if len(data) > room and self._connection.transport is not None:
+        if len(data) > allowed and self._connection.transport is not None:
             # Not aborted: the client should still get its 400 or 413.
             self._connection.transport.pause_reading()
-        self._unparsed += data[:room]
+        self._unparsed += data[:allowed]
         if self._parsing is None:
             self._guards.share.try_call(self.client, self._parse_some)
             if self._unparsed:

@@ -128,8 +128,8 @@ class LoopShare:
 
     def queued(self, client: Hashable) -> int:
         """The number of the client's steps that wait for their turn."""
-        known = self._clients.get(client)
-        return 0 if known is None else len(known)
+        entry = self._clients.get(client)
+        return 0 if entry is None else len(entry)
 
     @types.coroutine
     def _run_steps(self, client: Hashable, work: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
@@ -165,7 +165,7 @@ class LoopShare:
         client = self._clients.get(key)
         if client is None:
             if len(self._clients) >= CLIENTS_REMEMBERED + self._queued:
-                self._clients = {key: one for key, one in self._clients.items() if len(one)}
+                self._clients = {key: entry for key, entry in self._clients.items() if len(entry)}
             client = self._clients[key] = _Client(self._virtual_s)
         return client
 
@@ -204,8 +204,8 @@ class LoopShare:
             client.in_heap = True
             # Idle time earns no credit. Debt is forgotten beyond one step of the maximum cost, so
             # that heavy use of an otherwise idle share is not held against a client later.
-            most_s = self._virtual_s + PAUSE_MAX_S * self._share
-            client.used_s = min(max(client.used_s, self._virtual_s), most_s)
+            max_s = self._virtual_s + PAUSE_MAX_S * self._share
+            client.used_s = min(max(client.used_s, self._virtual_s), max_s)
             heapq.heappush(self._heap, (client.used_s, next(self._order), client))
 
     def _schedule(self) -> None:

@@ -1,19 +1,19 @@
-"""The public API of one node, over gRPC.
+"""The gRPC API of one node.
 
-The problem: thousands of members send heartbeats to whichever node they like, and each must hear of
-its own session only, at once, while a slow reader must not cost anybody else a lease.
+Thousands of members send heartbeats to any node. Each must get the updates for its own sessions
+without delay, and a slow reader must not cost another member its lease. So incoming heartbeats go
+straight to the node, without a task or a log line each, and outgoing messages wait in one `Outbox`
+per stream, which keeps only the newest ack and roles of each session. Memory is bounded by the
+number of sessions and does not grow with time.
 
-The rule: what comes in is handed to the node at once, without a task or a log line for a
-heartbeat; what goes out is noted per connection in an `Outbox` that keeps only the newest of each
-kind, and one writer a connection empties it. So memory is bounded by the number of sessions, not
-by time. Where thousands are to be written to at once, they take `turns`.
+The services make no decisions. A mutation becomes a command, and the state machine's result is the
+reply. Calls that need the leader's view are forwarded to it and run there by the same handlers. So
+every node serves every call, with the same result.
 
-No service decides anything. Mutations become commands, and the state machine's answer is the
-answer; what only the leader can judge is called there, over the same handlers. So every node serves
-every call, and all answer alike.
-
-Read `members` for the way of a heartbeat, `outbox` for its answer, `reads` for clients of services,
-`operations` and `overview` for operators, `keeper` and `prober` for what a leading node does
-without being asked, `gate` for what every call passes on its way in, `spans` for what
-OpenTelemetry is told of it.
+    serve        starts and stops the server; read it first
+    rpc/         what every call passes through: authorization, limits, forwarding, tracing
+    member/      MemberService: sessions, heartbeats and roles
+    discovery    DiscoveryService: who is primary; `watch` streams the changes
+    admin/       AdminService: operators' queries and changes, scheduled operations, drills
+    monitoring/  health checks, address probes and latency measurements
 """

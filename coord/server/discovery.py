@@ -1,4 +1,4 @@
-"""DiscoveryService: for clients of the services, who ask who is primary."""
+"""DiscoveryService: lets the clients of a service find its primary and check fencing terms."""
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
@@ -12,14 +12,15 @@ from coord.core.state import Group
 from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.server.admin.queries import group_named
+from coord.server.rpc.auth import audit_actor
 from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.context import Context, handler_timeout_ms
 from coord.server.rpc.dispatch import TIMEOUT_MS, Call, Calls
 from coord.server.rpc.headers import Headers
-from coord.server.rpc.interceptor import Context, caller, handler_timeout_ms
-from coord.server.watch import Feed
+from coord.server.watch import WatchHub
 from coord.wire.api import slot_to_proto
 
-CONFIRM_MS: Final = 5_000
+CONFIRM_TIMEOUT_MS: Final = 5_000
 
 
 class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
@@ -29,34 +30,35 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         self._coordinator = coordinator
         self._headers = headers
         self._calls = calls
-        self._feed = Feed(coordinator, headers, groups)
+        self._watches = WatchHub(coordinator, headers, groups)
         self.on_stale_term: Callable[[], None] = lambda: None
-        """Called when somebody asks about a term that is not the newest any more."""
+        """Called when CheckTerm receives a term that has been superseded."""
 
     async def GetPrimary(
         self, request: discovery_pb2.GetPrimaryRequest, context: Context
     ) -> discovery_pb2.GetPrimaryResponse:
-        await self._confirm(request.consistency, context)
+        await self._ensure_consistency(request.consistency, context)
         state = self._coordinator.state
         group = group_named(state, request.group)
         slot = slot_for(request.key, group.spec.slots) if request.key else request.slot
         check_slot(group, slot)
-        now = group.slots[slot]
+        current = group.slots[slot]
         return discovery_pb2.GetPrimaryResponse(
-            header=self._headers.now(), slot=slot_to_proto(slot, now, state.sessions.get(now.owner))
+            header=self._headers.now(),
+            slot=slot_to_proto(slot, current, state.sessions.get(current.owner)),
         )
 
     async def ListMembers(
         self, request: discovery_pb2.ListMembersRequest, context: Context
     ) -> object:
-        await self._confirm(request.consistency, context)
-        call = Call(actor=caller(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS))
+        await self._ensure_consistency(request.consistency, context)
+        call = Call(actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS))
         return await self._calls.answer("ListMembers", request, call)
 
     async def CheckTerm(
         self, request: discovery_pb2.CheckTermRequest, context: Context
     ) -> discovery_pb2.CheckTermResponse:
-        await self._confirm(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
+        await self._ensure_consistency(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
         state = self._coordinator.state
         group = group_named(state, request.group)
         check_slot(group, request.slot)
@@ -77,23 +79,26 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         state = self._coordinator.state
         unknown = bool(request.group) and GroupName(request.group) not in state.groups
         if request.after_index > state.applied or (unknown and not request.after_index):
-            # The caller comes from a node that was ahead: this one must not tell it the past. And a
-            # node that has just started may not have heard of a group yet: it must not deny it.
-            await self._confirm(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
+            # The client may come from a node that was further ahead, and must not see older state
+            # here. A node that has just started may also not have applied the group's creation yet,
+            # and must not report it as missing.
+            await self._ensure_consistency(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
         if request.group and not request.after_index:
             group_named(self._coordinator.state, request.group)
-        watcher, message = self._feed.join(GroupName(request.group), request.after_index)
+        watcher, message = self._watches.add(GroupName(request.group), request.after_index)
         try:
             while True:
                 yield message
                 message = await watcher.next()
         finally:
-            self._feed.leave(watcher)
+            self._watches.remove(watcher)
 
-    async def _confirm(self, consistency: int, context: Context) -> None:
-        """Unless the caller is content with what this node knows: asks a majority first."""
+    async def _ensure_consistency(self, consistency: int, context: Context) -> None:
+        """Waits for a majority to confirm this node's state, unless a local read was requested."""
         if consistency != discovery_pb2.CONSISTENCY_LOCAL:
-            await self._coordinator.read_barrier(timeout_ms=handler_timeout_ms(context, CONFIRM_MS))
+            await self._coordinator.read_barrier(
+                timeout_ms=handler_timeout_ms(context, CONFIRM_TIMEOUT_MS)
+            )
 
 
 def check_slot(group: Group, slot: int) -> None:

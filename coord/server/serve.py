@@ -26,56 +26,59 @@ from coord.server.admin.submit import Wishes
 from coord.server.discovery import DiscoveryService
 from coord.server.member.outbox import WAITING_MAX
 from coord.server.member.service import MemberService
-from coord.server.monitoring.ack_latency import Acks
+from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.monitoring.health import SERVICES, HealthService
 from coord.server.monitoring.probes import Prober
-from coord.server.monitoring.timing import Recheck
+from coord.server.monitoring.timing import TimingMonitor
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import Calls
 from coord.server.rpc.headers import Headers
-from coord.server.rpc.interceptor import Around, Gate, endpoints_elsewhere
-from coord.server.rpc.renewals import Renewals
+from coord.server.rpc.interceptor import Interceptor, Wrapper
+from coord.server.rpc.renewals import RenewalFilter
+from coord.server.rpc.status import other_endpoints
 from coord.server.rpc.transport import Handler, create_server
 
-GOODBYE_MS: Final = 300
-"""How long connected members are given to read where to go on."""
+REDIRECT_TIMEOUT_MS: Final = 300
+"""How long a stopping node waits for its redirects to be written to members."""
 GRACE_S: Final = 0.2
 
 
 @dataclass(slots=True)
 class Server:
-    """A running server. `port` is the one that was bound, also where the address said 0."""
+    """A running server. `port` is the bound port, which matters if the address had port 0."""
 
     port: int
     members: MemberService
     calls: Calls
     discovery: DiscoveryService
     keeper: Keeper
-    acks: Acks
+    acks: AckLatency
     _coordinator: Coordinator
-    _gate: Gate
+    _interceptor: Interceptor
     _grpc: grpc.aio.Server
-    _beside: tuple[asyncio.Task[None], ...]
-    """What this node does while it leads, without being asked."""
+    _background: tuple[asyncio.Task[None], ...]
+    """The scheduler, the prober, learner promotion and the timing monitor."""
 
     @property
     def streams(self) -> int:
-        """Members' connections that are open now."""
+        """The number of open Session streams."""
         return self.members.streams
 
     async def drain(self) -> None:
-        """Tells everyone where to go on, then stops. Leadership should be handed over before."""
-        self.members.redirect(endpoints_elsewhere(self._coordinator))
-        await self.members.told(GOODBYE_MS)
+        """Redirects members to the other nodes, then stops. Transfer leadership before this."""
+        self.members.redirect(other_endpoints(self._coordinator))
+        await self.members.flush(REDIRECT_TIMEOUT_MS)
         await self.stop(GRACE_S)
 
     async def stop(self, grace_s: float | None = None) -> None:
-        """Ends all calls, at once or after `grace_s`. Streams are told nothing: see `drain`."""
-        for task in self._beside:
+        """Ends all calls, at once or within `grace_s`. Sends no redirects: see `drain`."""
+        for task in self._background:
             task.cancel()
-        await self._gate.interrupt_changes(grace_s)
+        await self._interceptor.interrupt_changes(grace_s)
+        if grace_s:
+            await self._interceptor.interrupt_streams()
         await self._grpc.stop(grace_s)
 
 
@@ -91,21 +94,24 @@ async def start_server(
     waiting_max: int = WAITING_MAX,
     authorizer: Authorizer | None = None,
     config: Config | None = None,
-    around: Around | None = None,
+    wrapper: Wrapper | None = None,
 ) -> Server:
-    """Serves `coordinator` at `address` (host:port; port 0: the kernel chooses).
+    """Serves `coordinator` at `address` (host:port; with port 0 the kernel chooses).
 
-    `heartbeat_ms`: what members are told; 0: a third of their lease. `waiting_max`: news that a
-    member's connection may be behind. `credentials`: None: no TLS. `authorizer`: who may
-    call; None: everybody. `config`: what its certificate is compared with, as the nodes are
-    measured; None: with nothing. `around`: goes around every method. Raises ConfigError if the
-    address cannot be bound.
+    `credentials`: None disables TLS.
+    `heartbeat_ms`: the heartbeat interval sent to members; 0 means a third of their lease.
+    `waiting_max`: the messages that may be queued for one Session stream.
+    `authorizer`: None allows every call.
+    `config`: the timing settings to check against measurements; None disables that check.
+    `wrapper`: applied to every handler of coord's own services, for tracing.
+
+    Raises ConfigError if the address cannot be bound.
     """
-    headers, acks = Headers(coordinator), Acks(coordinator, clock)
+    headers, acks = Headers(coordinator), AckLatency(coordinator, clock)
     authorizer = authorizer or Authorizer(clock, insecure=True)
     admission, groups = Admission(), GroupCache()
-    renewals = Renewals(coordinator, admission.clock, heartbeat_ms)
-    gate = Gate(coordinator, rng, authorizer, admission, renewals, around)
+    renewals = RenewalFilter(coordinator, admission.clock, heartbeat_ms)
+    interceptor = Interceptor(coordinator, rng, authorizer, admission, renewals, wrapper)
     members = MemberService(
         coordinator,
         headers,
@@ -117,8 +123,8 @@ async def start_server(
         admission=admission,
         renewals=renewals,
     )
-    recheck = Recheck(coordinator, clock, config) if config else None
-    overview = Overview(coordinator, headers, clock, groups, recheck)
+    timing_monitor = TimingMonitor(coordinator, clock, config) if config else None
+    overview = Overview(coordinator, headers, clock, groups, timing_monitor)
     wishes, drills = Wishes(coordinator, clock, rng), Drills(coordinator, clock, rng)
     keeper = Keeper(coordinator, drills, clock, rng)
     operations = Operations(coordinator, headers, overview, wishes, drills, clock=clock)
@@ -126,32 +132,39 @@ async def start_server(
     agenda = Agenda(coordinator, headers, wishes, keeper, clock)
     calls = Calls(coordinator, [overview, operations, agenda, membership], admission)
     discovery = DiscoveryService(coordinator, headers, calls, groups)
-    reflected = reflection.aio.ReflectionServicer(
+    reflection_service = reflection.aio.ReflectionServicer(
         (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
     )
     services = {
-        **_handlers(gate, member_pb2.DESCRIPTOR, partial(getattr, members)),
-        **_handlers(gate, admin_pb2.DESCRIPTOR, calls.rpc),
-        **_handlers(gate, discovery_pb2.DESCRIPTOR, partial(getattr, discovery)),
-        **_handlers(gate, health_pb2.DESCRIPTOR, partial(getattr, HealthService(coordinator))),
-        **_handlers(gate, reflection_pb2.DESCRIPTOR, partial(getattr, reflected)),
+        **_handlers(interceptor, member_pb2.DESCRIPTOR, partial(getattr, members)),
+        **_handlers(interceptor, admin_pb2.DESCRIPTOR, calls.rpc),
+        **_handlers(interceptor, discovery_pb2.DESCRIPTOR, partial(getattr, discovery)),
+        **_handlers(
+            interceptor, health_pb2.DESCRIPTOR, partial(getattr, HealthService(coordinator))
+        ),
+        **_handlers(interceptor, reflection_pb2.DESCRIPTOR, partial(getattr, reflection_service)),
     }
     server, port = create_server(services, address, credentials, connections_max)
     await server.start()
-    beside = (
+    background = (
         asyncio.create_task(keeper.run()),
         asyncio.create_task(Prober(coordinator).run()),
         asyncio.create_task(membership.run()),
-        *([asyncio.create_task(recheck.run())] if recheck else []),
+        *([asyncio.create_task(timing_monitor.run())] if timing_monitor else []),
     )
-    return Server(port, members, calls, discovery, keeper, acks, coordinator, gate, server, beside)
+    return Server(
+        port, members, calls, discovery, keeper, acks, coordinator, interceptor, server, background
+    )
 
 
 def _handlers(
-    gate: Gate, file: FileDescriptor, find: Callable[[str], Any]
+    interceptor: Interceptor, file: FileDescriptor, find_handler: Callable[[str], Any]
 ) -> dict[str, dict[str, Handler]]:
     """The handlers of a .proto file's services, by service and method name."""
     return {
-        service.full_name: {one.name: gate.handler(one, find(one.name)) for one in service.methods}
+        service.full_name: {
+            method.name: interceptor.handler(method, find_handler(method.name))
+            for method in service.methods
+        }
         for service in file.services_by_name.values()
     }

@@ -1,8 +1,8 @@
-"""What watchers are told: each change once, in the same bytes for all of them.
+"""Fans out state changes to Watch streams.
 
-A thousand programs watch for the next primary. So a change is put into words once, and the bytes
-are handed out in slices, between which heartbeats get their turn. Members hear of their own roles
-first, through their own streams.
+A thousand clients may watch for the next primary. So each change is serialized once, and watchers
+are woken in batches, between which heartbeats are handled. Members get their own roles first,
+through their Session streams.
 """
 
 import asyncio
@@ -21,73 +21,73 @@ from coord.server.rpc.headers import Headers
 from coord.wire.api import transition_to_proto
 
 WAITING_MAX: Final = 100
-"""Messages that a watcher may be behind; at the fastest that is two seconds of changes."""
-REMEMBERED: Final = 1_000
-"""Changes that a watcher who comes back can catch up with; before that it is told everything."""
-SLICE: Final = 50
-"""Watchers woken in one turn of the loop: about 4 ms at 60-90 us each (measured)."""
+"""Unread messages per watcher. At the highest rate that is two seconds of changes."""
+HISTORY_MAX: Final = 1_000
+"""Changes kept for watchers that reconnect. One that is further behind gets the full state."""
+WAKE_BATCH: Final = 50
+"""Watchers woken per iteration of the event loop: about 4 ms at 60-90 us each (measured)."""
 PAUSE_S: Final = 0.02
-"""Between two rounds: a burst of changes is told as one, and the first of it at once."""
-REST: Final = 5
-"""The pause is at least so many times as long as the round took: putting a group of ten thousand
-slots into words takes 30 ms, and while its slots move, it changes all the time."""
-
-EVERYTHING: Final = GroupName("")
+"""The pause between broadcasts. The first change of a burst is sent at once, the rest merged."""
+PAUSE_FACTOR: Final = 5
+"""The pause is at least this multiple of the last broadcast's duration. Serializing a group of
+10,000 slots takes 30 ms, and the group changes continuously while its slots move."""
 
 
 class Watcher:
-    """One caller of Watch and the messages that it has not read yet."""
+    """One Watch stream and its unread messages."""
 
     def __init__(self, group: GroupName, index: int) -> None:
         self.group = group
         self.index = index
-        """What it knows already: the state's index of its newest message."""
+        """The log index of the newest message queued for this watcher."""
         self._messages: deque[bytes] = deque()
         self._wake = asyncio.Event()
-        self._lost = False
+        self._overflowed = False
 
     def push(self, index: int, message: bytes) -> None:
         if index <= self.index:
             return
         self.index = index
         if len(self._messages) >= WAITING_MAX:
-            self._lost = True
+            self._overflowed = True
             self._messages.clear()
-        if not self._lost:
+        if not self._overflowed:
             self._messages.append(message)
         self._wake.set()
 
     async def next(self) -> bytes:
         """Raises TooMuch once messages had to be dropped."""
         while not self._messages:
-            if self._lost:
+            if self._overflowed:
                 raise TooMuch(
-                    f"this watcher fell {WAITING_MAX} messages behind; go on by watching after the "
-                    f"last index it has seen"
+                    f"this watcher fell {WAITING_MAX} messages behind; watch again after the "
+                    f"last index received"
                 )
             self._wake.clear()
             await self._wake.wait()
         return self._messages.popleft()
 
 
-class Feed:
+class WatchHub:
+    """All Watch streams of this node, and the recent changes that they can resume from."""
+
     def __init__(self, coordinator: Coordinator, headers: Headers, groups: GroupCache) -> None:
         self._coordinator = coordinator
         self._groups = groups
         self._headers = headers
         self._watchers: dict[Watcher, None] = {}
         self._changed: dict[GroupName, None] = {}
-        self._transitions: deque[Transition] = deque(maxlen=REMEMBERED)
-        self._recent: deque[tuple[int, tuple[GroupName, ...]]] = deque(maxlen=REMEMBERED)
+        self._transitions: deque[Transition] = deque(maxlen=HISTORY_MAX)
+        self._recent: deque[tuple[int, tuple[GroupName, ...]]] = deque(maxlen=HISTORY_MAX)
         self._since = int(coordinator.state.applied)
         """`_recent` has every change after this index."""
-        self._seen = coordinator.state
-        self._telling: asyncio.Task[None] | None = None
-        coordinator.subscribe(self._hear)
+        self._state = coordinator.state
+        self._publisher: asyncio.Task[None] | None = None
+        coordinator.subscribe(self._on_events)
 
-    def join(self, group: GroupName, after_index: int) -> tuple[Watcher, bytes]:
-        """A new watcher and its first message: what changed after `after_index` where that is still
-        known, else everything."""
+    def add(self, group: GroupName, after_index: int) -> tuple[Watcher, bytes]:
+        """Registers a watcher. Returns it with its first message: the changes after `after_index`
+        if they are still in the history, or else the full state."""
         state = self._coordinator.state
         index = int(state.applied)
         changed: Iterable[GroupName]
@@ -105,15 +105,15 @@ class Feed:
         transitions.sort(key=lambda transition: transition.index)
         watcher = Watcher(group, index)
         self._watchers[watcher] = None
-        return watcher, self._message(group, changed, transitions, complete=complete)
+        return watcher, self._encode(group, changed, transitions, complete=complete)
 
-    def leave(self, watcher: Watcher) -> None:
+    def remove(self, watcher: Watcher) -> None:
         self._watchers.pop(watcher, None)
 
-    # ---- from the node ----
+    # ---- events from the node ----
 
-    def _hear(self, events: Sequence[Event]) -> None:
-        """Called for every batch of heartbeats as well: most of them change nothing here."""
+    def _on_events(self, events: Sequence[Event]) -> None:
+        """Also called for every batch of heartbeats, most of which change nothing here."""
         changed: dict[GroupName, None] = {}
         for event in events:
             match event:
@@ -125,53 +125,53 @@ class Feed:
                 case _:
                     pass
         state = self._coordinator.state
-        if state is not self._seen:  # A snapshot came: nobody knows what changed.
-            gone = self._seen.groups.keys() - state.groups.keys()
-            changed = dict.fromkeys([*state.groups, *gone])
-            self._seen = state
+        if state is not self._state:  # A snapshot was installed: any group may have changed.
+            deleted = self._state.groups.keys() - state.groups.keys()
+            changed = dict.fromkeys([*state.groups, *deleted])
+            self._state = state
             self._recent.clear()
             self._since = int(state.applied)
         if not changed:
             return
-        if len(self._recent) == REMEMBERED:
+        if len(self._recent) == HISTORY_MAX:
             self._since = self._recent[0][0]
         self._recent.append((int(self._coordinator.state.applied), tuple(changed)))
         self._changed |= changed
-        if self._telling is None:
-            self._telling = asyncio.get_running_loop().create_task(self._tell())
+        if self._publisher is None:
+            self._publisher = asyncio.get_running_loop().create_task(self._publish_changes())
 
-    async def _tell(self) -> None:
+    async def _publish_changes(self) -> None:
         loop = asyncio.get_running_loop()
         try:
             while self._changed:
                 changed, self._changed = self._changed, {}
                 transitions = list(self._transitions)
                 self._transitions.clear()
-                began_s = loop.time()
-                await self._tell_all(changed, transitions)
-                await asyncio.sleep(max(PAUSE_S, REST * (loop.time() - began_s)))
+                started_s = loop.time()
+                await self._broadcast(changed, transitions)
+                await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (loop.time() - started_s)))
         finally:
-            self._telling = None
+            self._publisher = None
 
-    async def _tell_all(
+    async def _broadcast(
         self, changed: dict[GroupName, None], transitions: list[Transition]
     ) -> None:
         index = int(self._coordinator.state.applied)
-        words: dict[GroupName, bytes] = {}
+        encoded: dict[GroupName, bytes] = {}
         woken = 0
         for watcher in list(self._watchers):
             if watcher.group and watcher.group not in changed:
                 continue
-            if watcher.group not in words:
+            if watcher.group not in encoded:
                 names = [watcher.group] if watcher.group else changed
                 own = [t for t in transitions if watcher.group in ("", t.group)]
-                words[watcher.group] = self._message(watcher.group, names, own)
-            watcher.push(index, words[watcher.group])
+                encoded[watcher.group] = self._encode(watcher.group, names, own)
+            watcher.push(index, encoded[watcher.group])
             woken += 1
-            if woken % SLICE == 0:
+            if woken % WAKE_BATCH == 0:
                 await asyncio.sleep(0)
 
-    def _message(
+    def _encode(
         self,
         group: GroupName,
         names: Iterable[GroupName],

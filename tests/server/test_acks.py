@@ -4,7 +4,7 @@ from typing import Any
 
 from coord.core.commands import Renew
 from coord.core.ids import Handle, SessionId
-from coord.server.monitoring.ack_latency import GIVEN_UP_S, Acks
+from coord.server.monitoring.ack_latency import GIVEN_UP_S, AckLatency
 from coord.store.v1 import peer_pb2
 from tests.server.test_warnings import join
 
@@ -26,7 +26,7 @@ def member(node: Any) -> tuple[SessionId, Handle]:
 
 def test_one_heartbeat_at_a_time_is_followed_until_its_own_ack(one_node: Any) -> None:
     node, seen = one_node(), list[float]()
-    acks = Acks(node, node.clock)
+    acks = AckLatency(node, node.clock)
     acks.on_ack = seen.append
     session, handle = member(node)
     acks.follow(session, 7)
@@ -44,7 +44,7 @@ def test_one_heartbeat_at_a_time_is_followed_until_its_own_ack(one_node: Any) ->
 
 def test_a_heartbeat_that_was_lost_counts_for_what_it_waited(one_node: Any) -> None:
     node, seen = one_node(), list[float]()
-    acks = Acks(node, node.clock)
+    acks = AckLatency(node, node.clock)
     acks.on_ack = seen.append
     session, _ = member(node)
     acks.follow(session, 1)

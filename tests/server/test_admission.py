@@ -13,7 +13,7 @@ from coord.limits import scheduler
 from coord.limits.quota import Quota
 from coord.server import serve
 from coord.server.rpc import admission as budgets
-from coord.server.rpc import interceptor as gate
+from coord.server.rpc import interceptor as interceptor
 from coord.server.rpc.admission import Admission
 from tests.server.one_node import Clock
 from tests.server.test_access import code
@@ -40,7 +40,7 @@ def admission(monkeypatch):
 async def test_renewals_are_served_while_every_share_is_exhausted(
     clock, admission, serving, monkeypatch
 ):
-    monkeypatch.setattr(gate, "WAIT_MAX_S", 0.05)
+    monkeypatch.setattr(interceptor, "WAIT_MAX_S", 0.05)
     async with serving() as world:
         world.node.create("payments")
         service = world.connect()
@@ -122,7 +122,7 @@ async def test_health_watches_are_bounded_and_leave_health_checks_working(servin
 
 
 async def test_calls_without_a_request_are_bounded_and_time_out(serving, monkeypatch):
-    monkeypatch.setattr(gate, "REQUEST_TIMEOUT_S", 3.0)
+    monkeypatch.setattr(interceptor, "REQUEST_TIMEOUT_S", 3.0)
     async with serving() as world:
         reflection = reflection_pb2_grpc.ServerReflectionStub(world.channel)
         silent = [reflection.ServerReflectionInfo() for _ in range(20)]

@@ -12,7 +12,7 @@ from coord.server.monitoring.timing import (
     LEAST,
     Measured,
     Measuring,
-    Recheck,
+    TimingMonitor,
     broken,
 )
 from coord.store.v1 import peer_pb2
@@ -98,14 +98,14 @@ def test_a_node_that_was_started_again_has_no_strange_clock(node: Any) -> None:
 
 
 def test_what_the_leader_says_of_it(node: Any) -> None:
-    recheck = Recheck(node, node.clock, CONFIG)
-    assert recheck.told() is None
+    timing_monitor = TimingMonitor(node, node.clock, CONFIG)
+    assert timing_monitor.told() is None
     node.reports = [peer_pb2.NodeReport(node="n1", sync_ms=400)]
     for _ in range(LEAST):
-        recheck.look()
-    told = recheck.told()
+        timing_monitor.look()
+    told = timing_monitor.told()
     assert told is not None
     assert told.sync.ToMilliseconds() == 400
     assert told.broken
     node.silent = dict.fromkeys(map(NodeName, ("n1", "n2")), -1)
-    recheck.look()
+    timing_monitor.look()

@@ -11,7 +11,7 @@ from coord.agent.drivers.sync_state import SyncState
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.errors import PermissionDenied, TooMuch, Unavailable
-from coord.server.member.sessions import Sessions
+from coord.server.member.sessions import SessionCommands
 from coord.server.rpc.auth import Authorizer
 from coord.system import SystemClock
 from tests.server.requests import PRIMARY, SECRET, STANDBY, populated
@@ -42,7 +42,7 @@ def overloaded(serving, monkeypatch):
     return start
 
 
-@pytest.mark.parametrize("refused_by", [(Authorizer, "know"), (Sessions, "open")])
+@pytest.mark.parametrize("refused_by", [(Authorizer, "know"), (SessionCommands, "open")])
 async def test_a_member_joins(overloaded, refused_by):
     async with (
         overloaded(*refused_by) as (node, endpoints),

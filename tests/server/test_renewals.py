@@ -5,7 +5,7 @@ import pytest
 from coord.api.v1 import member_pb2
 from coord.core.commands import Open
 from coord.core.state import Opening
-from coord.server.rpc.renewals import Renewals
+from coord.server.rpc.renewals import RenewalFilter
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def join(node, name):
 
 @pytest.mark.parametrize(("configured_ms", "interval_ms"), [(0, 1000), (0, 300), (10, 10)])
 def test_heartbeats_at_the_expected_rate_are_renewals(node, configured_ms, interval_ms):
-    renewals = Renewals(node, node.clock, configured_ms)
+    renewals = RenewalFilter(node, node.clock, configured_ms)
     beats = [join(node, f"m{number}") for number in range(100)]
     for _ in range(20):
         assert renewals.split(beats) == (beats, None)
@@ -31,7 +31,7 @@ def test_heartbeats_at_the_expected_rate_are_renewals(node, configured_ms, inter
 
 
 def test_repeated_unknown_and_padded_heartbeats_are_not(node):
-    renewals = Renewals(node, node.clock)
+    renewals = RenewalFilter(node, node.clock)
     first, second, third = (join(node, name) for name in "abc")
     unknown = member_pb2.Beat(session_id=bytes(16), sequence=1)
     assert renewals.split([first]) == ([first], None)
@@ -43,7 +43,7 @@ def test_repeated_unknown_and_padded_heartbeats_are_not(node):
 
 
 def test_a_new_owner_of_many_slots_and_a_few_ended_sessions_cost_a_stream_nothing(node):
-    renewals = Renewals(node, node.clock)
+    renewals = RenewalFilter(node, node.clock)
     owner = join(node, "owner")
     owner.taken.extend([member_pb2.SlotTerm()] * 1000)
     assert renewals.split([owner]) == ([owner], None)

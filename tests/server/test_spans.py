@@ -12,7 +12,7 @@ from coord.api.v1 import admin_pb2, member_pb2
 from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import GroupName, LogIndex, MemberId, SlotIndex, Term, WallMs
 from coord.core.state import Cause, Move, Transition
-from coord.server.rpc.tracing import Spans
+from coord.server.rpc.tracing import Tracing
 from tests.server.one_node import OneNode
 from tests.server.test_gate import refusal
 
@@ -25,7 +25,7 @@ class Told:
         self._exporter = InMemorySpanExporter()
         provider = TracerProvider()
         provider.add_span_processor(SimpleSpanProcessor(self._exporter))
-        self.spans = Spans(self.node, provider)
+        self.spans = Tracing(self.node, provider)
 
     def hear(self, *events: Event) -> None:
         for listener in self.node.listeners:

@@ -1,4 +1,4 @@
-"""Failover drills: a group is really failed over, and how it went is kept in the audit log."""
+"""Failover drills: fail a group over for real and record the result in the audit log."""
 
 import asyncio
 import re
@@ -27,11 +27,11 @@ from coord.server.admin.switchover import run_switchover
 from coord.wire.api import duration_to_proto, timestamp_to_proto
 
 KINDS: Final = ("switchover", "crash", "freeze")
-SLACK_MS: Final = 10_000
-"""Beyond the lease: an election, a hold time, and the new owner's first heartbeat."""
-LOOK_EVERY_MS: Final = 100
+MARGIN_MS: Final = 10_000
+"""Allowed on top of the lease, for an election, a hold time and the new owner's first heartbeat."""
+POLL_INTERVAL_MS: Final = 100
 RETRY_MS: Final = 500
-_NOTED: Final = re.compile(
+_OUTCOME_PATTERN: Final = re.compile(
     r"(?P<kind>\w+) (?P<verdict>passed|failed): (?P<delay>\d+) ms"
     r"(?: of (?P<objective>\d+) ms)?; (?P<detail>.*)",
     re.DOTALL,
@@ -39,7 +39,7 @@ _NOTED: Final = re.compile(
 
 
 def outcome_noted(drill: admin_pb2.Drill) -> str:
-    """The audit log's sentence on a drill; `drills_noted` reads it back."""
+    """The text of a drill's audit entry. `recorded_drills` parses it, so its format is fixed."""
     verdict = "passed" if drill.passed else "failed"
     objective_ms = drill.objective.ToMilliseconds()
     objective = f" of {objective_ms} ms" if objective_ms else ""
@@ -52,28 +52,28 @@ def drills_noted(state: State, group: str = "") -> list[admin_pb2.Drill]:
         entries = state.drills.get(GroupName(group), ())
     else:
         entries = tuple(sorted(chain(*state.drills.values()), key=lambda entry: entry.index))
-    return _parsed(entries)
+    return _parse_entries(entries)
 
 
-def _parsed(entries: Sequence[Audit]) -> list[admin_pb2.Drill]:
-    found = []
+def _parse_entries(entries: Sequence[Audit]) -> list[admin_pb2.Drill]:
+    results = []
     for entry in reversed(entries):
-        noted = _NOTED.fullmatch(entry.outcome)
-        if noted is None:
+        match = _OUTCOME_PATTERN.fullmatch(entry.outcome)
+        if match is None:
             continue
-        found.append(
+        results.append(
             admin_pb2.Drill(
                 group=entry.target,
-                kind=noted["kind"],
+                kind=match["kind"],
                 at=timestamp_to_proto(entry.at_ms),
-                passed=noted["verdict"] == "passed",
-                delay=duration_to_proto(int(noted["delay"])),
-                objective=duration_to_proto(int(noted["objective"] or 0)),
-                detail=noted["detail"],
+                passed=match["verdict"] == "passed",
+                delay=duration_to_proto(int(match["delay"])),
+                objective=duration_to_proto(int(match["objective"] or 0)),
+                detail=match["detail"],
                 actor=entry.actor,
             )
         )
-    return found
+    return results
 
 
 def check_kind(kind: str) -> None:
@@ -83,7 +83,7 @@ def check_kind(kind: str) -> None:
 
 
 class Drills:
-    """Runs them, on the leader."""
+    """Runs drills on the leader."""
 
     def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
         self._coordinator = coordinator
@@ -92,35 +92,38 @@ class Drills:
         self._running: dict[str, asyncio.Task[admin_pb2.Drill]] = {}
 
     def check(self, group: Group, kind: str) -> Session:
-        """Who would be hit. Raises InvalidArgument; Conflict where it would be an outage."""
+        """Returns the primary that the drill would affect. Raises InvalidArgument, or Conflict if
+        the drill would cause an outage or the primary does not allow it."""
         check_kind(kind)
         state = self._coordinator.state
         primary = state.owner_of(group.name)
         if primary is None:
             raise Conflict(f"'{group.name}' has no primary to drill with", group=group.name)
-        account = explain(self._coordinator.leader_view(), group.name)
-        if not account.successor:
-            why = account.summary[-1] if account.summary else "no standby is fit"
-            raise Conflict(f"a drill of '{group.name}' would be an outage: {why}", group=group.name)
+        explanation = explain(self._coordinator.leader_view(), group.name)
+        if not explanation.successor:
+            reason = explanation.summary[-1] if explanation.summary else "no standby is eligible"
+            raise Conflict(
+                f"a drill of '{group.name}' would be an outage: {reason}", group=group.name
+            )
         if kind != "switchover" and not primary.drillable:
             raise Conflict(
-                f"'{primary.member}' did not agree to be killed in drills (drillable); run a "
-                f"switchover drill, or let it agree",
+                f"'{primary.member}' does not allow crash or freeze drills; run a "
+                f"switchover drill, or configure the member as drillable",
                 group=group.name,
                 member=primary.member,
             )
         return primary
 
     def unready(self, group: Group) -> list[str]:
-        """What keeps a drill from being held while nobody looks: every standby must be fit."""
+        """Reasons to postpone an unattended drill, for which every standby must be eligible."""
         state = self._coordinator.state
         members = state.members.get(group.name, {})
-        found = [
+        results = [
             f"{verdict.member}: {verdict.reason}"
             for verdict in explain(self._coordinator.leader_view(), group.name).verdicts
-            if not verdict.accepted and not _stands_aside(state, members[verdict.member])
+            if not verdict.accepted and not _has_nofailover(state, members[verdict.member])
         ]
-        return found + [
+        return results + [
             f"{member.id}: lost; if it will not come back: coordctl member remove {group.name} "
             f"{member.id}"
             for member in members.values()
@@ -130,12 +133,12 @@ class Drills:
     async def run_once(
         self, group: Group, kind: str, actor: str, request_id: str
     ) -> admin_pb2.Drill:
-        """As `run`, but a retry gets the first attempt's result and does not hit the next primary.
-        The drill goes on if the caller disconnects, so that its result is recorded."""
+        """As `run`, but a retry gets the first attempt's result instead of a second failover.
+        The drill continues if the caller disconnects, so that its result is recorded."""
         task = self._running.get(request_id)
         if task is None:
             if request_id in self._coordinator.state.requests:
-                return self._recorded(group.name, request_id)
+                return self._recorded_result(group.name, request_id)
             task = asyncio.create_task(self._start(group, kind, actor, request_id))
             self._running[request_id] = task
             task.add_done_callback(lambda _: self._running.pop(request_id))
@@ -158,7 +161,7 @@ class Drills:
             raise Conflict(f"the primary of '{group.name}' changed as the drill started")
         return await self.run(group, kind, actor, request_id)
 
-    def _recorded(self, group: GroupName, request_id: str) -> admin_pb2.Drill:
+    def _recorded_result(self, group: GroupName, request_id: str) -> admin_pb2.Drill:
         state = self._coordinator.state
         result = state.requests.get(f"{request_id}/result")
         entries = [e for e in state.drills.get(group, ()) if result and e.index == result.index]
@@ -167,11 +170,11 @@ class Drills:
                 f"this drill was started before and has no recorded result; another drill needs a "
                 f"new request id; see: coordctl history {group}"
             )
-        return _parsed(entries)[0]
+        return _parse_entries(entries)[0]
 
     async def run(self, group: Group, kind: str, actor: str, request_id: str) -> admin_pb2.Drill:
-        """Fails the group over, waits for the new owner's word, and notes how it went. If that was
-        not well, the old primary gets its role back."""
+        """Fails the group over, waits for the new primary to confirm, and records the result. If
+        the drill fails, switches back to the old primary."""
         primary = self.check(group, kind)
         drill = admin_pb2.Drill(
             group=group.name,
@@ -180,11 +183,11 @@ class Drills:
             objective=duration_to_proto(group.spec.objective_ms),
             actor=actor,
         )
-        timeout_ms = 2 * primary.ttl_ms + group.spec.hold_ms + SLACK_MS
-        watch = Succession(self._coordinator, group.name, primary)
+        timeout_ms = 2 * primary.ttl_ms + group.spec.hold_ms + MARGIN_MS
+        waiter = TakeoverWaiter(self._coordinator, group.name, primary)
         try:
-            await self._strike(group, primary, kind, actor, request_id)
-            transition = await watch.over(timeout_ms)
+            await self._inject_failure(group, primary, kind, actor, request_id)
+            transition = await waiter.wait(timeout_ms)
         except TimeoutError:
             drill.detail = f"no successor of {primary.member} within {timeout_ms} ms"
         except CoordError as error:
@@ -195,30 +198,32 @@ class Drills:
             drill.passed = not objective_ms or transition.delay_ms <= objective_ms
             new = next((move.new for move in transition.moves if move.new), "")
             drill.detail = f"{primary.member} to {new}: {transition.evidence}"
-            if alarm := await self._alarm(group.name, new, primary.ttl_ms):
+            if problem := await self._watch_new_primary(group.name, new, primary.ttl_ms):
                 drill.passed = False
-                drill.detail += f"; {alarm}"
+                drill.detail += f"; {problem}"
             if not drill.passed:
-                drill.detail += f"; {await self._back(group.name, primary, actor, request_id)}"
+                drill.detail += (
+                    f"; {await self._switch_back(group.name, primary, actor, request_id)}"
+                )
         finally:
-            watch.end()
+            waiter.close()
         with after_change(f"the drill ran ({outcome_noted(drill)})"):
-            await self._note(drill, f"{request_id}/result")
+            await self._record(drill, f"{request_id}/result")
         return drill
 
     async def interrupted(self, group: Group, kind: str, actor: str) -> str:
-        """Notes a drill that was begun and whose node went away. Returns the outcome noted."""
+        """Records a drill whose node stopped before the end. Returns the recorded outcome."""
         drill = admin_pb2.Drill(
             group=group.name,
             kind=kind,
             objective=duration_to_proto(group.spec.objective_ms),
-            detail="the node that held it went away meanwhile: nobody saw how it ended",
+            detail="interrupted: the node that ran the drill stopped, so the result is unknown",
             actor=actor,
         )
-        await self._note(drill, f"note/{self._rng.token(12).hex()}")
+        await self._record(drill, f"note/{self._rng.token(12).hex()}")
         return outcome_noted(drill)
 
-    async def _note(self, drill: admin_pb2.Drill, request_id: str) -> None:
+    async def _record(self, drill: admin_pb2.Drill, request_id: str) -> None:
         await self._coordinator.submit(
             Note(
                 request_id=request_id,
@@ -230,35 +235,37 @@ class Drills:
             )
         )
 
-    async def _alarm(self, group: GroupName, new: str, lease_ms: int) -> str:
-        """Watches the new primary for one lease; empty: all went well."""
-        for _ in range(0, lease_ms, LOOK_EVERY_MS):
+    async def _watch_new_primary(self, group: GroupName, new: str, lease_ms: int) -> str:
+        """Watches the new primary for one lease. Returns the problem, or "" if there was none."""
+        for _ in range(0, lease_ms, POLL_INTERVAL_MS):
             owner = self._coordinator.state.owner_of(group)
             if owner is None or owner.member != new:
                 last = self._coordinator.state.history[group][-1]
                 return f"{new} lost the role again ({last.evidence})"
             facts = self._coordinator.facts(owner.handle)
             if facts is not None and facts.report.health != HEALTHY:
-                return f"{new} reports itself unwell: {facts.report.detail or 'no reason given'}"
-            await asyncio.sleep(LOOK_EVERY_MS / 1000)
+                return f"{new} reports itself unhealthy: {facts.report.detail or 'no reason given'}"
+            await asyncio.sleep(POLL_INTERVAL_MS / 1000)
         return ""
 
-    async def _back(self, group: GroupName, old: Session, actor: str, request_id: str) -> str:
-        """Gives the role back to whoever had it before, as soon as that member is fit again."""
-        why = "it did not come back"
-        for attempt in range(0, 2 * old.ttl_ms + SLACK_MS, RETRY_MS):
+    async def _switch_back(
+        self, group: GroupName, old: Session, actor: str, request_id: str
+    ) -> str:
+        """Switches back to the old primary as soon as it is eligible. Describes the result."""
+        reason = "it did not come back"
+        for attempt in range(0, 2 * old.ttl_ms + MARGIN_MS, RETRY_MS):
             try:
                 await run_switchover(
                     self._coordinator,
                     group,
                     SlotIndex(0),
                     old.member,
-                    reason="the drill did not go well",
+                    reason="the drill failed",
                     actor=actor,
                     request_id=f"{request_id}/back-{attempt}",
                 )
             except Rejected as error:
-                why = error.message
+                reason = error.message
                 owner = self._coordinator.state.owner_of(group)
                 if owner is not None and owner.member == old.member:
                     break
@@ -268,10 +275,10 @@ class Drills:
             else:
                 break
         else:
-            return f"{old.member} could not be made primary again: {why}"
+            return f"{old.member} could not be made primary again: {reason}"
         return f"{old.member} is primary again"
 
-    async def _strike(
+    async def _inject_failure(
         self, group: Group, primary: Session, kind: str, actor: str, request_id: str
     ) -> None:
         if kind == "switchover":
@@ -285,33 +292,33 @@ class Drills:
                 request_id=f"{request_id}/switchover",
             )
             return
-        # Frozen for two leases: it must find its lease over when it wakes, and stop by itself.
+        # Freeze for two leases: on waking it must see that its lease has expired and step down.
         frozen_ms = 2 * primary.ttl_ms if kind == "freeze" else 0
         if not self._coordinator.request_drill(primary.handle, kind, frozen_ms, request_id):
             raise Conflict(
-                f"'{primary.member}' is not connected by a stream at present; nothing was done",
+                f"'{primary.member}' has no open Session stream; nothing was done",
                 group=group.name,
                 member=primary.member,
             )
 
 
-def _stands_aside(state: State, member: Member) -> bool:
-    """It never takes over by itself, so it need not be fit to."""
+def _has_nofailover(state: State, member: Member) -> bool:
+    """Such a member is never promoted automatically, so it need not be eligible."""
     session = state.sessions.get(member.session)
     return session is not None and session.nofailover
 
 
-class Succession:
-    """Waits until somebody has taken over from a member, and said so."""
+class TakeoverWaiter:
+    """Waits until another member has been granted the slot and has confirmed its takeover."""
 
     def __init__(self, coordinator: Coordinator, group: GroupName, old: Session) -> None:
         self._group = group
         self._old = old
         self._granted: Transition | None = None
-        self._over: asyncio.Future[Transition] = asyncio.get_running_loop().create_future()
-        self.end = coordinator.subscribe(self._hear)
+        self._confirmed: asyncio.Future[Transition] = asyncio.get_running_loop().create_future()
+        self.close = coordinator.subscribe(self._on_events)
 
-    def _hear(self, events: Sequence[Event]) -> None:
+    def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
             match event:
                 case Moved(transition) if transition.group == self._group and not self._granted:
@@ -320,17 +327,17 @@ class Succession:
                         self._granted = transition
                 case TakenOver(transition):
                     granted = self._granted
-                    if granted and granted.index == transition.index and not self._over.done():
-                        self._over.set_result(transition)
+                    if granted and granted.index == transition.index and not self._confirmed.done():
+                        self._confirmed.set_result(transition)
                 case _:
                     pass
 
-    async def over(self, timeout_ms: int) -> Transition:
-        """Raises TimeoutError if nobody was granted the slot; a grant without the new owner's word
-        comes back without `acknowledged_ms`."""
+    async def wait(self, timeout_ms: int) -> Transition:
+        """Raises TimeoutError if the slot was not granted. A grant that the new owner has not
+        confirmed is returned without `acknowledged_ms`."""
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                return await self._over
+                return await self._confirmed
         except TimeoutError:
             if self._granted is None:
                 raise

@@ -1,8 +1,8 @@
-"""Nodes come and go: what operators ask for, and what the leader then does by itself.
+"""Raft membership changes: the AddNode and RemoveNode rpcs, and the promotion of learners.
 
-Adding one takes two entries. The first makes the node a learner, the second a voter, as soon as it
-has caught up. Nobody waits for the second: whoever leads looks after it, so it makes no difference
-if the node that was asked is gone by then.
+Adding a node takes two log entries. The first makes it a learner, and the second makes it a voter
+once it has caught up. AddNode waits only for the first. The current leader writes the second, so
+the node that received the call need not stay up.
 """
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
@@ -44,14 +44,16 @@ log = logging.getLogger("coord.server.membership")
 
 T = TypeVar("T")
 
-LOOK_S: Final = 0.25
-"""A learner that has caught up votes so soon."""
-AGAIN_S: Final = 0.05
-"""Until a change that must wait for another one is tried again."""
-BEHIND_MAX: Final = 500
-"""Entries. A busy cluster is always a few ahead of each node; the engine judges anew."""
-LEVELS_NEEDED: Final = 2
-"""Older nodes know no lists of nodes."""
+PROMOTE_INTERVAL_S: Final = 0.25
+"""How often the leader checks whether a learner has caught up."""
+RETRY_INTERVAL_S: Final = 0.05
+"""The pause before retrying a change that has to wait for the previous one."""
+LAG_MAX: Final = 500
+"""A learner this many entries behind counts as caught up, since on a busy cluster it always lags a
+little. The engine checks again."""
+MEMBERSHIP_LEVEL: Final = 2
+"""The feature level that introduced the replicated cluster configuration."""
+_ADDRESS_FIELDS: Final = ("peer", "api", "http")
 
 
 class Membership:
@@ -60,7 +62,7 @@ class Membership:
         self._headers = headers
         self._wishes = wishes
 
-    # ---- what operators ask for ----
+    # ---- rpcs ----
 
     async def AddNode(
         self, request: admin_pb2.AddNodeRequest, call: Call
@@ -68,19 +70,19 @@ class Membership:
         check_name("node", request.name)
         name = NodeName(request.name)
 
-        def new(roster: Roster) -> Roster:
-            known = roster.node(name)
-            if known is not None and not request.replace:
+        def updated(roster: Roster) -> Roster:
+            existing = roster.node(name)
+            if existing is not None and not request.replace:
                 raise AlreadyExists(
                     f"there is a node '{name}' already; if it lost its disk: coordctl node replace "
                     f"{name}"
                 )
-            if known is None and request.replace:
-                raise _unknown(name, roster)
-            return roster.with_node(_described(request, known or Node(name=name)))
+            if existing is None and request.replace:
+                raise _unknown_node_error(name, roster)
+            return roster.with_node(_node_from_request(request, existing or Node(name=name)))
 
-        what = "node replace" if request.replace else "node add"
-        await self._change(what, name, new, request, call)
+        action = "node replace" if request.replace else "node add"
+        await self._change(action, name, updated, request, call)
         return admin_pb2.AddNodeResponse(header=self._headers.now(), epoch=self._epoch)
 
     async def RemoveNode(
@@ -88,14 +90,14 @@ class Membership:
     ) -> admin_pb2.RemoveNodeResponse | bytes:
         name = NodeName(request.name)
 
-        def new(roster: Roster) -> Roster:
+        def updated(roster: Roster) -> Roster:
             if roster.node(name) is None:
-                raise _unknown(name, roster)
+                raise _unknown_node_error(name, roster)
             return roster.without_node(name)
 
         if name == self._coordinator.name and not request.dry_run:
-            return await self._hand_over(request, call)
-        await self._change("node remove", name, new, request, call)
+            return await self._remove_self(request, call)
+        await self._change("node remove", name, updated, request, call)
         return admin_pb2.RemoveNodeResponse(header=self._headers.now(), epoch=self._epoch)
 
     @property
@@ -104,37 +106,40 @@ class Membership:
 
     async def _change(
         self,
-        what: str,
+        action: str,
         name: NodeName,
-        new: Callable[[Roster], Roster],
+        updated: Callable[[Roster], Roster],
         request: Any,
         call: Call,
     ) -> None:
-        """Again and again, until the change before it is everywhere."""
-        stamp = self._wishes.stamp(what, request, call)
+        """Submits a membership change, retrying while the previous one is still in progress."""
+        stamp = self._wishes.stamp(action, request, call)
 
         async def attempt(timeout_ms: int) -> None:
-            known = self._coordinator.state.requests.get(stamp["request_id"])
-            if known is not None:
-                if known.error:
-                    raise rejected_at(known.index, known.error, known.message)
+            existing = self._coordinator.state.requests.get(stamp["request_id"])
+            if existing is not None:
+                if existing.error:
+                    raise rejected_at(existing.index, existing.error, existing.message)
                 return
-            roster = new(self._known())
+            roster = updated(self._current_roster())
             if why := why_invalid_change(self._coordinator.roster, roster):
                 raise Conflict(why)
-            command = SetNodes(roster=roster, action=what, target=name, **stamp)
+            command = SetNodes(roster=roster, action=action, target=name, **stamp)
             limited = replace(call, timeout_ms=timeout_ms)
             await self._wishes.do(command, limited, dry_run=request.dry_run)
 
-        await _retry(f"{what} {name}", attempt, call.timeout_ms)
+        await _retry(f"{action} {name}", attempt, call.timeout_ms)
 
-    def _known(self) -> Roster:
-        """The present list, with what nodes have said about themselves. Raises Conflict."""
-        roster, reports = self._coordinator.roster, self._reports()
-        old = [name for name, told in reports.items() if told.feature_level < LEVELS_NEEDED]
-        if old:
+    def _current_roster(self) -> Roster:
+        """The current configuration, with the incarnations that nodes report. Raises Conflict."""
+        roster, reports = self._coordinator.roster, self._recent_reports()
+        outdated = [
+            name for name, report in reports.items() if report.feature_level < MEMBERSHIP_LEVEL
+        ]
+        if outdated:
             raise Conflict(
-                f"{', '.join(sorted(old))} cannot follow such a change: upgrade every node first"
+                f"{', '.join(sorted(outdated))} cannot apply membership changes: upgrade every "
+                f"node first"
             )
         nodes = tuple(
             replace(node, incarnation=node.incarnation or reports[node.name].incarnation)
@@ -142,10 +147,10 @@ class Membership:
             else node
             for node in roster.nodes
         )
-        return replace(roster, nodes=nodes, level=max(LEVELS_NEEDED, roster.level))
+        return replace(roster, nodes=nodes, level=max(MEMBERSHIP_LEVEL, roster.level))
 
-    def _reports(self) -> dict[NodeName, peer_pb2.NodeReport]:
-        """Of those that are there. An older one may be of a node that had the same name before."""
+    def _recent_reports(self) -> dict[NodeName, peer_pb2.NodeReport]:
+        """Reports of reachable nodes. An older one may be from a replaced node of the same name."""
         silent_ms = self._coordinator.nodes_silent_ms()
         return {
             NodeName(report.node): report
@@ -153,16 +158,16 @@ class Membership:
             if 0 <= silent_ms.get(NodeName(report.node), -1) <= SILENT_MS
         }
 
-    async def _hand_over(self, request: admin_pb2.RemoveNodeRequest, call: Call) -> bytes:
-        """Has another node lead, and remove this one."""
+    async def _remove_self(self, request: admin_pb2.RemoveNodeRequest, call: Call) -> bytes:
+        """Transfers leadership, then asks the new leader to remove this node."""
         coordinator = self._coordinator
         if len(coordinator.roster.voters) < 2:
-            raise Conflict(f"'{coordinator.name}' is the last voting node and cannot go")
+            raise Conflict(f"'{coordinator.name}' is the last voting node and cannot be removed")
 
         async def attempt(timeout_ms: int) -> bytes:
             coordinator.transfer_leadership(None)
             if coordinator.header().leader in (None, coordinator.name):
-                raise Unavailable("it leads the cluster, and no other node has taken over")
+                raise Unavailable("it is the leader, and no other node has taken over")
             try:
                 async with asyncio.timeout(timeout_ms / 1000):
                     return await coordinator.call_leader(
@@ -173,12 +178,12 @@ class Membership:
 
         return await _retry(f"node remove {coordinator.name}", attempt, call.timeout_ms)
 
-    # ---- what the leader does by itself ----
+    # ---- promotion of learners ----
 
     async def run(self) -> None:
-        """Lets learners vote that have caught up. Until cancelled."""
+        """Promotes learners that have caught up, while this node leads. Runs until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(PROMOTE_INTERVAL_S)
             if not self._coordinator.leading:
                 continue
             for node in self._coordinator.state.roster.nodes:
@@ -186,15 +191,15 @@ class Membership:
                     await self._promote(node)
 
     async def _promote(self, node: Node) -> None:
-        report = self._reports().get(node.name)
+        report = self._recent_reports().get(node.name)
         status = self._coordinator.status()
         match = next((p.match_index for p in status.peers if p.name == node.name), 0)
-        if report is None or match + BEHIND_MAX < status.commit_index:
+        if report is None or match + LAG_MAX < status.commit_index:
             return
         roster = self._coordinator.roster
-        once = admin_pb2.AddNodeRequest(request_id=f"{node.name}/{roster.epoch}")
+        request = admin_pb2.AddNodeRequest(request_id=f"{node.name}/{roster.epoch}")
         command = SetNodes(
-            **self._wishes.stamp("promote", once, Call()),
+            **self._wishes.stamp("promote", request, Call()),
             roster=roster.with_voter(node.name, report.incarnation),
             action="node votes",
             target=node.name,
@@ -202,10 +207,12 @@ class Membership:
         try:
             await self._coordinator.submit(command)
         except CoordError as error:
-            log.info("a learner cannot vote yet", extra={"node": node.name, "why": error.message})
+            log.info(
+                "could not promote a learner yet", extra={"node": node.name, "why": error.message}
+            )
 
 
-async def _retry(what: str, attempt: Callable[[int], Awaitable[T]], timeout_ms: int) -> T:
+async def _retry(action: str, attempt: Callable[[int], Awaitable[T]], timeout_ms: int) -> T:
     """Repeats `attempt`, which gets the time left in ms, while the cluster is unavailable."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_ms / 1000
@@ -221,21 +228,23 @@ async def _retry(what: str, attempt: Callable[[int], Awaitable[T]], timeout_ms: 
         except (Unavailable, OutcomeUnknown) as error:
             in_doubt |= isinstance(error, OutcomeUnknown)
             why = cause_text(error)
-        log.info("a change of nodes waits", extra={"why": why})
-        await asyncio.sleep(min(AGAIN_S, deadline - loop.time()))
+        log.info("retrying a membership change", extra={"why": why})
+        await asyncio.sleep(min(RETRY_INTERVAL_S, deadline - loop.time()))
     if in_doubt:
-        raise OutcomeUnknown(f"{what} may have happened: {why}; see: coordctl node list")
-    raise Unavailable(f"{what}: {why}; nothing was changed; see: coordctl node list")
+        raise OutcomeUnknown(f"{action} may have happened: {why}; see: coordctl node list")
+    raise Unavailable(f"{action}: {why}; nothing was changed; see: coordctl node list")
 
 
-def _unknown(name: str, roster: Roster) -> NotFound:
-    known = ", ".join(sorted(node.name for node in roster.nodes))
-    return NotFound(f"there is no node '{name[:100]}' (nodes: {known})")
+def _unknown_node_error(name: str, roster: Roster) -> NotFound:
+    names = ", ".join(sorted(node.name for node in roster.nodes))
+    return NotFound(f"there is no node '{name[:100]}' (nodes: {names})")
 
 
-def _described(request: admin_pb2.AddNodeRequest, known: Node) -> Node:
-    """What was asked for; for the rest, what was known. Raises InvalidArgument."""
-    fields = {field: getattr(request, field) or getattr(known, field) for field in _PLACES}
+def _node_from_request(request: admin_pb2.AddNodeRequest, existing: Node) -> Node:
+    """The request's fields, with the existing node's for empty ones. Raises InvalidArgument."""
+    fields = {
+        field: getattr(request, field) or getattr(existing, field) for field in _ADDRESS_FIELDS
+    }
     for field, address in fields.items():
         check_text(field, address)
         try:
@@ -247,13 +256,10 @@ def _described(request: admin_pb2.AddNodeRequest, known: Node) -> Node:
     check_text("zone", request.zone)
     role = NodeRole.OBSERVER if request.observer else NodeRole.LEARNER
     return Node(
-        name=known.name,
+        name=existing.name,
         role=role,
-        zone=request.zone or known.zone,
+        zone=request.zone or existing.zone,
         peer=fields["peer"],
         api=fields["api"],
         http=fields["http"],
     )
-
-
-_PLACES: Final = ("peer", "api", "http")

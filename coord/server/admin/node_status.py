@@ -1,4 +1,4 @@
-"""The cluster's own nodes, as each last described itself."""
+"""The status of the cluster's nodes, built from the latest report of each."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -13,40 +13,40 @@ from coord.store.v1 import peer_pb2
 from coord.wire.api import duration_to_proto
 
 SILENT_MS: Final = 3_500
-"""Nodes report about once a second; after three missed reports one is called unreachable, if the
-connection to it lasts. Without one it is unreachable at once."""
+"""Nodes report about once a second. A connected node counts as unreachable after three missed
+reports, and a disconnected one at once."""
 
 
 def nodes_told(coordinator: Coordinator) -> list[types_pb2.Node]:
-    """Every configured node; of those never heard, the name only."""
+    """Every node of the cluster. One that has never reported has only its name."""
     reports = {report.node: report for report in coordinator.nodes()}
     silent_ms = coordinator.nodes_silent_ms()
     leader = coordinator.header().leader
-    newest = max((report.applied_index for report in reports.values()), default=0)
+    newest_index = max((report.applied_index for report in reports.values()), default=0)
     roles = {
         node.name: node.role.name.lower()
         for node in coordinator.state.roster.nodes
         if node.role is not NodeRole.VOTER
     }
-    lost = {peer.name for peer in coordinator.status().peers if not peer.connected}
-    told = []
+    disconnected = {peer.name for peer in coordinator.status().peers if not peer.connected}
+    nodes = []
     for name in sorted({*silent_ms, *reports}):
         silence_ms = silent_ms.get(NodeName(name), -1)
         node = types_pb2.Node(name=name, role="unreachable")
         report = reports.get(name)
         if report is not None:
-            node = _described(report, newest)
-            # Reports are up to a second old; who leads is known sooner.
+            node = _report_to_proto(report, newest_index)
+            # Reports are up to a second old. Raft knows the leader sooner.
             if leader:
                 node.role = "leader" if name == leader else roles.get(NodeName(name), "follower")
-        if name in lost or (name != coordinator.name and not 0 <= silence_ms <= SILENT_MS):
+        if name in disconnected or (name != coordinator.name and not 0 <= silence_ms <= SILENT_MS):
             node.role = "unreachable"
         node.silent_for.CopyFrom(duration_to_proto(max(0, silence_ms)))
-        told.append(node)
-    return told
+        nodes.append(node)
+    return nodes
 
 
-def _described(report: peer_pb2.NodeReport, newest: int) -> types_pb2.Node:
+def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb2.Node:
     checkpoint = report.checkpoints[-1] if report.checkpoints else peer_pb2.Checkpoint()
     return types_pb2.Node(
         name=report.node,
@@ -56,7 +56,7 @@ def _described(report: peer_pb2.NodeReport, newest: int) -> types_pb2.Node:
         zone=report.zone,
         version=report.version,
         applied_index=report.applied_index,
-        lag=newest - report.applied_index,
+        lag=newest_index - report.applied_index,
         journal_bytes=report.journal_bytes,
         free_bytes=report.free_bytes,
         sync=duration_to_proto(report.sync_ms),
@@ -73,7 +73,7 @@ def _described(report: peer_pb2.NodeReport, newest: int) -> types_pb2.Node:
 
 
 def violations_between(coordinator: Coordinator) -> list[str]:
-    """Nodes that applied the same log and came to different states: that must never be."""
+    """Describes nodes that applied the same log but have different states, which is a bug."""
     findings = [explain(finding) for finding in divergences(coordinator)]
     return findings or _history_differences(coordinator.nodes())
 

@@ -1,4 +1,4 @@
-"""What operators look at: the cluster, its groups, their history."""
+"""The read-only rpcs for operators: status, groups, members, history, audit log and backup."""
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
@@ -22,7 +22,7 @@ from coord.ports import Clock
 from coord.server.admin.drills import drills_noted
 from coord.server.admin.node_status import nodes_told, violations_between
 from coord.server.admin.warnings import cluster_warnings, group_warnings
-from coord.server.monitoring.timing import Recheck
+from coord.server.monitoring.timing import TimingMonitor
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
@@ -38,12 +38,12 @@ from coord.wire.replication import encode_replication
 from coord.wire.schedule import appointments_to_proto
 from coord.wire.states import encode_state
 
-TOLD: Final = 100
-"""Entries of a list when the caller names no limit."""
+DEFAULT_LIMIT: Final = 100
+"""Entries returned if the request sets no limit."""
 ITEMS_PER_STEP: Final = 100
 """Slots and members that are converted before the event loop runs other work: a few ms."""
-CHECK_EVERY_S: Final = 5.0
-"""Invariants are checked over the whole state; a page that reloads each second must not."""
+CHECK_INTERVAL_S: Final = 5.0
+"""The invariant check reads the whole state, which is too slow for each dashboard refresh."""
 
 
 class Overview:
@@ -53,16 +53,16 @@ class Overview:
         headers: Headers,
         clock: Clock,
         groups: GroupCache,
-        recheck: Recheck | None = None,
+        timing_monitor: TimingMonitor | None = None,
     ) -> None:
-        """`recheck`: whether the timing certificate still holds."""
+        """`timing_monitor`: supplies the measured timing in GetStatus."""
         self._coordinator = coordinator
         self._headers = headers
         self._clock = clock
         self._group_cache = groups
-        self._recheck = recheck
+        self._timing_monitor = timing_monitor
         self._backup_lock = asyncio.Lock()
-        self._checked_s = -CHECK_EVERY_S
+        self._checked_s = -CHECK_INTERVAL_S
         self._violations: list[str] = []
 
     # ---- groups ----
@@ -73,10 +73,10 @@ class Overview:
         coordinator = self._coordinator
         if request.compare_state:
             coordinator.compare_state()
-        groups = await self._groups()
+        groups = await self._all_groups()
         nodes = nodes_told(coordinator)
         quorum = coordinator.status().quorum
-        timing = self._recheck.told() if self._recheck else None
+        timing = self._timing_monitor.to_proto() if self._timing_monitor else None
         warnings = cluster_warnings(nodes, quorum=quorum) + list(timing.broken if timing else [])
         warnings += [f"{group.name}: {warning}" for group in groups for warning in group.warnings]
         return admin_pb2.GetStatusResponse(
@@ -88,21 +88,21 @@ class Overview:
             quorum=quorum,
             epoch=coordinator.state.roster.epoch,
             timing=timing,
-            violations=[*await self._broken(), *violations_between(coordinator)],
+            violations=[*await self._check_invariants(), *violations_between(coordinator)],
         )
 
     async def GetGroup(
         self, request: admin_pb2.GetGroupRequest, call: Call
     ) -> admin_pb2.GetGroupResponse:
-        told = self.group(group_named(self._coordinator.state, request.name))
+        message = self.group_to_proto(group_named(self._coordinator.state, request.name))
         if call.warning:
-            told.warnings.insert(0, call.warning)
-        return admin_pb2.GetGroupResponse(header=self._headers.now(), group=told)
+            message.warnings.insert(0, call.warning)
+        return admin_pb2.GetGroupResponse(header=self._headers.now(), group=message)
 
     async def ListGroups(
         self, request: admin_pb2.ListGroupsRequest, call: Call
     ) -> admin_pb2.ListGroupsResponse:
-        groups = await self._groups()
+        groups = await self._all_groups()
         if call.warning:
             for group in groups:
                 group.warnings.insert(0, call.warning)
@@ -115,38 +115,38 @@ class Overview:
         members = members_told(state, group_named(state, request.group), self._coordinator.facts)
         return discovery_pb2.ListMembersResponse(header=self._headers.now(), members=members)
 
-    def group(self, group: Group) -> types_pb2.Group:
-        """One group with everything there is to say about it."""
+    def group_to_proto(self, group: Group) -> types_pb2.Group:
+        """A group with its members, scheduled operations, failover times and warnings."""
         state = self._coordinator.state
-        told = self._group_cache.to_proto(state, group)
-        told.members.extend(members_told(state, group, self._coordinator.facts))
+        message = self._group_cache.to_proto(state, group)
+        message.members.extend(members_told(state, group, self._coordinator.facts))
         now_ms = self._clock.wall_ms()
         if state.appointments:
-            told.appointments.extend(appointments_to_proto(state, now_ms, group.name))
-        told.delays.CopyFrom(delays_to_proto(state, group))
+            message.appointments.extend(appointments_to_proto(state, now_ms, group.name))
+        message.delays.CopyFrom(delays_to_proto(state, group))
         proposal = ""
         vacant = any(slot.owner == NOBODY for slot in group.slots)
-        # A dry run shows a group as it would be; nobody can explain that one.
+        # A dry run's group is not in the state, so the planner cannot explain it.
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal
-        told.warnings.extend(group_warnings(state, group, told.members, now_ms, proposal))
-        return told
+        message.warnings.extend(group_warnings(state, group, message.members, now_ms, proposal))
+        return message
 
-    async def _groups(self) -> list[types_pb2.Group]:
-        told, items = [], 0
+    async def _all_groups(self) -> list[types_pb2.Group]:
+        groups, items = [], 0
         for name in sorted(self._coordinator.state.groups):
             if items >= ITEMS_PER_STEP:
                 items = 0
                 await asyncio.sleep(0)
             group = self._coordinator.state.groups.get(name)
             if group is not None:
-                told.append(self.group(group))
-                items += len(group.slots) + len(told[-1].members)
-        return told
+                groups.append(self.group_to_proto(group))
+                items += len(group.slots) + len(groups[-1].members)
+        return groups
 
-    async def _broken(self) -> list[str]:
+    async def _check_invariants(self) -> list[str]:
         now_s = self._clock.engine_s()
-        if now_s - self._checked_s >= CHECK_EVERY_S:
+        if now_s - self._checked_s >= CHECK_INTERVAL_S:
             self._checked_s = now_s
             self._violations = await asyncio.to_thread(check, self._coordinator.state.copy())
         return self._violations
@@ -157,21 +157,21 @@ class Overview:
         group = group_named(self._coordinator.state, request.group)
         view = self._coordinator.leader_view()
         if request.member:
-            account = explain_member(view, group.name, request.member)
+            explanation = explain_member(view, group.name, request.member)
         else:
-            account = explain(view, group.name, request.what_if)
+            explanation = explain(view, group.name, request.what_if)
         return admin_pb2.ExplainResponse(
             header=self._headers.now(),
-            summary=account.summary,
+            summary=explanation.summary,
             verdicts=[
                 types_pb2.Verdict(member=v.member, accepted=v.accepted, reason=v.reason)
-                for v in account.verdicts
+                for v in explanation.verdicts
             ],
-            successor=account.successor,
-            worst_delay=duration_to_proto(account.worst_delay_ms),
+            successor=explanation.successor,
+            worst_delay=duration_to_proto(explanation.worst_delay_ms),
         )
 
-    # ---- what happened ----
+    # ---- history and backup ----
 
     async def ListTransitions(
         self, request: admin_pb2.ListTransitionsRequest, call: Call
@@ -186,13 +186,15 @@ class Overview:
         )
         return admin_pb2.ListTransitionsResponse(
             header=self._headers.now(),
-            transitions=[transition_to_proto(t) for t in islice(newest, request.limit or TOLD)],
+            transitions=[
+                transition_to_proto(t) for t in islice(newest, request.limit or DEFAULT_LIMIT)
+            ],
         )
 
     async def ListAudit(
         self, request: admin_pb2.ListAuditRequest, call: Call
     ) -> admin_pb2.ListAuditResponse:
-        entries = islice(reversed(self._coordinator.state.audit), request.limit or TOLD)
+        entries = islice(reversed(self._coordinator.state.audit), request.limit or DEFAULT_LIMIT)
         return admin_pb2.ListAuditResponse(
             header=self._headers.now(), entries=[audit_to_proto(entry) for entry in entries]
         )
@@ -231,11 +233,11 @@ async def _to_completion(work: Coroutine[Any, Any, bytes]) -> bytes:
 
 
 def group_named(state: State, name: str) -> Group:
-    """Raises NotFound with what there is."""
+    """Raises NotFound, with a list of existing groups."""
     group = state.groups.get(GroupName(name))
     if group is None:
-        known = ", ".join(sorted(state.groups)[:8]) or "none yet"
-        raise NotFound(f"there is no group '{name[:100]}' (groups: {known})", group=name[:100])
+        names = ", ".join(sorted(state.groups)[:8]) or "none yet"
+        raise NotFound(f"there is no group '{name[:100]}' (groups: {names})", group=name[:100])
     return group
 
 
@@ -244,45 +246,45 @@ HEALTH: Final = (
     types_pb2.HEALTH_DEGRADED,
     types_pb2.HEALTH_FAILED,
 )
-Facts = Callable[[Handle], MemberFacts | None]
-"""What the leader knows of a live session beyond the replicated state."""
+FactsLookup = Callable[[Handle], MemberFacts | None]
+"""Returns what the leader knows about a live session beyond the replicated state."""
 
 
-def members_told(state: State, group: Group, facts: Facts) -> list[types_pb2.Member]:
-    """Everyone the group remembers: owners first, then who lives, then who has gone."""
+def members_told(state: State, group: Group, facts: FactsLookup) -> list[types_pb2.Member]:
+    """All members of the group: owners first, then other live members, then departed ones."""
     owned: dict[Handle, list[int]] = defaultdict(list)
-    for place, slot in enumerate(group.slots):
-        owned[slot.owner].append(place)
+    for number, slot in enumerate(group.slots):
+        owned[slot.owner].append(number)
     members = state.members.get(group.name, {}).values()
     facts_of = {member.session: facts(member.session) for member in members if member.session}
     furthest = max([group.progress or -1, *(f.report.progress for f in facts_of.values() if f)])
-    told = []
+    messages = []
     for member in members:
         session = state.sessions.get(member.session)
         if session is None:
-            told.append(departed_member_to_proto(member))
+            messages.append(departed_member_to_proto(member))
             continue
         live = member_to_proto(member, session, owned.get(session.handle, []))
-        known = facts_of[session.handle]
-        if known is not None:
-            _add(live, known)
-        report = known.report if known else NO_REPORT
+        member_facts = facts_of[session.handle]
+        if member_facts is not None:
+            _add_leader_facts(live, member_facts)
+        report = member_facts.report if member_facts else NO_REPORT
         candidate = Candidate(session=session, report=report, load=len(live.slots))
         live.ineligible = why_ineligible(state, group.spec, candidate, furthest)
         if not live.slots:
             live.unfit = why_unfit(group, report)
-        told.append(live)
-    told.sort(key=lambda member: (not member.slots, not member.role, member.id))
-    return told
+        messages.append(live)
+    messages.sort(key=lambda member: (not member.slots, not member.role, member.id))
+    return messages
 
 
-def _add(told: types_pb2.Member, known: MemberFacts) -> None:
-    told.health = HEALTH[known.report.health]
-    told.detail = known.report.detail
-    if known.report.progress >= 0:
-        told.progress = known.report.progress
-    if replication := encode_replication(known.report.replication):
-        told.replication.CopyFrom(types_pb2.Replication(**replication))
-    told.probe = known.probe
-    told.silent_for.CopyFrom(duration_to_proto(known.silent_ms))
-    told.lease_left.CopyFrom(duration_to_proto(known.lease_left_ms))
+def _add_leader_facts(message: types_pb2.Member, member_facts: MemberFacts) -> None:
+    message.health = HEALTH[member_facts.report.health]
+    message.detail = member_facts.report.detail
+    if member_facts.report.progress >= 0:
+        message.progress = member_facts.report.progress
+    if replication := encode_replication(member_facts.report.replication):
+        message.replication.CopyFrom(types_pb2.Replication(**replication))
+    message.probe = member_facts.probe
+    message.silent_for.CopyFrom(duration_to_proto(member_facts.silent_ms))
+    message.lease_left.CopyFrom(duration_to_proto(member_facts.lease_left_ms))

@@ -1,4 +1,7 @@
-"""What operators want done later: asked for, listed, cancelled. `keeper` does it."""
+"""The rpcs that create, list and cancel scheduled operations. `scheduler` runs them.
+
+The API and the replicated state call a scheduled operation an appointment.
+"""
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
@@ -44,18 +47,18 @@ class Agenda:
         stamp = self._wishes.stamp("schedule", request, call)
         group_named(self._coordinator.state, request.appointment.group)
         actor, now_ms = stamp.pop("actor"), stamp["at_ms"]
-        wanted = replace(appointment_from_proto(request.appointment, now_ms), actor=actor)
-        if wanted.kind:
-            check_kind(wanted.kind)
+        requested = replace(appointment_from_proto(request.appointment, now_ms), actor=actor)
+        if requested.kind:
+            check_kind(requested.kind)
         if stamp["request_id"] not in self._coordinator.state.requests:
-            check_windows(wanted, now_ms)
-        command = PutAppointment(appointment=wanted, **stamp)
+            check_windows(requested, now_ms)
+        command = PutAppointment(appointment=requested, **stamp)
         state = await self._wishes.do(command, call, dry_run=request.dry_run)
-        # Asked again under the same id it is an older one; then the newest like it is told.
-        alike = [a for a in state.appointments.values() if replace(a, id="") == wanted]
-        made = alike[-1] if alike else wanted
+        # A retry creates nothing new, so return the newest equal entry.
+        equal = [a for a in state.appointments.values() if replace(a, id="") == requested]
+        created = equal[-1] if equal else requested
         return admin_pb2.ScheduleResponse(
-            header=self._headers.now(), appointment=appointment_to_proto(made, now_ms)
+            header=self._headers.now(), appointment=appointment_to_proto(created, now_ms)
         )
 
     async def ListAppointments(
@@ -75,11 +78,14 @@ class Agenda:
         self, request: admin_pb2.CancelAppointmentRequest, call: Call
     ) -> admin_pb2.CancelAppointmentResponse:
         stamp = self._wishes.stamp("cancel", request, call)
-        known = self._coordinator.state.appointments
-        if request.id not in known and stamp["request_id"] not in self._coordinator.state.requests:
-            there = ", ".join(list(known)[:8]) or "none"
+        appointments = self._coordinator.state.appointments
+        if (
+            request.id not in appointments
+            and stamp["request_id"] not in self._coordinator.state.requests
+        ):
+            ids = ", ".join(list(appointments)[:8]) or "none"
             raise NotFound(
-                f"there is no appointment '{request.id[:40]}' (there are: {there}); see: "
+                f"there is no scheduled operation '{request.id[:40]}' (ids: {ids}); see: "
                 f"coordctl agenda list"
             )
         command = DropAppointment(id=request.id, **stamp)

@@ -1,8 +1,8 @@
-"""Keeps appointments when their time comes, on whichever node leads.
+"""Runs scheduled switchovers and drills (`Appointment` records) on the leader when they are due.
 
-A drill is begun by an entry in the log that counts only once for each time: whoever has it applied
-kills, and nobody else does. A switchover may be asked for twice under the same request id, and
-happens once. So a change of leader in the midst of it costs a record, never a second outage.
+A drill starts with a log entry that succeeds only once for each due time, and only the node that
+submitted it runs the drill. A switchover is retried under the same request id, so it happens once.
+A leader change in the middle can therefore lose the result, but never causes a second outage.
 """
 
 import asyncio
@@ -21,12 +21,12 @@ from coord.server.admin.switchover import run_switchover
 
 log = logging.getLogger("coord.server.keeper")
 
-LOOK_EVERY_S: Final = 1.0
-KEPT_AT_ONCE: Final = 16
-"""Drills are held one at a time: two at once could hide which of them hurt."""
+POLL_INTERVAL_S: Final = 1.0
+CONCURRENT_MAX: Final = 16
+"""Operations in progress. Drills run one at a time, so that a problem can be traced to one."""
 INTERRUPTED_MS: Final = 180_000
-"""A drill that has not told its outcome by then has lost the node that held it."""
-TELL_TRIES: Final = 20
+"""A drill without a recorded outcome after this time has lost the node that ran it."""
+RECORD_ATTEMPTS: Final = 20
 """About a minute without a majority; after that the drill counts as interrupted."""
 
 
@@ -38,89 +38,98 @@ class Keeper:
         self._drills = drills
         self._clock = clock
         self._rng = rng
-        self._keeping: dict[str, asyncio.Task[None]] = {}
-        self._drilling = False
+        self._running: dict[str, asyncio.Task[None]] = {}
+        self._drill_running = False
         self.waiting: dict[str, str] = {}
-        """By id: why what is due has not begun."""
+        """By operation id, the reason why a due operation has not started."""
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Runs until cancelled."""
         try:
             while True:
                 try:
-                    self.look()
-                except Exception:  # One that is broken must not keep the others from their time.
-                    log.exception("what is due could not be looked at")
-                await asyncio.sleep(LOOK_EVERY_S)
+                    self.start_due()
+                except Exception:  # A failure must not stop the scheduler.
+                    log.exception("could not check for due scheduled operations")
+                await asyncio.sleep(POLL_INTERVAL_S)
         finally:
-            for task in self._keeping.values():
+            for task in self._running.values():
                 task.cancel()
 
-    def look(self) -> None:
-        """Begins what is due."""
+    def start_due(self) -> None:
+        """Starts the operations that are due, if this node is the leader."""
         appointments = self._coordinator.state.appointments
         if not self._coordinator.leading:
             self.waiting.clear()
             return
-        for known in [known for known in self.waiting if known not in appointments]:
-            del self.waiting[known]
+        for id in [id for id in self.waiting if id not in appointments]:
+            del self.waiting[id]
         now_ms = self._clock.wall_ms()
-        for one in list(appointments.values()):
-            if len(self._keeping) >= KEPT_AT_ONCE:
+        for operation in list(appointments.values()):
+            if len(self._running) >= CONCURRENT_MAX:
                 return
-            if one.id not in self._keeping and self._is_due(one, now_ms):
-                task = asyncio.create_task(self._keep(one, now_ms))
-                self._keeping[one.id] = task
-                task.add_done_callback(partial(self._kept, one.id))
+            if operation.id not in self._running and self._is_due(operation, now_ms):
+                task = asyncio.create_task(self._execute(operation, now_ms))
+                self._running[operation.id] = task
+                task.add_done_callback(partial(self._on_done, operation.id))
 
-    def _kept(self, id: str, task: asyncio.Task[None]) -> None:
-        del self._keeping[id]
+    def _on_done(self, id: str, task: asyncio.Task[None]) -> None:
+        del self._running[id]
         if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("keeping an appointment failed", exc_info=error, extra={"id": id})
+            log.error("a scheduled operation failed", exc_info=error, extra={"id": id})
 
-    def _is_due(self, one: Appointment, now_ms: int) -> bool:
-        if one.begun_ms:
-            return one.act is ScheduledAction.SWITCHOVER or now_ms > one.begun_ms + INTERRUPTED_MS
-        return one.due_ms <= now_ms and due_at_ms(one, now_ms, steps=1) is not None
+    def _is_due(self, operation: Appointment, now_ms: int) -> bool:
+        if operation.begun_ms:
+            return (
+                operation.act is ScheduledAction.SWITCHOVER
+                or now_ms > operation.begun_ms + INTERRUPTED_MS
+            )
+        return operation.due_ms <= now_ms and due_at_ms(operation, now_ms, steps=1) is not None
 
-    async def _keep(self, one: Appointment, now_ms: int) -> None:
+    async def _execute(self, operation: Appointment, now_ms: int) -> None:
         try:
-            if one.act is ScheduledAction.DRILL:
-                outcome = await self._drill(one)
+            if operation.act is ScheduledAction.DRILL:
+                outcome = await self._run_drill(operation)
             else:
-                outcome = await self._switch(one, now_ms)
+                outcome = await self._run_switchover(operation, now_ms)
             if outcome:
-                log.info("kept an appointment", extra={"group": one.group, "outcome": outcome})
-                await self._tell(one, outcome)
+                log.info(
+                    "ran a scheduled operation",
+                    extra={"group": operation.group, "outcome": outcome},
+                )
+                await self._record_outcome(operation, outcome)
         except (Unavailable, OutcomeUnknown) as error:
-            # No majority now, or another node leads: it is looked at again, there or here.
-            log.warning("an appointment must wait", extra={"id": one.id, "why": error.message})
+            # No majority, or leadership has moved. The current leader will try again.
+            log.warning(
+                "a scheduled operation was postponed",
+                extra={"id": operation.id, "why": error.message},
+            )
 
-    async def _switch(self, one: Appointment, now_ms: int) -> str:
-        """How it went; empty: not yet."""
+    async def _run_switchover(self, operation: Appointment, now_ms: int) -> str:
+        """Returns the outcome to record, or "" if the switchover did not start."""
 
         async def switch(*, dry_run: bool) -> LogIndex:
             return await run_switchover(
                 self._coordinator,
-                one.group,
-                one.slot,
-                one.to,
-                reason=one.reason or "as scheduled",
-                actor=one.actor,
-                request_id=f"switchover/appointment-{one.id}-{one.due_ms}",
+                operation.group,
+                operation.slot,
+                operation.to,
+                reason=operation.reason or "as scheduled",
+                actor=operation.actor,
+                request_id=f"switchover/appointment-{operation.id}-{operation.due_ms}",
                 dry_run=dry_run,
             )
 
-        if not one.begun_ms:
+        if not operation.begun_ms:
             refusal = ""
             try:
                 await switch(dry_run=True)
             except Rejected as error:
                 refusal = error.message
-            if refusal and now_ms < one.due_ms + LATE_MS:
-                self.waiting[one.id] = f"waits: {refusal}"
+            if refusal and now_ms < operation.due_ms + LATE_MS:
+                self.waiting[operation.id] = f"waits: {refusal}"
                 return ""
-            if not await self._begin(one):
+            if not await self._claim(operation):
                 return ""
             if refusal:
                 return f"given up: {refusal}"
@@ -131,36 +140,40 @@ class Keeper:
         except CoordError as error:
             return f"failed: {error.message}"
 
-    async def _drill(self, one: Appointment) -> str:
-        group = self._coordinator.state.groups[one.group]
-        if one.begun_ms:
-            return await self._drills.interrupted(group, one.kind, one.actor)
-        if self._drilling:
+    async def _run_drill(self, operation: Appointment) -> str:
+        group = self._coordinator.state.groups[operation.group]
+        if operation.begun_ms:
+            return await self._drills.interrupted(group, operation.kind, operation.actor)
+        if self._drill_running:
             return ""
-        self._drilling = True
+        self._drill_running = True
         try:
-            self._drills.check(group, one.kind)
+            self._drills.check(group, operation.kind)
             if unready := self._drills.unready(group):
-                self.waiting[one.id] = f"waits until every standby is fit ({'; '.join(unready)})"
+                self.waiting[operation.id] = (
+                    f"waits until every standby is eligible ({'; '.join(unready)})"
+                )
                 return ""
-            if not await self._begin(one):
+            if not await self._claim(operation):
                 return ""
-            request_id = f"drill/appointment-{one.id}-{one.due_ms}"
-            return outcome_noted(await self._drills.run(group, one.kind, one.actor, request_id))
+            request_id = f"drill/appointment-{operation.id}-{operation.due_ms}"
+            return outcome_noted(
+                await self._drills.run(group, operation.kind, operation.actor, request_id)
+            )
         except Rejected as error:
-            self.waiting[one.id] = f"waits: {error.message}"
+            self.waiting[operation.id] = f"waits: {error.message}"
             return ""
         finally:
-            self._drilling = False
+            self._drill_running = False
 
-    async def _begin(self, one: Appointment) -> bool:
-        """False: another leader has begun it, or it was cancelled."""
-        self.waiting.pop(one.id, None)
+    async def _claim(self, operation: Appointment) -> bool:
+        """Records the start. False if another leader has started it, or it was cancelled."""
+        self.waiting.pop(operation.id, None)
         command = KeepAppointment(
-            # Never the same twice: each leader must get an answer of its own.
+            # A new id each time, so that no leader gets the stored result of another's claim.
             request_id=f"begin/{self._rng.token(12).hex()}",
-            id=one.id,
-            due_ms=one.due_ms,
+            id=operation.id,
+            due_ms=operation.due_ms,
             at_ms=WallMs(self._clock.wall_ms()),
         )
         try:
@@ -169,23 +182,25 @@ class Keeper:
             return False
         return True
 
-    async def _tell(self, one: Appointment, outcome: str) -> None:
+    async def _record_outcome(self, operation: Appointment, outcome: str) -> None:
         now_ms = WallMs(self._clock.wall_ms())
         command = KeepAppointment(
             request_id=f"end/{self._rng.token(12).hex()}",
-            id=one.id,
-            due_ms=one.due_ms,
+            id=operation.id,
+            due_ms=operation.due_ms,
             outcome=outcome,
-            next_ms=next_due_ms(one, now_ms),
+            next_ms=next_due_ms(operation, now_ms),
             at_ms=now_ms,
         )
-        for _ in range(TELL_TRIES):
+        for _ in range(RECORD_ATTEMPTS):
             try:
                 await self._coordinator.submit(command)
             except (Unavailable, OutcomeUnknown):
-                await asyncio.sleep(LOOK_EVERY_S)
+                await asyncio.sleep(POLL_INTERVAL_S)
             except Rejected as error:
-                log.info("an appointment had gone meanwhile", extra={"why": error.message})
+                log.info(
+                    "a scheduled operation was removed while it ran", extra={"why": error.message}
+                )
                 return
             else:
                 return

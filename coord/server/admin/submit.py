@@ -1,7 +1,7 @@
-"""How an operator's wish becomes a command, and its answer.
+"""Submits the commands of admin requests, or simulates them for a dry run.
 
-A dry run applies the same command to a copy of the state: so it can never promise what the real one
-would refuse.
+A dry run applies the same command to a copy of the state, so it cannot accept what the state
+machine would refuse.
 """
 
 from typing import Any, Protocol
@@ -17,8 +17,8 @@ from coord.server.rpc.dispatch import Call
 from coord.wire.api import check_text
 
 
-class Asked(Protocol):
-    """Every mutating request has it."""
+class MutatingRequest(Protocol):
+    """Every request that changes the state has an idempotency key."""
 
     request_id: str
 
@@ -29,10 +29,10 @@ class Wishes:
         self._clock = clock
         self._rng = rng
 
-    def stamp(self, what: str, request: Asked, call: Call) -> dict[str, Any]:
-        """What every command carries. The request id is made up where the caller gave none."""
+    def stamp(self, action: str, request: MutatingRequest, call: Call) -> dict[str, Any]:
+        """The fields that all commands share. Generates a request id if the caller sent none."""
         check_text("request_id", request.request_id)
-        request_id = f"{what}/{request.request_id or self._rng.token(12).hex()}"
+        request_id = f"{action}/{request.request_id or self._rng.token(12).hex()}"
         call.request_ids.append(request_id)
         return {
             "request_id": request_id,
@@ -41,15 +41,15 @@ class Wishes:
         }
 
     async def do(self, command: Command, call: Call, *, dry_run: bool) -> State:
-        """The state in which the command has been applied. Raises what it was answered with."""
+        """Returns the state after the command. Raises the error of a rejected command."""
         state = self._coordinator.state
         if not dry_run:
             await self._coordinator.submit(command, timeout_ms=call.timeout_ms)
             return self._coordinator.state
-        supposed = state.copy()
-        supposed.requests.clear()  # A dry run of a wish that was granted before is asked anew.
-        apply(supposed, LogIndex(state.applied + 1), command)
-        outcome = next(iter(supposed.requests.values()))
+        simulated = state.copy()
+        simulated.requests.clear()  # Evaluate the command even if its request id was used before.
+        apply(simulated, LogIndex(state.applied + 1), command)
+        outcome = next(iter(simulated.requests.values()))
         if outcome.error:
             raise error_from_name(outcome.error, outcome.message)
-        return supposed
+        return simulated

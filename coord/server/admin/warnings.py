@@ -1,7 +1,7 @@
-"""What an operator should know without asking, most urgent first. Sentences, ready to be shown.
+"""The warnings in status output, as complete messages, most urgent first.
 
-Pure: from the state and what the leader knows of the members. CLI, dashboard and alerts show these
-very sentences, so that nobody has to judge twice.
+They are pure functions of the state and the leader's view of the members. The CLI, the dashboard
+and alerts all show these same messages, so the rules exist once.
 """
 
 from collections.abc import Sequence
@@ -15,10 +15,10 @@ from coord.server.admin.drills import drills_noted
 from coord.wire.api import duration_from_proto
 
 LAG_MAX: Final = 1_000
-"""Entries; a healthy node is a few behind."""
+"""In log entries. A healthy node is only a few behind."""
 FREE_BYTES_MIN: Final = 1 << 30
 STALL_MS: Final = 1_000
-"""A node that stood still for so long may have delayed a failover."""
+"""A node whose event loop stalled for this long may have delayed a failover."""
 
 
 def group_warnings(
@@ -28,84 +28,84 @@ def group_warnings(
     wall_ms: int,
     proposal: str = "",
 ) -> list[str]:
-    """About one group; `members` as the API shows them, with the leader's facts. `proposal`: who
-    should get what coord must not give away by itself."""
+    """Warnings for one group. `members` include the leader's facts. `proposal`: the planner's
+    suggestion for a slot that it must not grant automatically."""
     if group.deleting:
         return ["being deleted: its owners were asked to release"]
-    found = [*_vacancy(state, group, wall_ms, proposal), *_standbys(members)]
+    warnings = [*_vacancy_warnings(state, group, wall_ms, proposal), *_standby_warnings(members)]
     if group.pause is not None:
         until = "" if group.pause.until_ms else ", until an operator resumes it"
         why = f" ({group.pause.reason})" if group.pause.reason else ""
-        found.append(f"paused{why}: no automatic transition{until}")
-    found += _members_unwell(members)
-    found += _objective(state, group)
-    found += _drill(state, group, wall_ms)
-    return found
+        warnings.append(f"paused{why}: no automatic transition{until}")
+    warnings += _health_warnings(members)
+    warnings += _objective_warnings(state, group)
+    warnings += _drill_warnings(state, group, wall_ms)
+    return warnings
 
 
-def _vacancy(state: State, group: Group, wall_ms: int, proposal: str) -> list[str]:
-    """Slots without an owner, and what keeps them so."""
+def _vacancy_warnings(state: State, group: Group, wall_ms: int, proposal: str) -> list[str]:
+    """Slots without an owner, and why they stay vacant."""
     vacant = [slot for slot in group.slots if slot.owner == NOBODY]
-    found = []
+    warnings = []
     if vacant and state.quiet_ms:
         wait_s = state.quiet_ms // 1000
-        found.append(
-            f"no primary yet: restored from a backup, and the lost cluster's leases must run out "
-            f"first ({wait_s} s from when the present leader began)"
+        warnings.append(
+            f"no primary yet: restored from a backup, and the lost cluster's leases must expire "
+            f"first ({wait_s} s from the current leader's election)"
         )
         if group.heirs == UNKNOWN_HEIRS:
-            found.append(
+            warnings.append(
                 f"after that, name the member that was primary last: "
                 f"coordctl failover {group.name} --to MEMBER"
             )
     elif vacant:
-        what = "no primary"
+        summary = "no primary"
         if len(group.slots) > 1:
-            what = f"{len(vacant)} of {len(group.slots)} slots have no owner"
+            summary = f"{len(vacant)} of {len(group.slots)} slots have no owner"
         since = next((slot for slot in vacant if slot.term), None)
         if since is None:
-            found.append(f"{what} yet: no fit member has joined")
+            warnings.append(f"{summary} yet: no eligible member has joined")
         else:
             cause = since.vacant_cause.name.lower()
-            found.append(f"{what} since {since.last_member or 'the last one'} went ({cause})")
+            warnings.append(f"{summary} since {since.last_member or 'the last one'} left ({cause})")
         if proposal:
-            found.append(proposal)
+            warnings.append(proposal)
         elif group.spec.failover == FailoverMode.MANUAL:
-            found.append(
-                f"fails over by hand only; choose with: coordctl failover {group.name} --to MEMBER"
+            warnings.append(
+                f"failover is manual; choose with: coordctl failover {group.name} --to MEMBER"
             )
-    bound, window_ms = group.spec.max_failovers, group.spec.flap_window_ms
-    if bound:
+    limit, window_ms = group.spec.max_failovers, group.spec.flap_window_ms
+    if limit:
         recent = recent_failovers(state, group, wall_ms)
-        if recent >= bound:
-            found.append(
+        if recent >= limit:
+            warnings.append(
                 f"{recent} failover{'s' * (recent > 1)} in {window_ms // 1000} s, the group's "
-                f"bound: the next one waits for an operator"
+                f"limit: the next one waits for an operator"
             )
-    return found
+    return warnings
 
 
-def _standbys(members: Sequence[types_pb2.Member]) -> list[str]:
-    """Would anybody take over? And would they survive what took the owner?"""
+def _standby_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
+    """Warns if no standby can take over, or if all share the primary's zone."""
     owners = [member for member in members if member.slots]
     if not owners:
         return []
     standbys = [member for member in members if member.role and not member.ineligible]
     if any(all(standby.id == owner.id for standby in standbys) for owner in owners):
-        return ["no standby is fit: if the primary fails, nobody takes over"]
+        return ["no standby is eligible: if the primary fails, no member takes over"]
     zones = {member.zone for member in [*owners, *standbys]}
     if len(zones) == 1 and "" not in zones:
-        return [f"all fit members are in zone {zones.pop()}: its loss takes the group down"]
+        return [f"all eligible members are in zone {zones.pop()}: its loss takes the group down"]
     return []
 
 
-def _members_unwell(members: Sequence[types_pb2.Member]) -> list[str]:
-    told = {types_pb2.HEALTH_DEGRADED: "degraded", types_pb2.HEALTH_FAILED: "failed"}
+def _health_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
+    labels = {types_pb2.HEALTH_DEGRADED: "degraded", types_pb2.HEALTH_FAILED: "failed"}
     return [
-        f"{member.id} reports itself {told[member.health]}"
+        f"{member.id} reports itself {labels[member.health]}"
         f"{': ' + member.detail if member.detail else ''}"
         for member in members
-        if member.health in told
+        if member.health in labels
     ] + [
         f"{member.id} is unfit: {member.unfit}"
         for member in members
@@ -113,8 +113,8 @@ def _members_unwell(members: Sequence[types_pb2.Member]) -> list[str]:
     ]
 
 
-def _objective(state: State, group: Group) -> list[str]:
-    """Measured by the last failover: older ones may have had another spec."""
+def _objective_warnings(state: State, group: Group) -> list[str]:
+    """Considers only the last failover, since older ones may have had other settings."""
     last = next(
         (t for t in reversed(state.history.get(group.name, ())) if t.cause in FAILOVERS), None
     )
@@ -126,7 +126,7 @@ def _objective(state: State, group: Group) -> list[str]:
     ]
 
 
-def _drill(state: State, group: Group, wall_ms: int) -> list[str]:
+def _drill_warnings(state: State, group: Group, wall_ms: int) -> list[str]:
     every_ms = group.spec.drill_every_ms
     if not every_ms:
         return []
@@ -140,31 +140,31 @@ def _drill(state: State, group: Group, wall_ms: int) -> list[str]:
 
 
 def cluster_warnings(nodes: Sequence[types_pb2.Node], *, quorum: bool) -> list[str]:
-    """About the coordinator's own nodes."""
-    found = []
+    """Warnings about the coord nodes themselves."""
+    warnings = []
     if not quorum:
-        found.append("no majority of nodes answers: nothing can be granted, leases run out")
+        warnings.append("no majority of nodes answers: no slot can be granted and leases expire")
     for node in nodes:
         if node.role == "unreachable":
             silence_ms = duration_from_proto(node.silent_for)
             if 0 < silence_ms < 1000:
-                found.append(f"the connection to node {node.name} has just been lost")
+                warnings.append(f"the connection to node {node.name} has just been lost")
                 continue
             since = f" for {silence_ms // 1000} s" if silence_ms else " yet"
-            found.append(f"node {node.name} has not been heard{since}")
+            warnings.append(f"node {node.name} has not reported{since}")
             continue
         if node.lag > LAG_MAX:
-            found.append(f"node {node.name} is {node.lag} entries behind")
+            warnings.append(f"node {node.name} is {node.lag} entries behind")
         if 0 < node.free_bytes < FREE_BYTES_MIN:
-            found.append(f"node {node.name} has {node.free_bytes >> 20} MiB of disk left")
+            warnings.append(f"node {node.name} has {node.free_bytes >> 20} MiB of disk left")
         if duration_from_proto(node.worst_stall) > STALL_MS:
-            found.append(
-                f"node {node.name} stood still lately, up to {duration_from_proto(node.worst_stall)} ms; "
-                f"is its machine overloaded or paused?"
+            warnings.append(
+                f"node {node.name} stalled recently, for up to "
+                f"{duration_from_proto(node.worst_stall)} ms; is its machine overloaded or paused?"
             )
     if len(nodes) % 2 == 0 and nodes:
-        found.append(
+        warnings.append(
             f"{len(nodes)} nodes survive no more failures than {len(nodes) - 1} would; add or "
             f"remove one"
         )
-    return found
+    return warnings

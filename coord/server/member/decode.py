@@ -1,4 +1,4 @@
-"""What a heartbeat says beside "I live"."""
+"""Decodes the optional parts of a heartbeat: the status report and the slots taken over."""
 
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
@@ -15,7 +15,7 @@ HEALTH: Final = {types_pb2.HEALTH_DEGRADED: 1, types_pb2.HEALTH_FAILED: 2}
 
 
 def decode_report(beat: member_pb2.Beat) -> Report:
-    """Most members say nothing but that they live: those share one report."""
+    """Most heartbeats carry no status. Those share one Report object."""
     has_progress = beat.HasField("progress")
     health = HEALTH.get(beat.health, 0)
     if not (health or has_progress or beat.detail or beat.HasField("replication")):
@@ -29,8 +29,8 @@ def decode_report(beat: member_pb2.Beat) -> Report:
 
 
 def decode_taken(beat: member_pb2.Beat) -> Sequence[tuple[SlotIndex, Term]]:
-    """Reads no entry: the node first compares their number with the session's group. Raises
-    InvalidArgument if no group has so many slots."""
+    """Returns a lazy view, because the node first compares the number of entries with the session's
+    group. Raises InvalidArgument if it exceeds the size of any group."""
     taken = beat.taken
     if not taken:
         return ()

@@ -1,13 +1,13 @@
-"""What one connection is still to be told.
+"""The outgoing messages of a Session stream.
 
-Acks and roles are kept per session, the newest only: an ack says as much as all before it, and
-roles are read from the state when they are written. So a reader that is slow for a while costs no
-memory, and gets the present instead of the past. What cannot be merged is queued, up to a bound;
-then the connection is closed, and its sessions go on on the next one.
+Only the newest ack and roles of each session are kept: an ack covers all earlier heartbeats, and
+roles are read from the state when they are written. So a temporarily slow reader costs no extra
+memory and gets current data. Messages that cannot be merged are queued up to a limit. Beyond it the
+stream is closed, and its sessions continue on the client's next stream.
 
-Acks go first: leases run out, and one message has them all. When a node fails, thousands of members
-come to the others in one moment, and each is told its roles. A stream has one write in
-progress at a time, so heartbeats are read between them.
+Acks are written first, because leases depend on them and one message carries them all. That matters
+when a node fails: thousands of members then reconnect at once, and each may need its roles. A
+stream has one write in progress at a time, so heartbeats are read in between.
 """
 
 import asyncio
@@ -24,44 +24,51 @@ from coord.server.rpc.headers import Headers
 from coord.wire.api import TEXT_MAX, duration_to_proto
 
 WAITING_MAX: Final = 10_000
-"""Messages that cannot be merged. Twice what a full stream (`lines.SESSIONS_MAX`) is told when all
-its sessions open at once; 3 MB."""
+"""The limit on queued messages (3 MB): twice what a full stream (`registry.SESSIONS_MAX`) needs
+when all its sessions open at once."""
 
 Response = member_pb2.SessionResponse
 
 
-AT_ONCE: Final = 100
-"""Connections in one turn of the loop: about 10 ms."""
+WRITE_BATCH: Final = 100
+"""Streams woken per iteration of the event loop: about 10 ms of writes."""
 
 
-class Turns:
-    """First come, first served. Nobody stands in line twice: it is as long as there are streams."""
+class WriteQueue:
+    """Wakes the writers of many streams in batches, so that Raft messages are handled in between.
+
+    After an election, one log entry acknowledges heartbeats on thousands of streams. Writing to all
+    of them at once takes longer than the election timeout. The new leader would lose its leadership
+    and leave an even larger backlog to the next one.
+
+    The queue is FIFO and holds each stream at most once.
+    """
 
     def __init__(self) -> None:
-        self._line: OrderedDict[Callable[[], None], None] = OrderedDict()
-        self._due = False
+        self._queue: OrderedDict[Callable[[], None], None] = OrderedDict()
+        self._scheduled = False
 
     def add(self, write: Callable[[], None]) -> None:
-        self._line[write] = None
-        self._go_on()
+        self._queue[write] = None
+        self._schedule()
 
-    def _go_on(self) -> None:
-        if self._line and not self._due:
-            self._due = True
-            asyncio.get_running_loop().call_soon(self._serve)
+    def _schedule(self) -> None:
+        if self._queue and not self._scheduled:
+            self._scheduled = True
+            asyncio.get_running_loop().call_soon(self._run_batch)
 
-    def _serve(self) -> None:
+    def _run_batch(self) -> None:
         try:
-            for _ in range(min(AT_ONCE, len(self._line))):
-                write = self._line.popitem(last=False)[0]
+            for _ in range(min(WRITE_BATCH, len(self._queue))):
+                write = self._queue.popitem(last=False)[0]
                 write()
-        finally:  # One that fails keeps nobody waiting.
-            self._due = False
-            self._go_on()
+        finally:  # A callback that raises must not block the others.
+            self._scheduled = False
+            self._schedule()
 
 
 class Outbox:
-    """The outgoing half of one Session stream; a `MemberStream` for the node."""
+    """The outgoing half of one Session stream. Implements `MemberStream` for the node."""
 
     def __init__(
         self,
@@ -72,10 +79,10 @@ class Outbox:
         waiting_max: int = WAITING_MAX,
         on_overflow: Callable[[], object] = lambda: None,
         on_closed: Callable[[SessionId], object] = lambda session: None,
-        turns: Turns | None = None,
+        write_queue: WriteQueue | None = None,
     ) -> None:
-        """`turns`: where its acks wait with those of other connections. Roles never do."""
-        self._turns = turns or Turns()
+        """`write_queue`: shared by all streams, to batch their acks. Roles bypass it."""
+        self._write_queue = write_queue or WriteQueue()
         self._headers = headers
         self._roles = roles
         self._heartbeat_ms = heartbeat_ms
@@ -85,119 +92,122 @@ class Outbox:
         self._ready = asyncio.Event()
         self._writing = False
         self._finishing = False
-        self._lives: deque[Response] = deque()
-        """Sessions that began, ended, or could not begin."""
-        self._roles_due: dict[SessionId, Session] = {}
+        self._lifecycle: deque[Response] = deque()
+        """Opened, Closed and OpenFailed messages."""
+        self._pending_roles: dict[SessionId, Session] = {}
         self._acks: dict[SessionId, int] = {}
-        self.heard: dict[SessionId, int] = {}
-        """The newest heartbeats that came here and are not acknowledged. Each is, by the node that
-        heard it; a session that goes on elsewhere would hear of each twice."""
-        self._asks: deque[Response] = deque()
-        """What members are asked to do; after the roles that tell them of the term it is about."""
+        self.unacked: dict[SessionId, int] = {}
+        """Per session, the newest unacknowledged sequence received on this stream. Only the node
+        that received a heartbeat acknowledges it; otherwise a session that has moved to another
+        node would get each ack twice."""
+        self._requests: deque[Response] = deque()
+        """Release, drill and redirect requests. They are written after the roles, so that a member
+        knows the term that a request refers to."""
         self._expected: set[SessionId] = set()
         self._redirected = False
         self.overflowed = False
 
-    # ---- from the node ----
+    # ---- MemberStream: called by the node ----
 
     def opened(self, session: Session) -> None:
         if session.id in self._expected:
-            self.begin(session)
+            self.queue_opened(session)
         else:
-            self.roles_due(session)  # Its member knows it from another node, which was ahead.
+            # The member already got Opened from a node that was further ahead.
+            self.queue_roles(session)
 
     def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
-        heard = self.heard
+        unacked = self.unacked
         for session, sequence in acks:
-            newest = heard.get(session, -1)
+            newest = unacked.get(session, -1)
             if newest >= sequence:
                 self._acks[session] = sequence
                 if newest == sequence:
-                    del heard[session]
+                    del unacked[session]
         if self._acks:
-            self._turns.add(self._wake)
+            self._write_queue.add(self._wake)
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
-        self.roles_due(session)
+        self.queue_roles(session)
 
     def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
-        self.ask(release_to_proto(session, slot, term, timeout_ms, reason))
+        self.queue_release(release_to_proto(session, slot, term, timeout_ms, reason))
 
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
         self._acks.pop(session, None)
-        self.heard.pop(session, None)
-        self._roles_due.pop(session, None)
-        told = member_pb2.Closed(session_id=session, cause=cause, reason=reason)
-        self._put(self._lives, Response(closed=told))
+        self.unacked.pop(session, None)
+        self._pending_roles.pop(session, None)
+        message = member_pb2.Closed(session_id=session, cause=cause, reason=reason)
+        self._put(self._lifecycle, Response(closed=message))
         self._on_closed(session)
 
     def drill_requested(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
-        asked = member_pb2.DrillRequested(
+        request = member_pb2.DrillRequested(
             session_id=session.id,
             kind=kind,
             duration=duration_to_proto(duration_ms),
             drill_id=drill_id,
         )
-        self._put(self._asks, Response(drill_requested=asked))
+        self._put(self._requests, Response(drill_requested=request))
 
     def redirected(self, endpoints: Sequence[str]) -> None:
-        """Both the node and its server say so; once is enough."""
+        """Called by both the node and the server. Only the first call sends a redirect."""
         if self._redirected:
             return
         self._redirected = True
-        self._put(self._asks, Response(redirect=member_pb2.Redirect(endpoints=endpoints)))
+        self._put(self._requests, Response(redirect=member_pb2.Redirect(endpoints=endpoints)))
 
-    def hung_up(self) -> None:
-        """The stream is over. Lets go of whom it would tell, who knows this outbox, too."""
+    def clear_callbacks(self) -> None:
+        """Called when the stream ends. Breaks the reference cycles through the callbacks."""
         self._on_overflow, self._on_closed = lambda: None, lambda session: None
 
-    # ---- from the service ----
+    # ---- called by MemberService ----
 
-    def expect(self, session: SessionId) -> None:
-        """This session begins when its member's last one has ended; then say so."""
+    def expect_opened(self, session: SessionId) -> None:
+        """Sends Opened later, when this session starts after the member's previous one ends."""
         self._expected.add(session)
 
-    def begin(self, session: Session) -> None:
+    def queue_opened(self, session: Session) -> None:
         self._expected.discard(session.id)
-        self._put(self._lives, Response(opened=opened_to_proto(session, self._heartbeat_ms)))
-        self.roles_due(session)
+        self._put(self._lifecycle, Response(opened=opened_to_proto(session, self._heartbeat_ms)))
+        self.queue_roles(session)
 
-    def roles_due(self, session: Session) -> None:
-        self._roles_due[session.id] = session
+    def queue_roles(self, session: Session) -> None:
+        self._pending_roles[session.id] = session
         self._wake()
 
-    def roles_known(self, session: Session) -> None:
-        """Its member has just shown that it knows how things are now."""
-        self._roles_due.pop(session.id, None)
+    def discard_roles(self, session: Session) -> None:
+        """Drops the queued roles: the member has shown that it has the current ones."""
+        self._pending_roles.pop(session.id, None)
 
-    def ask(self, asked: member_pb2.ReleaseRequested) -> None:
-        self._put(self._asks, Response(release_requested=asked))
+    def queue_release(self, request: member_pb2.ReleaseRequested) -> None:
+        self._put(self._requests, Response(release_requested=request))
 
-    def refused(self, wish: member_pb2.Open, error: CoordError) -> None:
-        told = member_pb2.OpenFailed(
-            group=wish.group[:TEXT_MAX],
-            member=wish.member[:TEXT_MAX],
+    def queue_open_failed(self, request: member_pb2.Open, error: CoordError) -> None:
+        message = member_pb2.OpenFailed(
+            group=request.group[:TEXT_MAX],
+            member=request.member[:TEXT_MAX],
             reason=error.reason,
             message=error.message,
-            request_id=wish.request_id[:TEXT_MAX],
+            request_id=request.request_id[:TEXT_MAX],
         )
-        self._put(self._lives, Response(open_failed=told))
+        self._put(self._lifecycle, Response(open_failed=message))
 
     def _put(self, queue: deque[Response], response: Response) -> None:
         if self.overflowed:
             return
-        if len(self._lives) + len(self._asks) >= self._waiting_max:
+        if len(self._lifecycle) + len(self._requests) >= self._waiting_max:
             self.overflowed = True
-            self._lives.clear()
-            self._asks.clear()
+            self._lifecycle.clear()
+            self._requests.clear()
             self._on_overflow()
             return
         queue.append(response)
         self._wake()
 
-    # ---- to the client ----
+    # ---- writing ----
 
     def _wake(self) -> None:
         self._ready.set()
@@ -220,24 +230,26 @@ class Outbox:
 
     @property
     def waiting(self) -> bool:
-        """Something was not written yet."""
-        return bool(self._writing or self._acks or self._roles_due or self._lives or self._asks)
+        """Whether any message is queued or being written."""
+        return bool(
+            self._writing or self._acks or self._pending_roles or self._lifecycle or self._requests
+        )
 
     def take(self) -> Response | None:
-        """The next message, most urgent first, as true as at this moment. None: nothing is left."""
+        """Builds the most urgent message from the current state. None if nothing is queued."""
         if self._acks:
             response = Response()
             add = response.acks.acks.add
             for session_id, sequence in self._acks.items():
                 add(session_id=session_id, sequence=sequence)
             self._acks.clear()
-        elif self._lives:
-            response = self._lives.popleft()
-        elif self._roles_due:
-            session = self._roles_due.pop(next(iter(self._roles_due)))
+        elif self._lifecycle:
+            response = self._lifecycle.popleft()
+        elif self._pending_roles:
+            session = self._pending_roles.pop(next(iter(self._pending_roles)))
             response = Response(roles=self._roles.encode(session))
-        elif self._asks:
-            response = self._asks.popleft()
+        elif self._requests:
+            response = self._requests.popleft()
         else:
             return None
         response.header.CopyFrom(self._headers.now())
@@ -245,8 +257,8 @@ class Outbox:
 
 
 def opened_to_proto(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
-    """`heartbeat_ms` as configured; 0, or more than a third of the lease: a third of the lease, so
-    that two heartbeats in a row may be lost."""
+    """`heartbeat_ms` is the configured interval. If it is 0 or above a third of the lease, a third
+    of the lease is used, so that two consecutive heartbeats may be lost."""
     third_ms = session.ttl_ms // 3
     return member_pb2.Opened(
         group=session.group,
@@ -259,8 +271,8 @@ def opened_to_proto(session: Session, heartbeat_ms: int) -> member_pb2.Opened:
     )
 
 
-def overflow() -> TooMuch:
+def overflow_error() -> TooMuch:
     return TooMuch(
-        "this connection is read too slowly: more news waited than a node keeps; connect again, "
-        "the sessions go on"
+        "this stream is read too slowly and its message queue is full; reconnect, the sessions "
+        "are still valid"
     )

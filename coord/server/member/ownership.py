@@ -3,25 +3,25 @@
 from coord.config.access import Role
 from coord.core.ids import NOBODY, SessionId
 from coord.core.state import Opening, Session, State
-from coord.server.rpc.auth import calling
+from coord.server.rpc.auth import current_caller
 
 
 def check_owner(session: Session | Opening) -> None:
     """Raises PermissionDenied unless the caller opened it and may still join its group."""
-    caller = calling()
-    caller.may_speak_for(session.identity)
-    caller.may_join(session.group)
+    caller = current_caller()
+    caller.check_session_owner(session.identity)
+    caller.check_group(session.group)
 
 
 def owned_session(state: State, session: SessionId) -> Session | None:
-    """None if this node does not know it. Raises as `check_owner`."""
-    known = state.sessions.get(state.handles.get(session, NOBODY))
-    if known is not None:
-        check_owner(known)
-    return known
+    """The session, or None if this node has not applied it. Raises as `check_owner`."""
+    found = state.sessions.get(state.handles.get(session, NOBODY))
+    if found is not None:
+        check_owner(found)
+    return found
 
 
 def required_identity() -> str:
-    """Who must have opened a session for the caller to speak for it; empty: anybody."""
-    caller = calling()
+    """The identity whose sessions the caller may use. Empty if it may use any session."""
+    caller = current_caller()
     return "" if caller.role is Role.ADMIN else caller.identity

@@ -1,4 +1,4 @@
-"""Which connection is told about which session."""
+"""Maps each session to the stream on which its member gets updates from this node."""
 
 from typing import Final
 
@@ -9,67 +9,67 @@ from coord.server.member.ownership import owned_session, required_identity
 from coord.wire.api import SESSION_ID_BYTES
 
 SESSIONS_MAX: Final = 5_000
-"""On one connection. An agent with a thousand members is far below, a flood of made-up sessions is
-not; and a thousand fit into one heartbeat message at half a microsecond each (measured)."""
+"""Sessions per stream. It leaves room for an agent with a thousand members but stops a flood of
+invented ids. A thousand fit into one heartbeat message at half a microsecond each (measured)."""
 
 
-class Lines:
-    """Sessions and the connection that spoke for each last, of this node."""
+class StreamRegistry:
+    """A session belongs to the stream that opened it or last sent a heartbeat for it."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
-        self._line_of: dict[SessionId, MemberStream] = {}
+        self._stream_of: dict[SessionId, MemberStream] = {}
         self._sessions_of: dict[MemberStream, set[SessionId]] = {}
-        self._unproven: set[SessionId] = set()
-        """This node does not know yet who opened them: looked at again with every heartbeat."""
+        self._unverified: set[SessionId] = set()
+        """Sessions that this node has not applied yet. Each heartbeat checks their owner again."""
 
-    def carries(self, line: MemberStream, session: SessionId) -> bool:
-        return self._line_of.get(session) is line and session not in self._unproven
+    def is_attached(self, stream: MemberStream, session: SessionId) -> bool:
+        return self._stream_of.get(session) is stream and session not in self._unverified
 
-    def attach(self, line: MemberStream, session: SessionId, most: int = SESSIONS_MAX) -> None:
-        """News of `session` goes to `line` from now on.
+    def attach(self, stream: MemberStream, session: SessionId, limit: int = SESSIONS_MAX) -> None:
+        """Sends the updates for `session` to `stream` from now on.
 
-        Raises TooMuch, InvalidArgument; PermissionDenied if somebody else opened it.
+        Raises TooMuch, InvalidArgument, or PermissionDenied if another identity opened the session.
         """
         if len(session) != SESSION_ID_BYTES:
             raise InvalidArgument(
-                f"a session id has {SESSION_ID_BYTES} bytes, not {len(session)}; send the one that "
-                f"Opened told"
+                f"a session id has {SESSION_ID_BYTES} bytes, not {len(session)}; send the id from "
+                f"the Opened message"
             )
-        known = owned_session(self._coordinator.state, session)
-        identity = "" if known else required_identity()
-        sessions = self._sessions_of.setdefault(line, set())
-        if len(sessions) >= most and session not in sessions:
+        applied = owned_session(self._coordinator.state, session)
+        identity = "" if applied else required_identity()
+        sessions = self._sessions_of.setdefault(stream, set())
+        if len(sessions) >= limit and session not in sessions:
             raise TooMuch(
-                f"one connection carries at most {most} sessions; open another connection",
-                limit=most,
+                f"one connection carries at most {limit} sessions; open another connection",
+                limit=limit,
             )
-        before = self._line_of.get(session)
-        if before is not None and before is not line:
-            self._sessions_of[before].discard(session)
+        previous = self._stream_of.get(session)
+        if previous is not None and previous is not stream:
+            self._sessions_of[previous].discard(session)
         sessions.add(session)
-        self._line_of[session] = line
+        self._stream_of[session] = stream
         if identity:
-            self._unproven.add(session)
+            self._unverified.add(session)
         else:
-            self._unproven.discard(session)
-        self._coordinator.attach(session, line, identity)
+            self._unverified.discard(session)
+        self._coordinator.attach(session, stream, identity)
 
-    def live(self, line: MemberStream) -> int:
-        """How many sessions it speaks for that have not ended, as far as this node knows."""
-        known = self._coordinator.state.handles
-        return sum(session in known for session in self._sessions_of.get(line, ()))
+    def count_live(self, stream: MemberStream) -> int:
+        """The number of the stream's sessions that are live in this node's state."""
+        handles = self._coordinator.state.handles
+        return sum(session in handles for session in self._sessions_of.get(stream, ()))
 
-    def drop(self, line: MemberStream, session: SessionId) -> None:
-        """The session is over."""
-        if self._line_of.get(session) is line:
-            del self._line_of[session]
-            self._unproven.discard(session)
-            self._sessions_of[line].discard(session)
+    def remove_session(self, stream: MemberStream, session: SessionId) -> None:
+        """Called when the session has ended."""
+        if self._stream_of.get(session) is stream:
+            del self._stream_of[session]
+            self._unverified.discard(session)
+            self._sessions_of[stream].discard(session)
 
-    def hang_up(self, line: MemberStream) -> None:
-        """The connection is gone. Its sessions live on until their leases end."""
-        for session in self._sessions_of.pop(line, ()):
-            del self._line_of[session]
-            self._unproven.discard(session)
-        self._coordinator.detach(line)
+    def remove_stream(self, stream: MemberStream) -> None:
+        """Called when the stream has ended. Its sessions stay live until their leases expire."""
+        for session in self._sessions_of.pop(stream, ()):
+            del self._stream_of[session]
+            self._unverified.discard(session)
+        self._coordinator.detach(stream)

@@ -1,8 +1,8 @@
-"""What a session owns, as its member is told: read from the newest state at the moment of writing.
+"""Builds the Roles message, which lists the slots that a session owns, from the current state.
 
-A group with ten thousand slots changes hands for a hundred members at once. So its slots are sorted
-by owner once a change, not once a member; a `Group` record is never changed, only replaced, and so
-its identity says whether the sorting still holds.
+One change to a group of 10,000 slots can affect a hundred members. So the slots are indexed by
+owner once per change, not once per member. A `Group` record is replaced whenever it changes, so its
+identity shows whether the index is current.
 """
 
 from collections import defaultdict
@@ -15,83 +15,83 @@ from coord.core.state import Group, Session, Slot, State
 from coord.node.port import Coordinator
 from coord.wire.api import duration_to_proto, slot_to_proto
 
-SLOTS_TOLD: Final = 16
-"""Members of larger groups are told their own slots only, as the public API promises."""
+LISTED_SLOTS_MAX: Final = 16
+"""Members of larger groups get only their own slots, as the public API specifies."""
 
 
 class RoleEncoder:
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
-        self._sorted: dict[GroupName, _Sorted] = {}
+        self._indexes: dict[GroupName, _OwnerIndex] = {}
 
     def encode(self, session: Session) -> member_pb2.Roles:
-        """Whole, with the index it was read at; owns nothing once the session has ended."""
-        told = self._owned(session)
-        told.mark = _mark(told)
-        told.session_id, told.index = session.id, self._coordinator.state.applied
-        return told
+        """The complete roles and the log index they were read at. An ended session owns nothing."""
+        message = self._encode_slots(session)
+        message.mark = _compute_mark(message)
+        message.session_id, message.index = session.id, self._coordinator.state.applied
+        return message
 
-    def are_known(self, session: Session, mark: int) -> bool:
-        """Whether whoever was told roles with this mark would hear nothing new."""
-        return bool(mark) and mark == _mark(self._owned(session))
+    def is_current(self, session: Session, mark: int) -> bool:
+        """Whether the roles that were sent with this mark (a hash) are still current."""
+        return bool(mark) and mark == _compute_mark(self._encode_slots(session))
 
-    def _owned(self, session: Session) -> member_pb2.Roles:
-        told = member_pb2.Roles()
-        slots = self._slots_of(session.group)
+    def _encode_slots(self, session: Session) -> member_pb2.Roles:
+        message = member_pb2.Roles()
+        slots = self._get_index(session.group)
         if slots is not None:
-            add, of_group = told.owned.add, slots.group.slots
-            for place in slots.owned.get(session.handle, ()):
-                add(slot=place, term=of_group[place].term)
-            told.slots.extend(slots.told)
-        return told
+            add, group_slots = message.owned.add, slots.group.slots
+            for number in slots.owned.get(session.handle, ()):
+                add(slot=number, term=group_slots[number].term)
+            message.slots.extend(slots.public_slots)
+        return message
 
     def pending_releases(self, session: Session) -> list[member_pb2.ReleaseRequested]:
-        """What the owner was asked to give up, for a member that may not have heard it."""
-        slots = self._slots_of(session.group)
+        """The release requests that the session has not answered, for resending."""
+        slots = self._get_index(session.group)
         if slots is None:
             return []
         timeout_ms = slots.group.spec.release_timeout_ms
         return [
-            release_to_proto(session, place, slot.term, timeout_ms, slot.release.reason)
-            for place, slot in slots.asked.get(session.handle, ())
+            release_to_proto(session, number, slot.term, timeout_ms, slot.release.reason)
+            for number, slot in slots.releasing.get(session.handle, ())
             if slot.release is not None
         ]
 
-    def _slots_of(self, name: GroupName) -> "_Sorted | None":
+    def _get_index(self, name: GroupName) -> "_OwnerIndex | None":
         state = self._coordinator.state
         group = state.groups.get(name)
         if group is None:
-            self._sorted.pop(name, None)
+            self._indexes.pop(name, None)
             return None
-        known = self._sorted.get(name)
-        if known is None or known.group is not group:
-            known = self._sorted[name] = _Sorted(state, group)
-        return known
+        cached = self._indexes.get(name)
+        if cached is None or cached.group is not group:
+            cached = self._indexes[name] = _OwnerIndex(state, group)
+        return cached
 
 
-def _mark(told: member_pb2.Roles) -> int:
-    written = told.SerializeToString(deterministic=True)
-    return int.from_bytes(blake2b(written, digest_size=8).digest(), "big") | 1
+def _compute_mark(message: member_pb2.Roles) -> int:
+    encoded = message.SerializeToString(deterministic=True)
+    return int.from_bytes(blake2b(encoded, digest_size=8).digest(), "big") | 1
 
 
-class _Sorted:
-    """One group's slots, by owner, and (small groups) as everybody is told them."""
+class _OwnerIndex:
+    """One group's slots by owner. For a small group, also the list sent to every member."""
 
     def __init__(self, state: State, group: Group) -> None:
         self.group = group
-        # Numbers, not messages: most owners are connected to other nodes, and never asked for here.
+        # Slot numbers, not messages: most owners use other nodes and are never looked up here.
         self.owned: dict[Handle, list[int]] = defaultdict(list)
-        self.asked: dict[Handle, list[tuple[SlotIndex, Slot]]] = defaultdict(list)
-        for place, slot in enumerate(group.slots):
-            self.owned[slot.owner].append(place)
+        self.releasing: dict[Handle, list[tuple[SlotIndex, Slot]]] = defaultdict(list)
+        for number, slot in enumerate(group.slots):
+            self.owned[slot.owner].append(number)
             if slot.release is not None:
-                self.asked[slot.owner].append((SlotIndex(place), slot))
-        self.told = (
+                self.releasing[slot.owner].append((SlotIndex(number), slot))
+        self.public_slots = (
             [
-                slot_to_proto(place, slot, state.sessions.get(slot.owner))
-                for place, slot in enumerate(group.slots)
+                slot_to_proto(number, slot, state.sessions.get(slot.owner))
+                for number, slot in enumerate(group.slots)
             ]
-            if len(group.slots) <= SLOTS_TOLD
+            if len(group.slots) <= LISTED_SLOTS_MAX
             else []
         )
 

@@ -1,11 +1,11 @@
-"""MemberService: how services stay members of their groups, and learn what they own.
+"""MemberService: members open sessions, renew their leases and learn which slots they own.
 
-A heartbeat takes the short way: read, handed to the node, forgotten. Its ack comes back through
-the connection's outbox when a majority has it. What is rare (opening, releasing, leaving) runs in a
-task of its own, so that it never keeps the heartbeats behind it waiting.
+A heartbeat is parsed and passed to the node with no further state or task. Its ack returns through
+the stream's outbox once a majority has committed it. Opens, releases and closes are rare, and each
+runs in its own task so that it does not delay the heartbeats behind it.
 
-The end of a stream says nothing: a crash, a cut cable and a polite half-close look the same from
-here. So it ends no session; leaving is a message.
+The end of a stream does not end its sessions, because a crash, a network failure and a deliberate
+half-close look the same to the node. A member leaves by sending Close.
 """
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
@@ -27,17 +27,17 @@ from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.member.decode import decode_report, decode_taken
-from coord.server.member.outbox import WAITING_MAX, Outbox, Turns, overflow
-from coord.server.member.registry import SESSIONS_MAX, Lines
+from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error
+from coord.server.member.registry import SESSIONS_MAX, StreamRegistry
 from coord.server.member.roles import RoleEncoder
-from coord.server.member.sessions import Sessions
-from coord.server.member.unary import Desk
-from coord.server.monitoring.ack_latency import Acks
+from coord.server.member.sessions import SessionCommands
+from coord.server.member.unary import UnaryHandler
+from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.admission import LARGE_BYTES, Admission
+from coord.server.rpc.context import Context, handler_timeout_ms
 from coord.server.rpc.headers import Headers
-from coord.server.rpc.interceptor import Context, handler_timeout_ms, parse
-from coord.server.rpc.renewals import Renewals
-from coord.server.rpc.validation import validate_request
+from coord.server.rpc.renewals import RenewalFilter
+from coord.server.rpc.validation import parse, validate_request
 
 log = RateLimitedLog(logging.getLogger("coord.server.members"))
 
@@ -67,10 +67,10 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         clock: Clock,
         rng: RandomSource,
         admission: Admission,
-        renewals: Renewals,
+        renewals: RenewalFilter,
         heartbeat_ms: int = 0,
         waiting_max: int = WAITING_MAX,
-        acks: Acks | None = None,
+        acks: AckLatency | None = None,
     ) -> None:
         self._coordinator = coordinator
         self._admission = admission
@@ -78,33 +78,33 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._headers = headers
         self._heartbeat_ms = heartbeat_ms
         self._waiting_max = waiting_max
-        self._acks = acks or Acks(coordinator, clock)
+        self._acks = acks or AckLatency(coordinator, clock)
         self._roles = RoleEncoder(coordinator)
-        self._turns = Turns()
-        self._lines = Lines(coordinator)
-        self._sessions = Sessions(coordinator, clock, rng)
-        self._desk = Desk(
+        self._write_queue = WriteQueue()
+        self._registry = StreamRegistry(coordinator)
+        self._sessions = SessionCommands(coordinator, clock, rng)
+        self._unary = UnaryHandler(
             coordinator,
             headers,
-            lines=self._lines,
+            registry=self._registry,
             sessions=self._sessions,
             roles=self._roles,
             heartbeat_ms=heartbeat_ms,
         )
         self._streams: dict[Outbox, _Tasks] = {}
-        """Open streams, each with what it asked for and has not been answered yet."""
+        """The open streams and their pending requests."""
 
     @property
     def streams(self) -> int:
         return len(self._streams)
 
     def redirect(self, endpoints: Sequence[str]) -> None:
-        """Tells every connected member to go on elsewhere."""
+        """Asks every connected member to reconnect to one of `endpoints`."""
         for outbox in self._streams:
             outbox.redirected(endpoints)
 
-    async def told(self, timeout_ms: int) -> None:
-        """Returns when every connection has been written what waited for it, or time is up."""
+    async def flush(self, timeout_ms: int) -> None:
+        """Waits until all queued messages have been written, or for `timeout_ms`."""
         for _ in range(0, timeout_ms, 10):
             if not any(outbox.waiting for outbox in self._streams):
                 return
@@ -113,18 +113,18 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     async def Heartbeat(
         self, request: member_pb2.HeartbeatRequest, context: Context
     ) -> member_pb2.HeartbeatResponse:
-        return await self._desk.serve(request, handler_timeout_ms(context, OPEN_TIMEOUT_MS))
+        return await self._unary.serve(request, handler_timeout_ms(context, OPEN_TIMEOUT_MS))
 
     async def Witness(
         self, request: member_pb2.WitnessRequest, context: Context
     ) -> member_pb2.WitnessResponse:
-        ended = await self._sessions.witnessed(request)
+        ended = await self._sessions.end_by_witness(request)
         return member_pb2.WitnessResponse(header=self._headers.now(), ended=ended)
 
     async def Heirs(
         self, request: member_pb2.HeirsRequest, context: Context
     ) -> member_pb2.HeirsResponse:
-        group = await self._sessions.heirs(request)
+        group = await self._sessions.exchange_heirs(request)
         lineage = (
             member_pb2.Lineage(**asdict(group.lineage)) if group.lineage else member_pb2.Lineage()
         )
@@ -148,8 +148,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             heartbeat_ms=self._heartbeat_ms,
             waiting_max=self._waiting_max,
             on_overflow=task.cancel,
-            on_closed=lambda session: self._lines.drop(outbox, session),
-            turns=self._turns,
+            on_closed=lambda session: self._registry.remove_session(outbox, session),
+            write_queue=self._write_queue,
         )
         tasks = self._streams[outbox] = _Tasks()
         self._admission.session_stream_opened()
@@ -171,12 +171,12 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             if not outbox.overflowed:
                 raise
             task.uncancel()
-            raise overflow() from None
+            raise overflow_error() from None
         finally:
             writer.cancel()
             del self._streams[outbox]
-            self._lines.hang_up(outbox)
-            outbox.hung_up()
+            self._registry.remove_stream(outbox)
+            outbox.clear_callbacks()
 
     async def _receive(self, client: Hashable, context: Context, outbox: Outbox) -> bool:
         """Handles a stream's next message. Returns False at the end of the stream. Raises Rejected
@@ -185,7 +185,9 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         if not isinstance(raw, bytes):
             return False
         admission = self._admission
-        if len(raw) <= LARGE_BYTES or len(raw) <= BYTES_PER_SESSION * self._lines.live(outbox):
+        if len(raw) <= LARGE_BYTES or len(raw) <= BYTES_PER_SESSION * self._registry.count_live(
+            outbox
+        ):
             command = await self._handle(raw, outbox, queue_excess=True)
         else:
             # A parsed message can take twenty times its size, so it is handled in a single step.
@@ -214,14 +216,14 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
                 f"{count} heartbeats in one message; at most {SESSIONS_MAX}", limit=SESSIONS_MAX
             )
         renewals, excess = self._renewals.split(request.beats.beats[:])
-        await self._beat(renewals, outbox)
+        await self._submit_heartbeats(renewals, outbox)
         if excess is not None and queue_excess:
             # Charged to the stream, so that it delays no other stream of the same identity.
             spent_s = clock.engine_s() - started_s
-            await share.run(id(outbox), self._beat(excess, outbox), wait_s=None)
+            await share.run(id(outbox), self._submit_heartbeats(excess, outbox), wait_s=None)
             share.charge(id(outbox), spent_s)
         elif excess:
-            await self._beat(excess, outbox)
+            await self._submit_heartbeats(excess, outbox)
         return None
 
     async def _start_command(
@@ -237,12 +239,12 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
                 "a session request without open, beats, released or close; is the client newer "
                 "than this node?"
             )
-        # Releases and closes have a queue of their own, so that a handover does not wait behind
+        # Releases and closes have a queue of their own, so that a switchover does not wait behind
         # opens. An open that follows one on its stream joins that queue, to keep their order.
         tasks, pending = self._streams[outbox], self._admission.member_commands
         urgent = not opens or bool(tasks.urgent)
         await pending.acquire((client, opens), units)
-        command = self._command(request, outbox)
+        command = self._run_command(request, outbox)
         work = self._admission.commands.run((client, urgent), command, wait_s=None)
         task = asyncio.create_task(work)
         task.add_done_callback(lambda _: pending.release((client, opens), units))
@@ -250,76 +252,83 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             group.add(task)
             task.add_done_callback(group.discard)
 
-    async def _command(self, request: member_pb2.SessionRequest, outbox: Outbox) -> None:
+    async def _run_command(self, request: member_pb2.SessionRequest, outbox: Outbox) -> None:
         if request.HasField("open"):
             await self._open(request.open, outbox)
         elif request.HasField("released"):
             session = SessionId(request.released.session_id)
-            await self._end(self._sessions.release(request.released), session, outbox)
+            await self._await_release(self._sessions.release(request.released), session, outbox)
         else:
             session = SessionId(request.close.session_id)
-            await self._end(self._sessions.close(session), session, outbox)
+            await self._await_release(self._sessions.close(session), session, outbox)
 
-    # ---- the way of a heartbeat ----
+    # ---- heartbeats ----
 
-    async def _beat(self, beats: Sequence[member_pb2.Beat], outbox: Outbox) -> None:
-        carries, note, heard = self._lines.carries, self._coordinator.heartbeat, outbox.heard
+    async def _submit_heartbeats(self, beats: Sequence[member_pb2.Beat], outbox: Outbox) -> None:
+        is_attached, submit, unacked = (
+            self._registry.is_attached,
+            self._coordinator.heartbeat,
+            outbox.unacked,
+        )
         for beat in beats:
             session, sequence = SessionId(beat.session_id), beat.sequence
-            if not carries(outbox, session):
+            if not is_attached(outbox, session):
                 self._attach(session, outbox, beat.roles_mark)
             try:
-                note(session, sequence, decode_report(beat), decode_taken(beat))
+                submit(session, sequence, decode_report(beat), decode_taken(beat))
             except TooMuch:
-                # Nobody takes heartbeats at present. The next ones will count from when they are
-                # sent, so there is nothing to keep, and nothing to say.
+                # The node's heartbeat buffer is full. Drop these without an error: the next ones
+                # renew the lease from the time they are sent.
                 return
-            heard[session] = sequence
+            unacked[session] = sequence
         if beats:
-            self._acks.follow(SessionId(beats[-1].session_id), beats[-1].sequence)
+            self._acks.sample(SessionId(beats[-1].session_id), beats[-1].sequence)
 
     def _attach(self, session: SessionId, outbox: Outbox, mark: int) -> None:
-        """A member goes on with its session here, and may have missed what happened meanwhile.
-        Mostly it has not; when a node fails, telling thousands what they know would delay the
-        acknowledgements that they wait for."""
-        self._lines.attach(outbox, session)
+        """Resumes a session on this stream and resends what the member may have missed.
+
+        Roles are skipped if the member's mark is current, as it usually is. After a node failure,
+        resending them to thousands of members would delay the acks that those are waiting for.
+        """
+        self._registry.attach(outbox, session)
         state = self._coordinator.state
-        known = state.sessions.get(state.handles.get(session, NOBODY))
-        if known is not None:
-            if self._roles.are_known(known, mark):
-                outbox.roles_known(known)
+        live = state.sessions.get(state.handles.get(session, NOBODY))
+        if live is not None:
+            if self._roles.is_current(live, mark):
+                outbox.discard_roles(live)
             else:
-                outbox.roles_due(known)
-            for asked in self._roles.pending_releases(known):
-                outbox.ask(asked)
+                outbox.queue_roles(live)
+            for release in self._roles.pending_releases(live):
+                outbox.queue_release(release)
 
-    # ---- what is rare ----
+    # ---- opens, releases and closes ----
 
-    async def _open(self, wish: member_pb2.Open, outbox: Outbox) -> None:
+    async def _open(self, request: member_pb2.Open, outbox: Outbox) -> None:
         try:
-            begun = await self._sessions.open(wish, OPEN_TIMEOUT_MS)
+            opened = await self._sessions.open(request, OPEN_TIMEOUT_MS)
             if outbox not in self._streams:
-                return  # The connection went meanwhile; a retry on the next one finds the session.
-            if isinstance(begun, Session):
-                self._lines.attach(outbox, begun.id)
-                outbox.begin(begun)
+                return  # The stream has ended. A retry on the next one finds the session.
+            if isinstance(opened, Session):
+                self._registry.attach(outbox, opened.id)
+                outbox.queue_opened(opened)
             else:
-                outbox.expect(begun)
-                self._lines.attach(outbox, begun)
+                outbox.expect_opened(opened)
+                self._registry.attach(outbox, opened)
         except CoordError as error:
-            outbox.refused(wish, error)
+            outbox.queue_open_failed(request, error)
 
-    async def _end(
-        self, giving_up: Coroutine[Any, Any, None], session: SessionId, outbox: Outbox
+    async def _await_release(
+        self, operation: Coroutine[Any, Any, None], session: SessionId, outbox: Outbox
     ) -> None:
-        """Sees a release or a goodbye through, also when the connection has gone meanwhile."""
+        """Waits for a release or close to commit, even if the stream has ended meanwhile."""
         try:
-            await giving_up
+            await operation
         except SessionLost as error:
             outbox.closed(session, "unknown", error.message)
         except CoordError as error:
             log.warning(
-                "a member gave something up, but it could not be committed; its lease will end it",
+                "could not commit a member's release or close; it takes effect when the lease ends",
+                # "message_told" is the error's text. `logging` reserves the key "message".
                 extra={"reason": error.reason, "message_told": error.message},
             )
 

@@ -1,4 +1,4 @@
-"""What a member asks for, as commands: sessions begun, slots given up, sessions ended."""
+"""Turns members' requests into commands: open, release, close, witness reports and heirs."""
 
 import hashlib
 import hmac
@@ -30,21 +30,21 @@ from coord.errors import (
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.member.ownership import check_owner, owned_session, required_identity
-from coord.server.rpc.auth import calling
+from coord.server.rpc.auth import current_caller
 from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from_proto
 
-RELEASE_PATIENCE_MS: Final = 30_000
-"""A release waits out an election: the slot moves as soon as somebody leads again."""
+RELEASE_TIMEOUT_MS: Final = 30_000
+"""Long enough to outlast an election, so that the slot moves as soon as there is a leader."""
 
-HEIRS_PATIENCE_MS: Final = 5_000
-"""Longer, and the owner's lease is over."""
+HEIRS_TIMEOUT_MS: Final = 5_000
+"""After a longer wait the owner's lease would have expired."""
 RELEASED_STALE_MAX: Final = 1_000
 """A release may be repeated after its group has shrunk. Up to this length, slots that are gone are
 ignored; a longer list must fit the group."""
 
 
-class Sessions:
-    """Turns members' messages into commands and sees them through."""
+class SessionCommands:
+    """Checks each request, submits its command and waits for the result."""
 
     def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
         self._coordinator = coordinator
@@ -54,21 +54,21 @@ class Sessions:
     def _now_ms(self) -> WallMs:
         return WallMs(self._clock.wall_ms())
 
-    async def open(self, wish: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
-        """The session, or the id of the one that will begin when the member's last one has ended.
+    async def open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
+        """Returns the session, or only its id if it is queued behind the member's previous one.
 
-        A retry with the same request id gets the session of the first try. Raises Rejected,
+        A retry with the same request id gets the session of the first attempt. Raises Rejected,
         Unavailable, OutcomeUnknown.
         """
-        calling().may_join(wish.group)
+        current_caller().check_group(request.group)
         opening = replace(
-            opening_from_proto(wish, SessionId(self._rng.token(SESSION_ID_BYTES))),
-            identity=calling().identity,
+            opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES))),
+            identity=current_caller().identity,
         )
-        # The request id is the member's own: another member's equal one must not get its session.
-        wish_id = wish.request_id or self._rng.token(16).hex()
+        # Request ids are scoped to the member, so that another member's equal id cannot match.
+        request_id = request.request_id or self._rng.token(16).hex()
         command = Open(
-            request_id=f"open/{opening.group}/{opening.member}/{wish_id}",
+            request_id=f"open/{opening.group}/{opening.member}/{request_id}",
             opening=opening,
             at_ms=self._now_ms(),
         )
@@ -76,48 +76,55 @@ class Sessions:
         outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
         state = self._coordinator.state
         if outcome.handle != NOBODY:
-            begun = state.sessions.get(outcome.handle)
+            session = state.sessions.get(outcome.handle)
         else:
-            known = state.members.get(opening.group, {}).get(opening.member)
-            if known and known.queued and is_same_process(known.queued, opening):
-                check_owner(known.queued)
-                return known.queued.id
-            begun = state.session_of(opening.group, opening.member)
-            if begun and not is_same_process(begun, opening):
-                begun = None
-        if begun is not None:
-            check_owner(begun)
+            member = state.members.get(opening.group, {}).get(opening.member)
+            if member and member.queued and is_same_process(member.queued, opening):
+                check_owner(member.queued)
+                return member.queued.id
+            session = state.session_of(opening.group, opening.member)
+            if session and not is_same_process(session, opening):
+                session = None
+        if session is not None:
+            check_owner(session)
         else:
             raise SessionLost(
                 f"the session that was opened for member '{opening.member}' of group "
                 f"'{opening.group}' under this request id has ended; open with a new request id"
             )
-        return begun
+        return session
 
     async def _check_open(self, command: Open, timeout_ms: int) -> None:
         """Raises PermissionDenied for another identity's resume token; TooMuch."""
         opening, state = command.opening, self._coordinator.state
         if len(state.sessions) >= SESSIONS_MAX and command.request_id not in state.requests:
-            # Not through the log, where the refusal would also answer every retry.
+            # Refused here: a refusal in the log would be stored and returned to every retry.
             raise TooMuch(f"the cluster holds {SESSIONS_MAX} sessions, its limit")
         member = state.members.get(opening.group, {}).get(opening.member)
         ended = member is not None and member.last_session == opening.resume
         if opening.resume and not ended and required_identity():
             await self.find(opening.resume, timeout_ms)
 
-    async def release(self, told: member_pb2.Released) -> None:
-        """The member has stopped work under these terms. Raises SessionLost, Unavailable, ..."""
-        session, given = await self._live(SessionId(told.session_id)), told.slot_terms
-        most = max(self._slot_count(session), RELEASED_STALE_MAX)
-        if len(given) > most or any(one.slot >= self._slot_count(session) for one in given):
+    async def release(self, request: member_pb2.Released) -> None:
+        """Releases slots on which the member has stopped work. Raises SessionLost, Unavailable and
+        the other errors of `Coordinator.submit`."""
+        session = await self._require_session(SessionId(request.session_id))
+        slot_terms = request.slot_terms
+        limit = max(self._slot_count(session), RELEASED_STALE_MAX)
+        if len(slot_terms) > limit or any(
+            entry.slot >= self._slot_count(session) for entry in slot_terms
+        ):
             await self._coordinator.read_barrier()  # The group may have grown.
         slots = self._slot_count(session)
-        if len(given) > max(slots, RELEASED_STALE_MAX):
+        if len(slot_terms) > max(slots, RELEASED_STALE_MAX):
             raise InvalidArgument(
-                f"slot_terms: {len(given)} entries, but group '{session.group}' has {slots} slots",
+                f"slot_terms: {len(slot_terms)} entries, but group '{session.group}' has "
+                f"{slots} slots",
                 field="slot_terms",
             )
-        pairs = dict.fromkeys((one.slot, one.term) for one in given if one.slot < slots)
+        pairs = dict.fromkeys(
+            (entry.slot, entry.term) for entry in slot_terms if entry.slot < slots
+        )
         if any(term > NUMBER_MAX for _, term in pairs):
             raise InvalidArgument(f"slot_terms: a term is at most {NUMBER_MAX}", field="slot_terms")
         releases = [
@@ -131,105 +138,107 @@ class Sessions:
         return len(group.slots) if group else 0
 
     async def close(self, session: SessionId) -> None:
-        """The member has stopped work and leaves. Raises as `release`."""
-        handle = (await self._live(session)).handle
+        """Ends the session of a member that has stopped work. Raises as `release`."""
+        handle = (await self._require_session(session)).handle
         await self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
 
-    async def witnessed(self, told: member_pb2.WitnessRequest) -> bool:
-        """Ends the session whose member named this witness; False if there is none.
+    async def end_by_witness(self, request: member_pb2.WitnessRequest) -> bool:
+        """Ends a session because its witness reports that the member's process has exited.
 
-        The state holds only a digest of the secret, so nobody who can read it can play the witness.
-        Raises Unavailable, OutcomeUnknown.
+        Returns False if no session has this witness. The state holds only a digest of the secret,
+        so read access to the state is not enough to act as the witness. Raises Unavailable,
+        OutcomeUnknown.
         """
-        calling().may_join(told.group)
-        group, member = GroupName(told.group), MemberId(told.member)
-        witness = hashlib.sha256(told.secret).hexdigest()
+        current_caller().check_group(request.group)
+        group, member = GroupName(request.group), MemberId(request.member)
+        witness = hashlib.sha256(request.secret).hexdigest()
         session = self._coordinator.state.session_of(group, member)
         if session is None or session.witness != witness:
             await self._coordinator.read_barrier()  # This node may lag.
             session = self._coordinator.state.session_of(group, member)
         if session is None or session.witness != witness:
             return False
-        # Witnesses tell several nodes at once: one request id makes that one command.
+        # A witness reports to several nodes at once. The shared request id deduplicates them.
         ending = Ending(handle=session.handle, cause=Cause.WITNESSED)
         command = Transfer(
             request_id=f"witness/{session.handle}", endings=(ending,), at_ms=self._now_ms()
         )
-        await self._coordinator.submit(command, timeout_ms=RELEASE_PATIENCE_MS)
+        await self._coordinator.submit(command, timeout_ms=RELEASE_TIMEOUT_MS)
         return True
 
     @property
     def records_lineage(self) -> bool:
         return self._coordinator.state.feature_level >= LINEAGE_LEVEL
 
-    async def heirs(self, told: member_pb2.HeirsRequest) -> Group:
-        """Notes who may follow an owner, or (without a term) only looks. Raises NotFound, Conflict,
-        PermissionDenied, Unavailable, OutcomeUnknown."""
-        calling().may_join(told.group)
-        name = GroupName(told.group)
-        if told.replaces_data and not told.data:
+    async def exchange_heirs(self, request: member_pb2.HeirsRequest) -> Group:
+        """Records a group's heirs, the standbys that can be promoted without data loss.
+
+        A request without a term only reads them. Raises NotFound, Conflict, PermissionDenied,
+        Unavailable, OutcomeUnknown.
+        """
+        current_caller().check_group(request.group)
+        name = GroupName(request.group)
+        if request.replaces_data and not request.data:
             raise InvalidArgument("replaces_data needs data", field="replaces_data")
-        if told.slot_term.term:
-            if not self.records_lineage and (told.HasField("lineage") or told.replaces_data):
-                await (
-                    self._coordinator.read_barrier()
-                )  # This node may not have applied the level yet.
+        if request.slot_term.term:
+            if not self.records_lineage and (request.HasField("lineage") or request.replaces_data):
+                await self._coordinator.read_barrier()  # This node may not have applied the level yet.
             lineage = Lineage(
-                term=Term(told.slot_term.term),
-                sequence=told.lineage.sequence,
-                writer=told.lineage.writer,
-                position=told.lineage.position,
-                confirmed=told.lineage.confirmed,
-                settled=tuple(told.lineage.settled),
+                term=Term(request.slot_term.term),
+                sequence=request.lineage.sequence,
+                writer=request.lineage.writer,
+                position=request.lineage.position,
+                confirmed=request.lineage.confirmed,
+                settled=tuple(request.lineage.settled),
             )
             command = SetHeirs(
-                request_id=f"heirs/{name}/{told.request_id or self._rng.token(12).hex()}",
+                request_id=f"heirs/{name}/{request.request_id or self._rng.token(12).hex()}",
                 group=name,
-                slot=SlotIndex(told.slot_term.slot),
-                term=Term(told.slot_term.term),
-                data=told.data,
-                heirs=tuple(MemberId(heir) for heir in told.heirs),
-                lineage=lineage if self.records_lineage and told.HasField("lineage") else None,
-                replaces_data=told.replaces_data if self.records_lineage else "",
+                slot=SlotIndex(request.slot_term.slot),
+                term=Term(request.slot_term.term),
+                data=request.data,
+                heirs=tuple(MemberId(heir) for heir in request.heirs),
+                lineage=lineage if self.records_lineage and request.HasField("lineage") else None,
+                replaces_data=request.replaces_data if self.records_lineage else "",
             )
-            await self._set_heirs(command, told.session_id)
+            await self._set_heirs(command, request.session_id)
         else:
             await self._coordinator.read_barrier()
         group = self._coordinator.state.groups.get(name)
         if group is None:
-            raise NotFound(f"there is no group '{told.group[:100]}'")
+            raise NotFound(f"there is no group '{request.group[:100]}'")
         return group
 
     async def _set_heirs(self, command: SetHeirs, session: bytes) -> None:
-        """A term has one owner for ever, so this check still holds when the command is applied. A
+        """A term has only ever one owner, so this check still holds when the command is applied. A
         term without an owner is never submitted: it could be granted meanwhile."""
-        if self._owner(command) is None:
+        if self._find_owner(command) is None:
             await self._coordinator.read_barrier()  # This node may lag.
-        state, owner = self._coordinator.state, self._owner(command)
+        state, owner = self._coordinator.state, self._find_owner(command)
         if owner is not None:
             check_owner(owner)
             if session and not hmac.compare_digest(session, owner.id):
                 raise PermissionDenied(
                     f"slot {command.slot} of group '{command.group}' is owned by another session "
-                    f"(member '{owner.member}'); only that one names its heirs"
+                    f"(member '{owner.member}'); only the owner may set the promotable standbys"
                 )
-            outcome = await self._coordinator.submit(command, timeout_ms=HEIRS_PATIENCE_MS)
+            outcome = await self._coordinator.submit(command, timeout_ms=HEIRS_TIMEOUT_MS)
         elif (earlier := state.requests.get(command.request_id)) and not earlier.error:
             outcome = earlier
         else:
             raise rejected_at(
                 state.applied,
                 "Conflict",
-                f"only the present owner of slot {command.slot} of group '{command.group}' names "
-                f"its heirs, and term {command.term} is over",
+                f"only the current owner of slot {command.slot} of group '{command.group}' may set "
+                f"the promotable standbys, and term {command.term} is over",
             )
         if outcome.term != command.term:
             raise Conflict(
-                f"this request id was used in term {outcome.term}, so the heirs were not "
-                f"recorded; send them with a new one"
+                f"this request id was used in term {outcome.term}, so the promotable standbys "
+                f"were not recorded; retry with a new request id"
             )
 
-    def _owner(self, command: SetHeirs) -> Session | None:
+    def _find_owner(self, command: SetHeirs) -> Session | None:
         state = self._coordinator.state
         group = state.groups.get(command.group)
         if group is None or command.slot >= len(group.slots):
@@ -238,10 +247,10 @@ class Sessions:
         return state.sessions.get(slot.owner) if slot.term == command.term else None
 
     async def _submit(self, transfer: Transfer) -> None:
-        named = replace(
+        command = replace(
             transfer, request_id=f"member/{self._rng.token(12).hex()}", at_ms=self._now_ms()
         )
-        await self._coordinator.submit(named, timeout_ms=RELEASE_PATIENCE_MS)
+        await self._coordinator.submit(command, timeout_ms=RELEASE_TIMEOUT_MS)
 
     async def find(self, session: SessionId, timeout_ms: int = 5_000) -> Session | None:
         """The caller's session; None if a majority confirms that there is no such session. Raises
@@ -250,17 +259,20 @@ class Sessions:
             await self._coordinator.read_barrier(timeout_ms=timeout_ms)
         return owned_session(self._coordinator.state, session)
 
-    async def _live(self, session: SessionId) -> Session:
+    async def _require_session(self, session: SessionId) -> Session:
         found = await self.find(session)
         if found is None:
-            raise SessionLost("the session has ended already; nothing is left to give up")
+            raise SessionLost("the session has already ended; there is nothing to release")
         return found
 
 
-def is_same_process(known: Opening | Session, asking: Opening) -> bool:
-    """Whether a session that had to wait for its predecessor is the asker's, who may have asked at
-    another node before and got another id there. The request id is the same, or we were not here;
-    the incarnation excludes a second process that knows the member's resume token as well."""
-    if known.id == asking.id:
+def is_same_process(existing: Opening | Session, opening: Opening) -> bool:
+    """Whether a session that was queued behind its predecessor belongs to the requesting process.
+
+    That process may have sent the same request to another node, which assigned a different session
+    id. The request id is known to match here. Comparing the incarnation excludes a second process
+    that also has the member's resume token.
+    """
+    if existing.id == opening.id:
         return True
-    return known.id != asking.resume and "" != known.incarnation == asking.incarnation
+    return existing.id != opening.resume and "" != existing.incarnation == opening.incarnation

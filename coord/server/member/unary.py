@@ -1,7 +1,7 @@
-"""The unary Heartbeat: the same sessions for those who cannot hold a stream open.
+"""The unary Heartbeat rpc, for members that cannot keep a stream open.
 
-One desk serves all such members of a node. To the node it is one more connection, which lets every
-call go as soon as its own heartbeat is committed.
+One handler serves all such members of a node. The node sees it as one more `MemberStream`. Each
+call returns as soon as its own heartbeat is committed.
 """
 
 import asyncio
@@ -24,79 +24,81 @@ from coord.node.port import Coordinator
 from coord.server.member import outbox
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.ownership import required_identity
-from coord.server.member.registry import Lines
+from coord.server.member.registry import StreamRegistry
 from coord.server.member.roles import RoleEncoder
-from coord.server.member.sessions import Sessions
+from coord.server.member.sessions import SessionCommands
 from coord.server.rpc.headers import Headers
 
-DESK_SESSIONS_MAX: Final = 100_000
+UNARY_SESSIONS_MAX: Final = 100_000
 WAITING_MAX: Final = 20_000
-"""Calls waiting for their ack; as many as gRPC itself lets wait (`serve.OPTIONS`)."""
+"""Calls that may wait for their ack: the total of `Admission.member_calls`."""
 
 
-class Desk:
-    """A `MemberStream` whose readers are single calls."""
+class UnaryHandler:
+    """A `MemberStream` that delivers its updates to waiting unary calls."""
 
     def __init__(
         self,
         coordinator: Coordinator,
         headers: Headers,
         *,
-        lines: Lines,
-        sessions: Sessions,
+        registry: StreamRegistry,
+        sessions: SessionCommands,
         roles: RoleEncoder,
         heartbeat_ms: int,
     ) -> None:
         self._coordinator = coordinator
         self._headers = headers
-        self._lines = lines
+        self._registry = registry
         self._sessions = sessions
         self._roles = roles
         self._heartbeat_ms = heartbeat_ms
         self._waiting: dict[SessionId, list[tuple[int, asyncio.Future[int]]]] = {}
-        """Per session: calls, each with the sequence that it waits for (0: the session's begin)."""
+        """Per session, the waiting calls and the sequence each waits for (0: the session's
+        start)."""
         self._waiters = 0
 
     async def serve(
         self, request: member_pb2.HeartbeatRequest, timeout_ms: int
     ) -> member_pb2.HeartbeatResponse:
-        """Opens, releases, closes and notes a heartbeat, in this order, whatever is asked for."""
+        """Handles the request's parts in this order: open, release, then close or heartbeat."""
         response = member_pb2.HeartbeatResponse()
         session = SessionId(request.beat.session_id)
         if request.HasField("beat") and not request.HasField("close") and not request.beat.sequence:
             raise InvalidArgument(
                 "a heartbeat's sequence starts at 1 and grows with each heartbeat"
             )
-        done = ""
+        completed = ""
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 await self._check_owner(request)
                 if request.HasField("open") and not session:
                     accepted = await self._sessions.open(request.open, timeout_ms)
-                    done = "the session was accepted"
-                    begun = await self._begun(accepted)
-                    response.opened.CopyFrom(outbox.opened_to_proto(begun, self._heartbeat_ms))
-                    session = begun.id
+                    completed = "the session was accepted"
+                    started = await self._wait_until_open(accepted)
+                    response.opened.CopyFrom(outbox.opened_to_proto(started, self._heartbeat_ms))
+                    session = started.id
                 if request.HasField("released"):
                     await self._sessions.release(request.released)
-                    done = "the slots were released"
+                    completed = "the slots were released"
                 if request.HasField("close"):
                     await self._sessions.close(SessionId(request.close.session_id))
                 elif request.HasField("beat"):
-                    sequence = await self._beat(session, request.beat)
+                    sequence = await self._submit_heartbeat(session, request.beat)
                     response.ack.CopyFrom(member_pb2.Ack(session_id=session, sequence=sequence))
         except TimeoutError:
             raise OutcomeUnknown(
-                f"no majority confirmed this within {timeout_ms} ms; send it again, here or to "
-                f"another node",
+                f"no majority confirmed this within {timeout_ms} ms; retry on this or another node",
                 leader=self._coordinator.header().leader or "",
             ) from None
         except (Rejected, Unavailable) as error:
             # SessionLost stays true whatever was done before, and the member must act on it.
-            if not done or isinstance(error, SessionLost):
+            if not completed or isinstance(error, SessionLost):
                 raise
-            raise OutcomeUnknown(f"{done}, but the next step failed: {cause_text(error)}") from None
-        self._tell_roles(session, response)
+            raise OutcomeUnknown(
+                f"{completed}, but the next step failed: {cause_text(error)}"
+            ) from None
+        self._add_roles(session, response)
         response.header.CopyFrom(self._headers.now())
         return response
 
@@ -107,85 +109,85 @@ class Desk:
             for session in named - {b""}:
                 await self._sessions.find(SessionId(session))
 
-    def _tell_roles(self, session: SessionId, response: member_pb2.HeartbeatResponse) -> None:
+    def _add_roles(self, session: SessionId, response: member_pb2.HeartbeatResponse) -> None:
         state = self._coordinator.state
-        known = state.sessions.get(state.handles.get(session, NOBODY))
-        if known is not None:
-            response.roles.CopyFrom(self._roles.encode(known))
-            response.release_requested.extend(self._roles.pending_releases(known))
+        live = state.sessions.get(state.handles.get(session, NOBODY))
+        if live is not None:
+            response.roles.CopyFrom(self._roles.encode(live))
+            response.release_requested.extend(self._roles.pending_releases(live))
 
-    async def _begun(self, begun: Session | SessionId) -> Session:
-        if isinstance(begun, Session):
-            return begun
-        self._attach(begun)
-        await self._news(begun, 0)
+    async def _wait_until_open(self, started: Session | SessionId) -> Session:
+        if isinstance(started, Session):
+            return started
+        self._attach(started)
+        await self._wait_for_ack(started, 0)
         state = self._coordinator.state
-        session = state.sessions.get(state.handles.get(begun, NOBODY))
+        session = state.sessions.get(state.handles.get(started, NOBODY))
         if session is None:
-            raise SessionLost("the session ended as soon as it had begun; open another")
+            raise SessionLost("the session ended right after it started; open a new one")
         return session
 
-    async def _beat(self, session: SessionId, beat: member_pb2.Beat) -> int:
-        """The sequence that was committed: this heartbeat's, or a newer one's."""
-        # All callers share this stream: being attached says nothing about the present one.
+    async def _submit_heartbeat(self, session: SessionId, beat: member_pb2.Beat) -> int:
+        """Returns the committed sequence: this heartbeat's or a newer one."""
+        # All callers share this stream, so the session's owner is checked for each call.
         self._attach(session)
         self._coordinator.heartbeat(session, beat.sequence, decode_report(beat), decode_taken(beat))
-        return await self._news(session, beat.sequence)
+        return await self._wait_for_ack(session, beat.sequence)
 
     def _attach(self, session: SessionId) -> None:
-        self._lines.attach(self, session, DESK_SESSIONS_MAX)
+        self._registry.attach(self, session, UNARY_SESSIONS_MAX)
 
-    async def _news(self, session: SessionId, sequence: int) -> int:
+    async def _wait_for_ack(self, session: SessionId, sequence: int) -> int:
         if self._waiters >= WAITING_MAX:
-            raise TooMuch(f"{WAITING_MAX} calls wait at this node; go on with another node")
-        news: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        waiter = (sequence, news)
+            raise TooMuch(f"{WAITING_MAX} calls are waiting on this node; use another node")
+        future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        waiter = (sequence, future)
         self._waiting.setdefault(session, []).append(waiter)
         self._waiters += 1
         try:
-            return await news
+            return await future
         finally:
             self._waiters -= 1
-            left = [other for other in self._waiting[session] if other is not waiter]
-            if left:
-                self._waiting[session] = left
+            remaining = [other for other in self._waiting[session] if other is not waiter]
+            if remaining:
+                self._waiting[session] = remaining
             else:
                 del self._waiting[session]
 
-    # ---- from the node ----
+    # ---- MemberStream: called by the node ----
 
     def opened(self, session: Session) -> None:
-        self._tell(session.id, 0)
+        self._wake(session.id, 0)
 
     def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
         for session, sequence in acks:
-            self._tell(session, sequence)
+            self._wake(session, sequence)
 
-    def _tell(self, session: SessionId, sequence: int) -> None:
-        """An ack speaks for all heartbeats before it."""
-        for asked, news in self._waiting.get(session, ()):
-            if asked <= sequence and not news.done():
-                news.set_result(sequence)
+    def _wake(self, session: SessionId, sequence: int) -> None:
+        """An ack also covers all earlier heartbeats."""
+        for awaited, future in self._waiting.get(session, ()):
+            if awaited <= sequence and not future.done():
+                future.set_result(sequence)
 
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
-        self._lines.drop(self, session)
-        why = f"{cause}: {reason}" if reason else cause
-        for _, news in self._waiting.get(session, ()):
-            if not news.done():
-                news.set_exception(
-                    SessionLost(f"the session is over ({why}); open a new one", cause=cause)
+        self._registry.remove_session(self, session)
+        detail = f"{cause}: {reason}" if reason else cause
+        for _, future in self._waiting.get(session, ()):
+            if not future.done():
+                future.set_exception(
+                    SessionLost(f"the session has ended ({detail}); open a new one", cause=cause)
                 )
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
-        """The next answer reads them from the state."""
+        """Nothing to do: the next response reads the roles from the state."""
 
     def release_requested(
         self, session: Session, slot: SlotIndex, term: Term, timeout_ms: int, reason: str
     ) -> None:
-        """The next answer reads it from the state."""
+        """Nothing to do: the next response reads the request from the state."""
 
     def drill_requested(self, session: Session, kind: str, duration_ms: int, drill_id: str) -> None:
-        """Cannot be told: a member without a stream does not take part in drills."""
+        """Not supported: crash and freeze drills need a stream."""
 
     def redirected(self, endpoints: Sequence[str]) -> None:
-        """Calls that come while the node is leaving are refused, with the other endpoints."""
+        """Nothing to do: a stopping node refuses calls and lists the other endpoints."""

@@ -1,7 +1,7 @@
-"""How long heartbeats wait for their acknowledgement, as members connected to this node see it.
+"""Samples the time from a heartbeat's arrival at this node to its acknowledgement.
 
-One heartbeat at a time is followed, and the next one once its ack has gone out: that costs the
-others nothing, however many there are, and is as good a sample.
+One heartbeat is tracked at a time, and the next is picked after its ack. That gives a fair sample
+at a cost that does not depend on the number of heartbeats.
 """
 
 from collections import deque
@@ -14,52 +14,52 @@ from coord.node.port import Coordinator
 from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 
-KEPT: Final = 1_000
-KEPT_S: Final = 600.0
-GIVEN_UP_S: Final = 10.0
-"""No lease is served by an ack that comes later; the heartbeat was lost with a leader."""
+SAMPLES_MAX: Final = 1_000
+WINDOW_S: Final = 600.0
+TIMEOUT_S: Final = 10.0
+"""A heartbeat without an ack by then was lost in a leader change. A later ack saves no lease."""
 
 
-class Acks:
+class AckLatency:
     def __init__(self, coordinator: Coordinator, clock: Clock) -> None:
         self.on_ack: Callable[[float], None] = lambda seconds: None
         self._coordinator = coordinator
         self._clock = clock
-        self._followed: tuple[SessionId, int, float] | None = None
-        self._taken_s: deque[tuple[float, float]] = deque(maxlen=KEPT)
-        """(when, how long)."""
-        coordinator.subscribe(self._applied)
+        self._pending: tuple[SessionId, int, float] | None = None
+        self._samples: deque[tuple[float, float]] = deque(maxlen=SAMPLES_MAX)
+        """Pairs of (time recorded, latency), in seconds."""
+        coordinator.subscribe(self._on_events)
 
-    def follow(self, session: SessionId, sequence: int) -> None:
-        """A heartbeat has just come in."""
-        if self._followed is not None:
-            since_s = self._clock.engine_s() - self._followed[2]
-            if since_s < GIVEN_UP_S:
+    def sample(self, session: SessionId, sequence: int) -> None:
+        """Tracks this heartbeat, which has just arrived, unless another is being tracked."""
+        if self._pending is not None:
+            since_s = self._clock.engine_s() - self._pending[2]
+            if since_s < TIMEOUT_S:
                 return
-            self._note(since_s)
-        self._followed = session, sequence, self._clock.engine_s()
+            self._record(since_s)
+        self._pending = session, sequence, self._clock.engine_s()
 
-    def _applied(self, events: Sequence[Event]) -> None:
-        if self._followed is None:
+    def _on_events(self, events: Sequence[Event]) -> None:
+        if self._pending is None:
             return
-        session, sequence, since_s = self._followed
+        session, sequence, since_s = self._pending
         handle = self._coordinator.state.handles.get(session)
         for event in events:
             if isinstance(event, Renewed) and handle in event.handles:
                 if event.sequences[event.handles.index(handle)] >= sequence:
-                    self._followed = None
-                    self._note(self._clock.engine_s() - since_s)
+                    self._pending = None
+                    self._record(self._clock.engine_s() - since_s)
                 return
         if handle is None:
-            self._followed = None  # The session has ended: nobody waits any more.
+            self._pending = None  # The session has ended, so no ack will come.
 
-    def _note(self, seconds: float) -> None:
-        self._taken_s.append((self._clock.engine_s(), seconds))
+    def _record(self, seconds: float) -> None:
+        self._samples.append((self._clock.engine_s(), seconds))
         self.on_ack(seconds)
 
-    def tell(self, report: peer_pb2.NodeReport) -> None:
-        """For the other nodes, and `coordctl status`."""
-        since_s = self._clock.engine_s() - KEPT_S
-        taken_s = sorted(seconds for at_s, seconds in self._taken_s if at_s > since_s)
-        if taken_s:
-            report.ack_ms = 1000 * taken_s[int(0.99 * (len(taken_s) - 1))]
+    def add_to_report(self, report: peer_pb2.NodeReport) -> None:
+        """Adds the 99th percentile to the report that other nodes and `coordctl status` get."""
+        since_s = self._clock.engine_s() - WINDOW_S
+        latencies_s = sorted(seconds for at_s, seconds in self._samples if at_s > since_s)
+        if latencies_s:
+            report.ack_ms = 1000 * latencies_s[int(0.99 * (len(latencies_s) - 1))]

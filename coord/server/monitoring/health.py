@@ -1,11 +1,10 @@
-"""grpc.health.v1: is this node of use, and for what?
+"""The standard gRPC health service (grpc.health.v1). A service name reports SERVING when:
 
-    ""  and each service's name    it serves calls, and is not about to leave
-    "coord.quorum"                 it has contact to a majority: what it says is confirmed
-    "coord.leader"                 it leads the cluster
+    "" and each API service    the node serves calls and is not stopping
+    "coord.quorum"             the node is in contact with a majority
+    "coord.leader"             the node is the Raft leader
 
-Answered from the node's present state at every question. A status that is set once, when the server
-starts, would go on saying SERVING whatever happens.
+The status is computed from the node's current state for each request, so it cannot go stale.
 """
 
 import asyncio
@@ -16,7 +15,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.errors import NotFound
 from coord.node.port import Coordinator
-from coord.server.rpc.interceptor import Context
+from coord.server.rpc.context import Context
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
@@ -25,8 +24,8 @@ SERVICES: Final = (
     "coord.api.v1.DiscoveryService",
     "coord.api.v1.AdminService",
 )
-LOOK_EVERY_S: Final = 0.25
-"""For watchers. A lost majority is no event; it shows only by looking."""
+POLL_INTERVAL_S: Final = 0.25
+"""Watch polls, because the loss of the majority produces no event."""
 
 Status = health_pb2.HealthCheckResponse
 
@@ -50,17 +49,17 @@ class HealthService(health_pb2_grpc.HealthServicer):  # type: ignore[misc]
     async def Check(self, request: health_pb2.HealthCheckRequest, context: Context) -> Any:
         status = self._status(request.service)
         if status == Status.SERVICE_UNKNOWN:
-            known = ", ".join(("coord.quorum", "coord.leader", *SERVICES))
-            raise NotFound(f"unknown health service; the services are: {known}")
+            names = ", ".join(("coord.quorum", "coord.leader", *SERVICES))
+            raise NotFound(f"unknown health service; the services are: {names}")
         return Status(status=status)
 
     async def Watch(
         self, request: health_pb2.HealthCheckRequest, context: Context
     ) -> AsyncIterator[Any]:
-        told = None
+        last_sent = None
         while True:
             status = self._status(request.service)
-            if status != told:
+            if status != last_sent:
                 yield Status(status=status)
-                told = status
-            await asyncio.sleep(LOOK_EVERY_S)
+                last_sent = status
+            await asyncio.sleep(POLL_INTERVAL_S)

@@ -1,9 +1,9 @@
-"""The leader's own look at members' addresses, for groups that ask for it.
+"""Probes members' addresses from the leader (ping, TCP, HTTP or gRPC), if their group enables it.
 
-What it sees is shown in the member list and told with a failover ("no heartbeat for 3030 ms; tcp
-10.0.0.5:9001 refused"): that is what somebody on call wants to know first. It never moves anything.
-A probe tells of the path between two machines, and that says nothing about what the member believes
-of itself; only the end of its lease does.
+The result appears in the member list and in the evidence of a failover ("no heartbeat for 3030 ms;
+tcp 10.0.0.5:9001 refused"), to help with diagnosis. It never triggers a failover. A probe tests
+only the path between two machines: an unreachable member may still act as primary until its lease
+expires.
 """
 
 import asyncio
@@ -25,61 +25,61 @@ from coord.wire.addresses import split_address
 
 log = logging.getLogger("coord.server.prober")
 
-LOOK_EVERY_S: Final = 0.25
-USUALLY_MS: Final = 10_000
-"""Between two looks at a member that sends its heartbeats."""
-SILENT_MS: Final = 1_000
-"""Between two looks at one that is silent."""
-AT_ONCE: Final = 32
-"""Probes under way; the next ones wait for their turn."""
+POLL_INTERVAL_S: Final = 0.25
+INTERVAL_MS: Final = 10_000
+"""The interval between probes of a member whose heartbeats arrive."""
+SILENT_INTERVAL_MS: Final = 1_000
+"""The interval between probes of a member whose heartbeats are overdue."""
+CONCURRENT_MAX: Final = 32
+"""Probes in progress. Further probes wait."""
 TIMEOUT_MS: Final = 1_000
 
 
-def between_ms(silent_ms: int, lease_ms: int) -> int:
-    """How old the last look at a member may be."""
-    # A heartbeat comes every third of the lease: one that is late makes the next look urgent. What
-    # was seen before may be from when the member still lived, and would be told as evidence.
+def probe_interval_ms(silent_ms: int, lease_ms: int) -> int:
+    """The maximum age of a member's last probe."""
+    # Heartbeats arrive every third of the lease. Once one is late, probe at once: an older result
+    # may predate the failure and would be misleading as evidence.
     late_ms = silent_ms - lease_ms * 2 // 5
-    return USUALLY_MS if late_ms <= 0 else min(late_ms, SILENT_MS)
+    return INTERVAL_MS if late_ms <= 0 else min(late_ms, SILENT_INTERVAL_MS)
 
 
 class Prober:
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
         self._groups: tuple[GroupName, ...] | None = None
-        """Those that ask for probes; None: to be looked up."""
-        self._looked_s: dict[Handle, float] = {}
-        self._looking: dict[Handle, asyncio.Task[None]] = {}
+        """The groups that enable probes. None: must be recomputed."""
+        self._probed_s: dict[Handle, float] = {}
+        self._running: dict[Handle, asyncio.Task[None]] = {}
 
     async def run(self) -> None:
-        """Until cancelled."""
-        stop = self._coordinator.subscribe(self._hear)
+        """Runs until cancelled."""
+        unsubscribe = self._coordinator.subscribe(self._on_events)
         try:
             while True:
                 try:
-                    self.look()
+                    self.start_due_probes()
                 except Exception:
-                    log.exception("members' addresses could not be looked at")
-                await asyncio.sleep(LOOK_EVERY_S)
+                    log.exception("could not start the address probes")
+                await asyncio.sleep(POLL_INTERVAL_S)
         finally:
-            stop()
-            for task in self._looking.values():
+            unsubscribe()
+            for task in self._running.values():
                 task.cancel()
 
-    def _hear(self, events: Sequence[Event]) -> None:
-        # Without events the state has jumped ahead.
+    def _on_events(self, events: Sequence[Event]) -> None:
+        # An empty batch means that a snapshot was installed.
         if not events or any(isinstance(event, GroupChanged) for event in events):
             self._groups = None
 
-    def look(self) -> None:
-        """Begins the probes that are due."""
+    def start_due_probes(self) -> None:
+        """Does nothing unless this node is the leader."""
         if not self._coordinator.leading:
-            self._looked_s.clear()
+            self._probed_s.clear()
             return
         state = self._coordinator.state
         if self._groups is None:
             self._groups = tuple(g.name for g in state.groups.values() if g.spec.probe)
-            self._looked_s = {h: at for h, at in self._looked_s.items() if h in state.sessions}
+            self._probed_s = {h: at for h, at in self._probed_s.items() if h in state.sessions}
         now_s = asyncio.get_running_loop().time()
         for name in self._groups:
             group = state.groups.get(name)
@@ -87,74 +87,74 @@ class Prober:
                 session = state.sessions.get(member.session)
                 if group is None or session is None or not session.address:
                     continue
-                if len(self._looking) >= AT_ONCE:
+                if len(self._running) >= CONCURRENT_MAX:
                     return
                 if self._is_due(session, now_s):
-                    self._looked_s[session.handle] = now_s
+                    self._probed_s[session.handle] = now_s
                     task = asyncio.create_task(self._probe(session, group.spec.probe))
-                    self._looking[session.handle] = task
+                    self._running[session.handle] = task
 
     def _is_due(self, session: Session, now_s: float) -> bool:
-        if session.handle in self._looking:
+        if session.handle in self._running:
             return False
         facts = self._coordinator.facts(session.handle)
-        since_s = now_s - self._looked_s.get(session.handle, -USUALLY_MS)
-        return since_s * 1000 >= between_ms(facts.silent_ms if facts else 0, session.ttl_ms)
+        since_s = now_s - self._probed_s.get(session.handle, -INTERVAL_MS)
+        return since_s * 1000 >= probe_interval_ms(facts.silent_ms if facts else 0, session.ttl_ms)
 
-    async def _probe(self, session: Session, how: str) -> None:
+    async def _probe(self, session: Session, spec: str) -> None:
         try:
-            well, told = await look_at(session.address, how, TIMEOUT_MS)
-            self._coordinator.record_probe(session.handle, Probe(well, told))
+            healthy, result = await probe_address(session.address, spec, TIMEOUT_MS)
+            self._coordinator.record_probe(session.handle, Probe(healthy, result))
         finally:
-            del self._looking[session.handle]
+            del self._running[session.handle]
 
 
-ANSWER_MAX: Final = 4096
-"""Bytes read of a page's answer: its first line is all that counts."""
+RESPONSE_BYTES_MAX: Final = 4096
+"""Bytes read from an HTTP response. Only the status line is used."""
 
-Look = Callable[[str, int], Coroutine[Any, Any, str]]
-"""Returns what was seen of host and port; raises OSError, or _Unwell."""
-
-
-class _Unwell(Exception):
-    """It answered, but not well."""
+ProbeFunction = Callable[[str, int], Coroutine[Any, Any, str]]
+"""Takes a host and port and describes the result. Raises OSError or _ProbeFailed."""
 
 
-async def look_at(address: str, how: str, timeout_ms: int) -> tuple[bool, str]:
-    """(well, what was seen). `how` as in `GroupSpec.probe`. Never raises."""
-    kind, _, path = how.partition(":")
+class _ProbeFailed(Exception):
+    """The target is unhealthy, or the probe could not run."""
+
+
+async def probe_address(address: str, spec: str, timeout_ms: int) -> tuple[bool, str]:
+    """Returns (healthy, description). `spec` is a `GroupSpec.probe` value. Never raises."""
+    kind, _, path = spec.partition(":")
     try:
         host, port = split_address(address)
     except ValueError:
         return False, f"{kind}: the address '{address[:60]}' is not HOST:PORT"
-    looks: dict[str, Look] = {
-        "tcp": _tcp,
-        "ping": _ping,
-        "grpc": _grpc,
-        "http": lambda host, port: _http(host, port, path or "/"),
+    probes: dict[str, ProbeFunction] = {
+        "tcp": _probe_tcp,
+        "ping": _probe_ping,
+        "grpc": _probe_grpc,
+        "http": lambda host, port: _probe_http(host, port, path or "/"),
     }
-    where = f"{kind} {host if kind == 'ping' else address}{path}"
+    target = f"{kind} {host if kind == 'ping' else address}{path}"
     try:
         async with asyncio.timeout(timeout_ms / 1000):
-            return True, f"{where} {await looks[kind](host, port)}"
+            return True, f"{target} {await probes[kind](host, port)}"
     except TimeoutError:
-        return False, f"{where} does not answer within {timeout_ms} ms"
+        return False, f"{target} does not answer within {timeout_ms} ms"
     except ConnectionRefusedError:
-        return False, f"{where} refused"
+        return False, f"{target} refused"
     except socket.gaierror:
-        return False, f"{where}: no such host"
-    except (OSError, _Unwell) as error:
-        why = error.strerror if isinstance(error, OSError) else str(error)
-        return False, f"{where}: {(why or str(error)).lower()}"
+        return False, f"{target}: no such host"
+    except (OSError, _ProbeFailed) as error:
+        reason = error.strerror if isinstance(error, OSError) else str(error)
+        return False, f"{target}: {(reason or str(error)).lower()}"
 
 
-async def _tcp(host: str, port: int) -> str:
+async def _probe_tcp(host: str, port: int) -> str:
     _, writer = await asyncio.open_connection(host, port)
     writer.close()
     return "answers"
 
 
-async def _ping(host: str, port: int) -> str:
+async def _probe_ping(host: str, port: int) -> str:
     try:
         process = await asyncio.create_subprocess_exec(
             *("ping", "-n", "-c", "1", "-W", "1", host),
@@ -162,49 +162,49 @@ async def _ping(host: str, port: int) -> str:
             stderr=asyncio.subprocess.DEVNULL,
         )
     except FileNotFoundError:
-        raise _Unwell("this node has no ping program") from None
+        raise _ProbeFailed("this node has no ping program") from None
     try:
         code = await process.wait()
     except asyncio.CancelledError:
         process.kill()
         raise
     if code:
-        raise _Unwell("no answer")
+        raise _ProbeFailed("no answer")
     return "answers"
 
 
-async def _http(host: str, port: int, path: str) -> str:
+async def _probe_http(host: str, port: int, path: str) -> str:
     reader, writer = await asyncio.open_connection(host, port)
     try:
         head = (
             f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nUser-Agent: coord\r\n\r\n"
         )
         writer.write(head.encode())
-        line = (await reader.read(ANSWER_MAX)).split(b"\r\n")[0].decode(errors="replace")
+        line = (await reader.read(RESPONSE_BYTES_MAX)).split(b"\r\n")[0].decode(errors="replace")
     finally:
         writer.close()
-    words = line.split(maxsplit=2)
-    if len(words) < 2 or not words[0].startswith("HTTP/") or not re.fullmatch("[0-9]{3}", words[1]):
-        raise _Unwell("what answers does not speak HTTP")
-    if not 200 <= int(words[1]) < 400:
-        raise _Unwell(f"status {words[1]}")
-    return f"answers {words[1]}"
+    parts = line.split(maxsplit=2)
+    if len(parts) < 2 or not parts[0].startswith("HTTP/") or not re.fullmatch("[0-9]{3}", parts[1]):
+        raise _ProbeFailed("the response is not HTTP")
+    if not 200 <= int(parts[1]) < 400:
+        raise _ProbeFailed(f"status {parts[1]}")
+    return f"answers {parts[1]}"
 
 
-async def _grpc(host: str, port: int) -> str:
+async def _probe_grpc(host: str, port: int) -> str:
     # With a scheme, so that a host named "unix" is not taken for one.
     target = f"dns:///[{host}]:{port}" if ":" in host else f"dns:///{host}:{port}"
     async with grpc.aio.insecure_channel(target) as channel:
         try:
-            answer = await health_pb2_grpc.HealthStub(channel).Check(
+            response = await health_pb2_grpc.HealthStub(channel).Check(
                 health_pb2.HealthCheckRequest()
             )
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.UNAVAILABLE:
                 raise ConnectionRefusedError from None
-            raise _Unwell(f"health check failed ({error.code().name})") from None
+            raise _ProbeFailed(f"health check failed ({error.code().name})") from None
     names = {number: name for name, number in health_pb2.HealthCheckResponse.ServingStatus.items()}
-    status = names.get(answer.status, answer.status)
-    if answer.status != health_pb2.HealthCheckResponse.SERVING:
-        raise _Unwell(f"says {status}")
-    return f"says {status}"
+    status = names.get(response.status, response.status)
+    if response.status != health_pb2.HealthCheckResponse.SERVING:
+        raise _ProbeFailed(f"reports {status}")
+    return f"reports {status}"

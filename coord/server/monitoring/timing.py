@@ -1,11 +1,12 @@
-"""The timing certificate again, with what was measured instead of what was assumed.
+"""Repeats the timing checks of `coordctl config check` with measured values.
 
-`coordctl config check` takes machines for granted: a round trip, an fsync, clocks that run alike. A
-cluster outlives such assumptions: a disk fills up, a node moves to another region, a host is given
-more to do. So every node looks once a second at what all of them report, and the one that leads
-puts it into the same inequalities.
+The configuration check assumes a round-trip time, an fsync time and a clock drift. These change
+over a cluster's life: a disk fills up, a node moves to another region, a host gets more load. So
+every node samples the reports of all nodes once a second, and the leader evaluates the same
+inequalities with the results.
 
-One slow moment is no trend: of syncs the slowest in a hundred counts, of stalls only repeated ones.
+A single slow moment is ignored: fsync time is the 99th percentile, and stalls count only if they
+recur.
 """
 
 import asyncio
@@ -26,23 +27,23 @@ from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.api import duration_to_proto
 
-LOOK_S: Final = 1.0
+SAMPLE_INTERVAL_S: Final = 1.0
 WINDOW: Final = 600
-"""Looks that count: ten minutes."""
-LEAST: Final = 30
-"""Looks before anything is said: a node that starts is busy with itself."""
-STALLS_TREND: Final = 5
-"""In ten minutes; fewer are accidents."""
-ELECTIONS_MANY: Final = 4
-"""In ten minutes. An upgrade of three nodes takes three."""
-DRIFT_LEAST: Final = 240
-"""Looks between which clocks are compared: reports come up to some 20 ms late, and must not look
-like a clock that runs wrong."""
+"""Samples kept: ten minutes."""
+SAMPLES_MIN: Final = 30
+"""Samples needed for a result, because a node is unusually busy while it starts."""
+STALLS_MIN: Final = 5
+"""Stalls in ten minutes. Fewer are ignored as outliers."""
+ELECTIONS_WARNING: Final = 4
+"""Elections in ten minutes that cause a warning. A rolling upgrade of three nodes takes three."""
+DRIFT_SAMPLES_MIN: Final = 240
+"""Samples needed to compare clocks. Reports arrive up to about 20 ms late, which must not be
+mistaken for drift."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Measured:
-    """In ms, of the worst node."""
+class Measurements:
+    """The worst value of any node."""
 
     round_trip_ms: float = 0.0
     sync_ms: float = 0.0
@@ -51,160 +52,160 @@ class Measured:
     stall_ms: int = 0
     elections: int = 0
     drift_ppm: int = 0
-    """By which two nodes' clocks ran apart."""
-    drifting: str = ""
-    """Whose clocks these are."""
+    """The rate at which another node's clock drifts from this node's."""
+    drifting_node: str = ""
+    """The name of that node."""
 
 
-class Measuring:
+class SampleWindow:
     """What the nodes reported in the last ten minutes."""
 
     def __init__(self) -> None:
-        self._looks = 0
+        self._samples = 0
         self._syncs: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=WINDOW))
         self._raft_terms: deque[int] = deque(maxlen=WINDOW)
         self._clocks: dict[str, deque[tuple[int, int]]] = {}
-        """By node: (this node's clock, how much later it shows than that node's), in ms."""
+        """Per node, pairs of (this node's clock, its offset from that node's clock), in ms."""
         self._reports: list[peer_pb2.NodeReport] = []
 
-    def look(
-        self, now_ms: int, raft_term: int, heard: Iterable[tuple[peer_pb2.NodeReport, int]]
+    def add(
+        self, now_ms: int, raft_term: int, reports: Iterable[tuple[peer_pb2.NodeReport, int]]
     ) -> None:
-        """`heard`: each node's newest report, and how many ms ago it came."""
-        self._looks += 1
+        """`reports`: each node's newest report, with its age in ms."""
+        self._samples += 1
         self._raft_terms.append(raft_term)
         self._reports = []
-        for report, age_ms in heard:
+        for report, age_ms in reports:
             self._reports.append(report)
             self._syncs[report.node].append(report.sync_ms)
-            self._compare(now_ms - age_ms, report)
-        for gone in self._syncs.keys() - {report.node for report in self._reports}:
-            del self._syncs[gone]
-            self._clocks.pop(gone, None)
+            self._record_clock_offset(now_ms - age_ms, report)
+        for removed in self._syncs.keys() - {report.node for report in self._reports}:
+            del self._syncs[removed]
+            self._clocks.pop(removed, None)
 
-    def _compare(self, came_ms: int, report: peer_pb2.NodeReport) -> None:
-        seen = self._clocks.setdefault(report.node, deque(maxlen=WINDOW))
-        ahead_ms = came_ms - report.uptime_ms
-        # A node that was started again counts from 0.
-        if seen and ahead_ms - seen[-1][1] > report.uptime_ms:
-            seen.clear()
-        seen.append((came_ms, ahead_ms))
+    def _record_clock_offset(self, received_ms: int, report: peer_pb2.NodeReport) -> None:
+        offsets = self._clocks.setdefault(report.node, deque(maxlen=WINDOW))
+        ahead_ms = received_ms - report.uptime_ms
+        # A restarted node's uptime starts at 0 again.
+        if offsets and ahead_ms - offsets[-1][1] > report.uptime_ms:
+            offsets.clear()
+        offsets.append((received_ms, ahead_ms))
 
-    def found(self) -> Measured | None:
-        """None: it is too early to say."""
-        if self._looks < LEAST:
+    def summarize(self) -> Measurements | None:
+        """None until there are enough samples."""
+        if self._samples < SAMPLES_MIN:
             return None
         reports = self._reports
-        stalls = [report.worst_stall_ms for report in reports if report.stalls >= STALLS_TREND]
-        drifts = [(_drift_ppm(seen), node) for node, seen in self._clocks.items()]
-        drift_ppm, drifting = max(drifts, default=(0, ""))
-        return Measured(
+        stalls = [report.worst_stall_ms for report in reports if report.stalls >= STALLS_MIN]
+        drifts = [(_drift_ppm(offsets), node) for node, offsets in self._clocks.items()]
+        drift_ppm, drifting_node = max(drifts, default=(0, ""))
+        return Measurements(
             round_trip_ms=max((report.round_trip_ms for report in reports), default=0.0),
-            sync_ms=max(map(_slow, self._syncs.values()), default=0.0),
+            sync_ms=max(map(_p99, self._syncs.values()), default=0.0),
             ack_ms=max((report.ack_ms for report in reports), default=0.0),
             stall_ms=max(stalls, default=0),
             elections=self._raft_terms[-1] - self._raft_terms[0],
             drift_ppm=drift_ppm,
-            drifting=drifting,
+            drifting_node=drifting_node,
         )
 
 
-def _slow(values: Sequence[float]) -> float:
-    """99 of 100 are no greater."""
+def _p99(values: Sequence[float]) -> float:
+    """The 99th percentile."""
     return sorted(values)[int(0.99 * (len(values) - 1))]
 
 
-def _drift_ppm(seen: deque[tuple[int, int]]) -> int:
-    """How fast another clock runs apart from this one. A report can only come late, never early:
-    the earliest of many is as good as one that took no time."""
-    if len(seen) < DRIFT_LEAST:
+def _drift_ppm(offsets: deque[tuple[int, int]]) -> int:
+    """The drift of another node's clock against this one. Network delay only increases an offset,
+    so the minimum of many samples is close to the true offset."""
+    if len(offsets) < DRIFT_SAMPLES_MIN:
         return 0
-    third = len(seen) // 3
-    first = min(islice(seen, third), key=lambda pair: pair[1])
-    last = min(islice(seen, len(seen) - third, None), key=lambda pair: pair[1])
+    third = len(offsets) // 3
+    first = min(islice(offsets, third), key=lambda pair: pair[1])
+    last = min(islice(offsets, len(offsets) - third, None), key=lambda pair: pair[1])
     return abs(last[1] - first[1]) * PPM // max(1, last[0] - first[0])
 
 
-def broken(config: Config, coordinator: Coordinator, seen: Measured) -> list[str]:
-    """What does not hold any more, each with its numbers and the setting to change."""
+def find_violations(config: Config, coordinator: Coordinator, measured: Measurements) -> list[str]:
+    """The violated timing conditions, each with its numbers and the setting to change."""
     timing = config.timing
-    machines = Latencies(
-        round_trip_ms=max(1, ceil(seen.round_trip_ms)),
-        fsync_ms=max(1, ceil(seen.sync_ms)),
-        busy_ms=max(timing.assumed.busy_ms, seen.stall_ms),
+    latencies = Latencies(
+        round_trip_ms=max(1, ceil(measured.round_trip_ms)),
+        fsync_ms=max(1, ceil(measured.sync_ms)),
+        busy_ms=max(timing.assumed.busy_ms, measured.stall_ms),
     )
     groups = [(group.name, group.spec) for group in coordinator.state.groups.values()]
-    found = [
-        f"as measured, {describe_violation(line)}; {_remedy(line.path)}"
-        for line in analyze_timing(config, groups, machines).violations
+    violations = [
+        f"as measured, {describe_violation(check)}; {_remedy(check.path)}"
+        for check in analyze_timing(config, groups, latencies).violations
     ]
     leases_ms = {spec.lease_ms or timing.lease_default_ms for _, spec in groups}
     lease_ms = min(leases_ms, default=timing.lease_default_ms)
     heartbeat_ms = timing.heartbeat_ms or lease_ms // 3
-    believes_ms = holder_deadline_ms(0, lease_ms, timing.max_clock_drift_ppm)
-    if heartbeat_ms + seen.ack_ms >= believes_ms:
-        found.append(
-            f"as measured, heartbeat {heartbeat_ms} + ack {ceil(seen.ack_ms)} ms must be < lease - "
-            f"drift {believes_ms} ms, so that healthy primaries keep their roles; the nodes are "
-            f"overloaded, or change timing.lease_default"
+    step_down_ms = holder_deadline_ms(0, lease_ms, timing.max_clock_drift_ppm)
+    if heartbeat_ms + measured.ack_ms >= step_down_ms:
+        violations.append(
+            f"as measured, heartbeat {heartbeat_ms} + ack {ceil(measured.ack_ms)} ms must be < "
+            f"lease - drift {step_down_ms} ms, so that healthy primaries keep their roles; the "
+            f"nodes are overloaded, or change timing.lease_default"
         )
-    if seen.elections >= ELECTIONS_MANY:
-        found.append(
-            f"{seen.elections} elections in ten minutes: leading nodes are taken for dead; look at "
-            f"their machines and network, or raise timing.election_min and timing.election_max"
+    if measured.elections >= ELECTIONS_WARNING:
+        violations.append(
+            f"{measured.elections} elections in ten minutes: followers time out on the leader; "
+            f"check the machines and network, or raise timing.election_min and timing.election_max"
         )
-    if seen.drift_ppm > timing.max_clock_drift_ppm:
-        found.append(
-            f"the clocks of {coordinator.name} and {seen.drifting} ran apart by "
-            f"{seen.drift_ppm / 1e4:.2g} %, and {timing.max_clock_drift_ppm / 1e4:g} % is allowed: "
-            f"two members could believe to be primary. Is a machine paused at times, or its clock "
-            f"broken? Else raise timing.max_clock_drift"
+    if measured.drift_ppm > timing.max_clock_drift_ppm:
+        violations.append(
+            f"the clocks of {coordinator.name} and {measured.drifting_node} drifted apart by "
+            f"{measured.drift_ppm / 1e4:.2g} %, and {timing.max_clock_drift_ppm / 1e4:g} % is "
+            f"allowed: two members could both act as primary. Check for paused machines and faulty "
+            f"clocks, or raise timing.max_clock_drift"
         )
-    return found
+    return violations
 
 
 def _remedy(path: str) -> str:
-    """Groups are changed by a command, everything else in the nodes' files."""
+    """Group settings are changed with a command, all others in the configuration file."""
     group, _, setting = path.removeprefix("group[").partition("].")
     return f"coordctl group set {group} --{setting} ..." if setting else f"change {path}"
 
 
-class Recheck:
-    """Looks once a second, and judges when asked."""
+class TimingMonitor:
+    """Samples the node reports once a second, and evaluates them on request."""
 
     def __init__(self, coordinator: Coordinator, clock: Clock, config: Config) -> None:
         self._coordinator = coordinator
         self._clock = clock
         self._config = config
-        self._measuring = Measuring()
+        self._window = SampleWindow()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Runs until cancelled."""
         while True:
-            self.look()
-            await asyncio.sleep(LOOK_S)
+            self.sample()
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
 
-    def look(self) -> None:
+    def sample(self) -> None:
         silent_ms = self._coordinator.nodes_silent_ms()
-        heard = [
+        reports = [
             (report, age_ms)
             for report in self._coordinator.nodes()
-            if 0 <= (age_ms := silent_ms.get(NodeName(report.node), -1)) < 2_000 * LOOK_S
+            if 0 <= (age_ms := silent_ms.get(NodeName(report.node), -1)) < 2_000 * SAMPLE_INTERVAL_S
         ]
         raft_term = self._coordinator.header().raft_term
-        self._measuring.look(self._clock.node_ms(), raft_term, heard)
+        self._window.add(self._clock.node_ms(), raft_term, reports)
 
-    def told(self) -> admin_pb2.Timing | None:
-        """None: too early."""
-        seen = self._measuring.found()
-        if seen is None:
+    def to_proto(self) -> admin_pb2.Timing | None:
+        """None until there are enough samples."""
+        measured = self._window.summarize()
+        if measured is None:
             return None
         return admin_pb2.Timing(
-            round_trip=duration_to_proto(ceil(seen.round_trip_ms * 10) / 10),
-            sync=duration_to_proto(seen.sync_ms),
-            ack=duration_to_proto(seen.ack_ms),
-            stall=duration_to_proto(seen.stall_ms),
-            elections=seen.elections,
-            drift_ppm=seen.drift_ppm,
-            broken=broken(self._config, self._coordinator, seen),
+            round_trip=duration_to_proto(ceil(measured.round_trip_ms * 10) / 10),
+            sync=duration_to_proto(measured.sync_ms),
+            ack=duration_to_proto(measured.ack_ms),
+            stall=duration_to_proto(measured.stall_ms),
+            elections=measured.elections,
+            drift_ppm=measured.drift_ppm,
+            broken=find_violations(self._config, self._coordinator, measured),
         )

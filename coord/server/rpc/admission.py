@@ -25,7 +25,7 @@ below 25 MB/s, because they use the same connection as Raft."""
 RECONNECT_GAP_S: Final = 0.05
 """Session streams that open less than this apart are members that reconnect together."""
 RECONNECT_PRIORITY_S: Final = 3.0
-"""Reads wait at most so long for them, and at most `RECONNECT_SHARE` of the time."""
+"""Reads wait at most this long for them, and at most `RECONNECT_SHARE` of the time."""
 RECONNECT_SHARE: Final = 0.25
 
 STREAMS_PER_CLIENT: Final = 5_000

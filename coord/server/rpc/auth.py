@@ -1,8 +1,8 @@
-"""Who asks, and what they may: one table for every rpc, asked by the gate and by nobody else.
+"""Authentication, authorization and per-identity rate limits, with one permission for each rpc.
 
-Whoever shows a node's certificate may do everything: with its key they could speak as a node, and
-so change whatever they liked. All others may do what their [[access]] entry says. Without
-certificates (`insecure`, on loopback) everybody is an admin.
+A caller with a node's certificate may do everything, because that key would also let it join the
+cluster as a node and change anything. Other callers get the role of their [[access]] entry. In
+`insecure` mode (no certificates, loopback only) every caller is an admin.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -10,26 +10,22 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
-from typing import Any, Final, TypeAlias
-
-import grpc
+from typing import Any, Final
 
 from coord.config.access import CLIENT_URI, WILDCARD, Access, Role, token_digest
 from coord.errors import PermissionDenied, TooMuch, Unauthenticated
 from coord.ports import Clock
-
-# In quotes: this class takes parameters in its type stubs only.
-Context: TypeAlias = "grpc.aio.ServicerContext[Any, Any]"
+from coord.server.rpc.context import Context, peer_host
 
 
 class Permission(Enum):
-    """What an rpc asks of its caller."""
+    """The permission that an rpc requires."""
 
-    READ = "see"
+    READ = "read"
     JOIN = "join"
-    """Take part as a member; which group, `Caller.may_join` judges."""
-    OPERATE = "steer"
-    ADMINISTER = "rule"
+    """Act as a member. `Caller.check_group` decides in which groups."""
+    OPERATE = "operate"
+    ADMINISTER = "administer"
 
 
 ROLE_PERMISSIONS: Final = {
@@ -40,9 +36,9 @@ ROLE_PERMISSIONS: Final = {
 }
 
 REQUEST_BYTES_MAX: Final = 256 * 1024
-"""For what people and their programs ask for; the largest, a group with every key, has 1 KiB."""
-BEATS_BYTES_MAX: Final = 4 * 1024 * 1024
-"""For members: one message may carry the heartbeats of thousands."""
+"""For admin and discovery requests. The largest, a group with every setting, has 1 KiB."""
+MEMBER_REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024
+"""For MemberService: one message may carry thousands of heartbeats."""
 
 RPC_PERMISSIONS: Final[dict[str, Permission]] = {
     "/coord.api.v1.MemberService/Session": Permission.JOIN,
@@ -75,31 +71,33 @@ RPC_PERMISSIONS: Final[dict[str, Permission]] = {
     "/coord.api.v1.AdminService/Schedule": Permission.OPERATE,
     "/coord.api.v1.AdminService/CancelAppointment": Permission.OPERATE,
     "/coord.api.v1.AdminService/TransferLeadership": Permission.OPERATE,
-    # The file can speak for every member's session.
+    # A backup contains every session id, which is enough to act as any member.
     "/coord.api.v1.AdminService/Backup": Permission.ADMINISTER,
     "/coord.api.v1.AdminService/AddNode": Permission.ADMINISTER,
     "/coord.api.v1.AdminService/RemoveNode": Permission.ADMINISTER,
 }
-"""Every rpc of coord. One that is missing here is refused to everybody, and a test fails."""
+"""Every rpc of coord. An rpc that is missing here is denied to all callers, and a test fails."""
 
 CALLS_PER_S: Final = 200
 CALLS_BURST: Final = 800
 """For each identity, on top of the limits by cost in `admission`. Calls of MemberService are not
 counted: an identity's reads must not keep its members from reconnecting."""
 
+ACTOR_NAME_MAX: Final = 100
+
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Somebody whom the gate let in."""
+    """An authenticated caller."""
 
     identity: str = ""
-    """The name of their access entry, or their node; empty: everybody is an admin here."""
+    """The name of its [[access]] entry or node. Empty in insecure mode."""
     role: Role = Role.ADMIN
     groups: frozenset[str] = frozenset()
-    """For a member; empty: all."""
+    """The groups that a caller with the member role may join. Empty: all groups."""
 
-    def may_join(self, group: str) -> None:
-        """Raises PermissionDenied."""
+    def check_group(self, group: str) -> None:
+        """Raises PermissionDenied unless the caller may join `group`."""
         if self.role is Role.MEMBER and self.groups and group not in self.groups:
             raise PermissionDenied(
                 f"'{self.identity}' may be a member of {', '.join(sorted(self.groups))}, not of "
@@ -107,29 +105,29 @@ class Caller:
                 group=group[:100],
             )
 
-    def may_speak_for(self, owner: str) -> None:
-        """For a session that `owner` opened. Raises PermissionDenied."""
+    def check_session_owner(self, owner: str) -> None:
+        """Raises PermissionDenied unless the caller may use a session that `owner` opened."""
         if self.role is not Role.ADMIN and owner != self.identity:
-            raise PermissionDenied("this session was opened by somebody else")
+            raise PermissionDenied("this session was opened by another identity")
 
 
 CALLER: Final[ContextVar[Caller]] = ContextVar("caller")
-"""Set by the gate for everything that is done on a call's behalf."""
+"""Set by the interceptor for the call's task and all tasks that it starts."""
 
 
-def calling() -> Caller:
-    """Who asks. Outside of any call: the node itself."""
+def current_caller() -> Caller:
+    """The caller of the current rpc. Outside an rpc it is the node itself, with full access."""
     return CALLER.get(Caller())
 
 
 @dataclass(slots=True)
-class _Use:
+class _TokenBucket:
     calls_left: float
-    at_s: float
+    refilled_s: float
 
 
 class Authorizer:
-    """Knows callers by their papers, and keeps count of what each takes."""
+    """Identifies callers by certificate or token, checks their role and limits their rate."""
 
     def __init__(
         self,
@@ -139,116 +137,121 @@ class Authorizer:
         *,
         insecure: bool = False,
     ) -> None:
-        """`insecure`: everybody may do everything; `entries` still have their tokens."""
+        """`insecure`: every gRPC caller is an admin. The tokens in `entries` remain valid."""
         self._clock = clock
         self._nodes = frozenset(nodes)
         self._insecure = insecure
-        self._uses: dict[str, _Use] = {}
-        """One for each entry and node, so it cannot grow."""
-        self.renew(entries)
+        self._buckets: dict[str, _TokenBucket] = {}
+        """At most one per access entry and node, so its size is bounded."""
+        self.set_access(entries)
 
     def set_nodes(self, nodes: Iterable[str]) -> None:
-        """The cluster has these now."""
+        """Replaces the node names after a membership change."""
         self._nodes = frozenset(nodes)
 
-    def renew(self, entries: Collection[Access]) -> None:
-        """From the next call on, these count. Streams that are open stay open."""
+    def set_access(self, entries: Collection[Access]) -> None:
+        """Replaces the access entries, effective from the next call. Open streams stay open."""
         self._callers = {
             entry.name: Caller(entry.name, entry.role, frozenset(entry.groups)) for entry in entries
         }
         self._tokens = {entry.token_sha256: entry.name for entry in entries if entry.token_sha256}
-        for name in self._uses.keys() - self._callers.keys() - self._nodes:
-            del self._uses[name]
+        for name in self._buckets.keys() - self._callers.keys() - self._nodes:
+            del self._buckets[name]
 
-    # ---- who ----
+    # ---- authentication ----
 
-    def know(self, context: Context) -> Caller:
+    def authenticate(self, context: Context) -> Caller:
         """Raises Unauthenticated, PermissionDenied."""
         if self._insecure:
             return Caller()
         for key, value in context.invocation_metadata() or ():
             if key == "authorization":
-                return self.bearer(str(value))
-        uris, hosts, common = (
+                return self.authenticate_bearer(str(value))
+        uris, hosts, common_names = (
             [name.decode(errors="replace") for name in context.auth_context().get(key, ())]
             for key in ("peer_uri", "peer_dns", "x509_common_name")
         )
-        return self._certified(uris, hosts, common)
+        return self._from_certificate(uris, hosts, common_names)
 
-    def _certified(
-        self, uris: Sequence[str], hosts: Sequence[str], common: Sequence[str]
+    def _from_certificate(
+        self, uris: Sequence[str], hosts: Sequence[str], common_names: Sequence[str]
     ) -> Caller:
-        """By the names in their certificate. Raises Unauthenticated, PermissionDenied."""
+        """Finds the caller by its certificate's names. Raises Unauthenticated, PermissionDenied."""
         if node := next((host for host in hosts if host in self._nodes), ""):
             return Caller(node)
         clients = [uri.removeprefix(CLIENT_URI) for uri in uris if uri.startswith(CLIENT_URI)]
-        named = clients or hosts or common
-        caller = next((self._callers[name] for name in named if name in self._callers), None)
+        names = clients or hosts or common_names
+        caller = next((self._callers[name] for name in names if name in self._callers), None)
         caller = caller or self._callers.get(WILDCARD)
         if caller is not None:
             return caller
-        if not named:
-            raise Unauthenticated("this node does not know who asks: show a certificate or a token")
+        if not names:
+            raise Unauthenticated("no credentials: send a client certificate or a token")
         raise PermissionDenied(
-            f"'{named[0][:100]}' has no [[access]] entry on this node; add one with its name and "
+            f"'{names[0][:100]}' has no [[access]] entry on this node; add one with its name and "
             f"role to every node's configuration, then reload them",
-            identity=named[0][:100],
+            identity=names[0][:100],
         )
 
-    def bearer(self, authorization: str) -> Caller:
-        """Raises Unauthenticated unless it is "Bearer" with a token that an entry has."""
+    def authenticate_bearer(self, authorization: str) -> Caller:
+        """Raises Unauthenticated unless the header is "Bearer" with an access entry's token."""
         kind, _, token = authorization.partition(" ")
-        return self._tokened(token_digest(token.strip()) if kind.lower() == "bearer" else "")
+        return self._from_token_digest(
+            token_digest(token.strip()) if kind.lower() == "bearer" else ""
+        )
 
-    def _tokened(self, digest: str) -> Caller:
-        # Looked up by its digest: how long that takes tells nothing about the token.
+    def _from_token_digest(self, digest: str) -> Caller:
+        # The lookup is by digest, so its timing reveals nothing about the token.
         name = self._tokens.get(digest)
         if name is None:
-            raise Unauthenticated("this token is not known here: it may have been replaced")
+            raise Unauthenticated("this token is not known here; it may have been replaced")
         return self._callers[name]
 
-    def look(self, token: str, certificate: Mapping[str, Any] | None) -> Caller:
-        """Who wants to look at a page that is not for everybody. Raises as `caller_resolver`."""
+    def authenticate_page(self, token: str, certificate: Mapping[str, Any] | None) -> Caller:
+        """Identifies the visitor of a protected HTTP page. Raises as `caller_resolver`."""
         if not (token or certificate):
-            raise Unauthenticated("this page is for those with a token")
+            raise Unauthenticated("this page requires a token")
         return self.caller_resolver(token, certificate)()
 
     def caller_resolver(
         self, token: str, certificate: Mapping[str, Any] | None
     ) -> Callable[[], Caller]:
-        """For somebody who signs in on a page, by a token or (without one) by the certificate that
-        their browser showed, as `ssl` describes it. The pass tells who they are each time it is
-        asked, or raises as this does: Unauthenticated, PermissionDenied. So a role that was taken
-        away is gone at once, and the token is not kept."""
+        """Authenticates a dashboard sign-in by token or, without one, by the browser's certificate
+        in the format of `ssl.getpeercert`.
+
+        Returns a function that looks the caller up again each time, so a revoked role takes effect
+        at once and the token need not be stored. Both this method and that function raise
+        Unauthenticated or PermissionDenied.
+        """
         if token:
-            found = partial(self._tokened, token_digest(token.strip()))
+            resolve = partial(self._from_token_digest, token_digest(token.strip()))
         elif self._insecure:
-            found = partial(Caller)
+            resolve = partial(Caller)
         else:
-            told = certificate or {}
-            alternatives = told.get("subjectAltName", ())
+            fields = certificate or {}
+            alternatives = fields.get("subjectAltName", ())
             uris, hosts = (
                 [name for kind, name in alternatives if kind == wanted] for wanted in ("URI", "DNS")
             )
-            subject = [pair for part in told.get("subject", ()) for pair in part]
-            common = [name for kind, name in subject if kind == "commonName"]
-            found = partial(self._certified, uris, hosts, common)
-        found()
-        return found
+            subject = [pair for part in fields.get("subject", ()) for pair in part]
+            common_names = [name for kind, name in subject if kind == "commonName"]
+            resolve = partial(self._from_certificate, uris, hosts, common_names)
+        resolve()
+        return resolve
 
-    # ---- what ----
+    # ---- authorization ----
 
-    def admit(self, method: str, caller: Caller) -> None:
-        """Raises PermissionDenied, or TooMuch if this caller asks too often."""
-        right = RPC_PERMISSIONS.get(method)
+    def authorize(self, method: str, caller: Caller) -> None:
+        """Raises PermissionDenied, or TooMuch if the caller exceeds its rate limit."""
+        permission = RPC_PERMISSIONS.get(method)
         if not self.is_allowed(method, caller):
             raise PermissionDenied(
-                f"'{caller.identity}' is {caller.role.name.lower()} here, and may not call "
+                f"'{caller.identity}' has the role {caller.role.name.lower()} and may not call "
                 f"{method.rpartition('/')[2]}",
                 identity=caller.identity,
                 role=caller.role.name.lower(),
             )
-        if caller.identity and right is not Permission.JOIN:
+        if caller.identity and permission is not Permission.JOIN:
             self._count_call(caller.identity)
 
     def is_allowed(self, method: str, caller: Caller) -> bool:
@@ -256,14 +259,35 @@ class Authorizer:
 
     def _count_call(self, identity: str) -> None:
         now_s = self._clock.engine_s()
-        use = self._uses.setdefault(identity, _Use(CALLS_BURST, now_s))
-        use.calls_left = min(CALLS_BURST, use.calls_left + (now_s - use.at_s) * CALLS_PER_S)
-        use.at_s = now_s
-        if use.calls_left < 1:
-            raise TooMuch(f"'{identity}' asks this node too often; wait a second")
-        use.calls_left -= 1
+        bucket = self._buckets.setdefault(identity, _TokenBucket(CALLS_BURST, now_s))
+        bucket.calls_left = min(
+            CALLS_BURST, bucket.calls_left + (now_s - bucket.refilled_s) * CALLS_PER_S
+        )
+        bucket.refilled_s = now_s
+        if bucket.calls_left < 1:
+            raise TooMuch(f"'{identity}' exceeded its rate limit on this node; retry in a second")
+        bucket.calls_left -= 1
 
 
-def most_bytes(method: str) -> int:
-    """How long a request may be."""
-    return BEATS_BYTES_MAX if RPC_PERMISSIONS.get(method) is Permission.JOIN else REQUEST_BYTES_MAX
+def max_request_bytes(method: str) -> int:
+    """The size limit for a request to `method`."""
+    return (
+        MEMBER_REQUEST_BYTES_MAX
+        if RPC_PERMISSIONS.get(method) is Permission.JOIN
+        else REQUEST_BYTES_MAX
+    )
+
+
+def audit_actor(context: Context) -> str:
+    """The caller's name for the audit log: its authenticated identity, or else its address.
+
+    Without authentication a client can put any name in `x-coord-actor`. That name is recorded
+    next to the address and is never used for a decision.
+    """
+    if identity := current_caller().identity:
+        return identity
+    host = peer_host(context)
+    for key, value in context.invocation_metadata() or ():
+        if key == "x-coord-actor":
+            return f"{str(value)[:ACTOR_NAME_MAX]} ({host})"
+    return host

@@ -88,7 +88,9 @@ class GroupCache:
         cached = self._entries.get(group.name)
         if cached is not None and cached[0] is group:
             return types_pb2.Group.FromString(cached[1])
-        self._entries = {name: one for name, one in self._entries.items() if name in state.groups}
+        self._entries = {
+            name: entry for name, entry in self._entries.items() if name in state.groups
+        }
         message = group_to_proto(state, group)
         self._entries[group.name] = group, message.SerializeToString()
         return message

@@ -17,19 +17,11 @@ from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause_text
 from coord.node.port import Coordinator
 from coord.server.rpc.admission import Admission
-from coord.server.rpc.auth import RPC_PERMISSIONS, Permission
+from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
 from coord.server.rpc.cache import ReplyCache
-from coord.server.rpc.interceptor import (
-    ARRIVED_S,
-    Context,
-    Serve,
-    caller,
-    handler_timeout_ms,
-    is_change,
-    malformed,
-    parse,
-)
-from coord.server.rpc.validation import validate_request
+from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms
+from coord.server.rpc.interceptor import Serve
+from coord.server.rpc.validation import is_change, malformed_error, parse, validate_request
 
 ON_LEADER: Final = frozenset(
     {
@@ -110,7 +102,7 @@ class Calls:
 
         async def serve(request: Message, context: Context) -> bytes:
             call = Call(
-                actor=caller(context),
+                actor=audit_actor(context),
                 timeout_ms=handler_timeout_ms(context, TIMEOUT_MS),
                 arrived_s=ARRIVED_S.get(),
             )
@@ -180,7 +172,7 @@ class Calls:
     async def _admit(self, compute: Compute, method: str, raw: bytes, actor: str) -> bytes:
         """Validates and meters a request that did not come through this node's gRPC port."""
         if method not in self._kinds:
-            raise malformed()
+            raise malformed_error()
         admission = self._admission
         call = Call(actor=actor, arrived_s=admission.clock.engine_s())
 

@@ -1,27 +1,27 @@
-"""Which node answers, and how far it had come: the part that all responses share."""
+"""The header of every response: the node, its applied index, the Raft term and the leader."""
 
 from coord.api.v1 import types_pb2
 from coord.node.port import Coordinator, Header
 
 
 class Headers:
-    """The ResponseHeader of this moment, built again only when a fact in it has changed."""
+    """Caches the ResponseHeader and rebuilds it only when one of its fields has changed."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
-        self._facts: Header | None = None
-        self._told = types_pb2.ResponseHeader()
+        self._header: Header | None = None
+        self._message = types_pb2.ResponseHeader()
 
     def now(self) -> types_pb2.ResponseHeader:
-        """Shared by all who ask: copy it into a message, never change it."""
-        facts = self._coordinator.header()
-        if facts != self._facts:
-            self._facts = facts
-            self._told = types_pb2.ResponseHeader(
-                cluster_id=facts.cluster_id,
-                node=facts.node,
-                applied_index=facts.applied_index,
-                raft_term=facts.raft_term,
-                leader=facts.leader or "",
+        """The current header. The object is shared: copy it into a message and never modify it."""
+        header = self._coordinator.header()
+        if header != self._header:
+            self._header = header
+            self._message = types_pb2.ResponseHeader(
+                cluster_id=header.cluster_id,
+                node=header.node,
+                applied_index=header.applied_index,
+                raft_term=header.raft_term,
+                leader=header.leader or "",
             )
-        return self._told
+        return self._message

@@ -4,32 +4,26 @@ Every method is registered with gRPC as client-streaming, which is the same on t
 method gRPC would otherwise receive the whole request, without a timeout, before the caller has
 been authorized or counted.
 
-Errors are sent with the gRPC code from `coord.errors` and a google.rpc.ErrorInfo, so that clients
-need not parse messages. An unexpected exception is logged, and the caller only gets a reference.
+An unexpected exception is logged, and the caller only gets a reference.
 """
 
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Hashable
 from contextlib import aclosing
-from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import partial
-from typing import Any, Final, NoReturn, TypeAlias, TypeVar
-from urllib.parse import unquote
+from typing import Any, Final, TypeAlias
 
 import grpc
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
-from google.protobuf.message import DecodeError, Message
-from google.rpc import error_details_pb2, status_pb2
+from google.protobuf.message import Message
 
 from coord.api.v1 import member_pb2
-from coord.core.ids import NodeName
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, TooMuch, Unavailable
 from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
-from coord.limits.scheduler import WAIT_MAX_S, LoopShare
+from coord.limits.scheduler import LoopShare
 from coord.node.port import Coordinator
 from coord.ports import RandomSource
 from coord.server.rpc.admission import LARGE_BYTES, Admission
@@ -38,31 +32,26 @@ from coord.server.rpc.auth import (
     RPC_PERMISSIONS,
     Authorizer,
     Permission,
-    calling,
-    most_bytes,
+    max_request_bytes,
 )
-from coord.server.rpc.auth import Context as Context
-from coord.server.rpc.renewals import Renewals
+from coord.server.rpc.context import ARRIVED_S, Context, peer_host, queue_timeout_s
+from coord.server.rpc.renewals import RenewalFilter
+from coord.server.rpc.status import ErrorStatus, stopping_error
 from coord.server.rpc.transport import Handler
-from coord.server.rpc.validation import validate_request
+from coord.server.rpc.validation import is_change, parse, validate_request
 
 log = logging.getLogger("coord.server.gate")
 
-DOMAIN: Final = "coord"
-MESSAGE_MAX: Final = 1000
-"""Characters of an error message. It is sent in a header, and clients limit those to 8 KiB."""
 REQUEST_TIMEOUT_S: Final = 10.0
 """From a call's headers to the end of its request, and between reflection requests."""
 WRITE_WAIT_S: Final = 10.0
 """How long a stream waits for its client's other streams to read their messages."""
+STATUS_TIMEOUT_S: Final = 1.0
+"""How long a stopping node waits for the statuses of interrupted calls to be sent."""
 
-M = TypeVar("M", bound=Message)
 Serve: TypeAlias = Callable[[Any, Context], Awaitable[Any]]
-Around: TypeAlias = Callable[[str, Serve], Serve]
+Wrapper: TypeAlias = Callable[[str, Serve], Serve]
 """Takes a method's path and its handler, and returns a handler that wraps it."""
-
-ARRIVED_S: Final[ContextVar[float]] = ContextVar("arrived_s")
-"""When the current call's request was received, before it was queued."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,26 +67,28 @@ class _Method:
     share: LoopShare
 
 
-class Gate:
+class Interceptor:
     def __init__(
         self,
         coordinator: Coordinator,
         rng: RandomSource,
-        keeper: Authorizer,
+        authorizer: Authorizer,
         admission: Admission,
-        renewals: Renewals,
-        around: Around | None = None,
+        renewals: RenewalFilter,
+        wrapper: Wrapper | None = None,
     ) -> None:
         self._coordinator = coordinator
         self._rng = rng
-        self._keeper = keeper
+        self._authorizer = authorizer
         self._admission = admission
         self._renewals = renewals
-        self._around = around
+        self._wrapper = wrapper
         self._log = RateLimitedLog(log)
         self._stopping = False
         self._changes: set[asyncio.Task[Any]] = set()
         """Calls that may have written to the log and have not been answered."""
+        self._streams: set[asyncio.Task[Any]] = set()
+        """Open Session, Watch, health and reflection streams."""
 
     def handler(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> Handler:
         """Wraps `serve(request, context)`: a coroutine function for a unary response, an async
@@ -107,11 +98,13 @@ class Gate:
 
         async def handle(_requests: object, context: Context) -> bytes | None:
             result = await self._serve(method, context)
-            if isinstance(result, _Status):
-                await _abort(context, result)
+            if isinstance(result, ErrorStatus):
+                await result.abort(context)
             return result
 
-        wrapped = handle if method.public or not self._around else self._around(method.path, handle)
+        wrapped = (
+            handle if method.public or not self._wrapper else self._wrapper(method.path, handle)
+        )
         if method.streams_responses:
             return grpc.stream_stream_rpc_method_handler(wrapped)
         return grpc.stream_unary_rpc_method_handler(wrapped)
@@ -124,16 +117,21 @@ class Gate:
         self._stopping = True
         if self._changes and grace_s:
             await asyncio.wait(self._changes, timeout=grace_s)
-        if interrupted := set(self._changes):
-            for task in interrupted:
-                task.cancel()
-            await asyncio.wait(interrupted, timeout=1.0)
+        await _cancel_calls(self._changes)
+
+    async def interrupt_streams(self) -> None:
+        """After `interrupt_changes`: ends all open streams with UNAVAILABLE.
+
+        Streams never end by themselves, so gRPC would cancel them after its grace period. It does
+        that with a GOAWAY frame that carries an error, which grpcio clients print to stderr.
+        """
+        await _cancel_calls(self._streams)
 
     def _describe(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> _Method:
         path = f"/{descriptor.containing_service.full_name}/{descriptor.name}"
-        admission, right = self._admission, RPC_PERMISSIONS.get(path)
+        admission, permission = self._admission, RPC_PERMISSIONS.get(path)
         public, streams = not path.startswith("/coord."), descriptor.server_streaming
-        if right is Permission.JOIN:
+        if permission is Permission.JOIN:
             quota = admission.sessions if streams else admission.member_calls
         elif streams:
             quota = admission.public_streams if public else admission.watches
@@ -147,10 +145,12 @@ class Gate:
             streams_requests=descriptor.client_streaming,
             streams_responses=streams,
             quota=quota,
-            share=admission.reads if public or right is Permission.READ else admission.commands,
+            share=admission.reads
+            if public or permission is Permission.READ
+            else admission.commands,
         )
 
-    async def _serve(self, method: _Method, context: Context) -> "bytes | _Status | None":
+    async def _serve(self, method: _Method, context: Context) -> bytes | ErrorStatus | None:
         client: Hashable = ""
         try:
             client = self._authorize(method, context)
@@ -158,32 +158,29 @@ class Gate:
             _release_when_done(method.quota, client, 1)
             if not method.streams_responses:
                 return await self._unary(method, client, context)
-            if method.streams_requests and not method.public:
-                await method.serve(client, context)
-            else:
-                await self._stream(method, client, context)
+            await self._serve_stream(method, client, context)
             return None
         except grpc.aio.InternalError:
             raise asyncio.CancelledError from None  # A write failed: the client is gone.
         except TooMuch as error:
             details = {"client": client or context.peer(), "call": method.path}
             self._log.warning("request refused: over a limit", details | {"why": error.message})
-            return _Status.of(error)
+            return ErrorStatus.from_error(error)
         except CoordError as error:
-            return _Status.of(error)
+            return ErrorStatus.from_error(error)
         except Exception:
             return self._internal_error(method)
 
     def _authorize(self, method: _Method, context: Context) -> Hashable:
         """Returns the client whose budgets the call uses."""
         if method.public:
-            return ("address", _host(context))
-        asking = self._keeper.know(context)
-        self._keeper.admit(method.path, asking)
-        CALLER.set(asking)
+            return ("address", peer_host(context))
+        caller = self._authorizer.authenticate(context)
+        self._authorizer.authorize(method.path, caller)
+        CALLER.set(caller)
         if self._coordinator.draining:
-            raise leaving(self._coordinator)
-        return asking.identity or context.peer()
+            raise stopping_error(self._coordinator)
+        return caller.identity or context.peer()
 
     async def _unary(self, method: _Method, client: Hashable, context: Context) -> bytes:
         raw = await self._receive_one(method, client, context)
@@ -197,7 +194,7 @@ class Gate:
             elif not (request.HasField("released") or request.HasField("close")):
                 share = self._admission.excess
         work = self._call(method, client, raw, context)
-        return await share.run((client, queue), work, wait_s=_queue_wait_s(context))
+        return await share.run((client, queue), work, wait_s=queue_timeout_s(context))
 
     async def _call(self, method: _Method, client: Hashable, raw: bytes, context: Context) -> bytes:
         request = self._parse(method, raw)
@@ -216,10 +213,8 @@ class Gate:
 
     async def _change(self, method: _Method, request: Message, context: Context) -> Any:
         if self._stopping:  # It was queued when the others were interrupted.
-            raise leaving(self._coordinator)
-        task = _current_task()
-        self._changes.add(task)
-        task.add_done_callback(self._changes.discard)
+            raise stopping_error(self._coordinator)
+        _track_current_task(self._changes)
         try:
             return await method.serve(request, context)
         except asyncio.CancelledError:
@@ -228,7 +223,22 @@ class Gate:
                 f"happened: try again with the same request id"
             ) from None
 
-    async def _stream(self, method: _Method, client: Hashable, context: Context) -> None:
+    async def _serve_stream(self, method: _Method, client: Hashable, context: Context) -> None:
+        if self._stopping:
+            raise stopping_error(self._coordinator)
+        task = _track_current_task(self._streams)
+        try:
+            if method.streams_requests and not method.public:
+                await method.serve(client, context)
+            else:
+                await self._write_responses(method, client, context)
+        except asyncio.CancelledError:
+            if not self._stopping:
+                raise
+            task.uncancel()
+            raise stopping_error(self._coordinator) from None
+
+    async def _write_responses(self, method: _Method, client: Hashable, context: Context) -> None:
         """Each response to a request is computed within the share. Later messages are events, which
         their source limits."""
         key, buffers = (client, method.path), self._admission.buffers
@@ -238,7 +248,7 @@ class Gate:
             while True:
                 if requested:
                     step = _next(responses)
-                    reply = await method.share.run(key, step, wait_s=_queue_wait_s(context))
+                    reply = await method.share.run(key, step, wait_s=queue_timeout_s(context))
                 else:
                     reply = await _next(responses)
                 if reply is None:
@@ -301,7 +311,7 @@ class Gate:
                 self._admission.public_reads.release((client, method.path))
         if not isinstance(raw, bytes):
             return None
-        if len(raw) > (limit := LARGE_BYTES if method.public else most_bytes(method.path)):
+        if len(raw) > (limit := LARGE_BYTES if method.public else max_request_bytes(method.path)):
             raise TooMuch(f"a request of this kind has at most {limit} bytes", limit=limit)
         return raw
 
@@ -311,51 +321,38 @@ class Gate:
             validate_request(request)
         return request
 
-    def _internal_error(self, method: _Method) -> "_Status":
+    def _internal_error(self, method: _Method) -> ErrorStatus:
         reference = self._rng.token(6).hex()
         details = {"call": method.path, "reference": reference}
         logged = self._log.exception("a call failed unexpectedly", details)
-        where = f"under {reference}" if logged else "of a failure a few seconds earlier"
+        where = f"under {reference}" if logged else "of a similar failure a few seconds earlier"
         error = CoordError(
-            f"{self._coordinator.name} failed on {method.path}: a defect of coord; its log has the "
-            f"details {where}",
+            f"node {self._coordinator.name} hit an internal error in {method.path}; its log has "
+            f"the details {where}",
             reference=reference,
         )
-        return _Status.of(error, grpc.StatusCode.INTERNAL)
-
-
-@dataclass(frozen=True, slots=True)
-class _Status:
-    code: grpc.StatusCode
-    message: str
-    trailers: tuple[tuple[str, bytes], ...]
-
-    @classmethod
-    def of(cls, error: CoordError, code: grpc.StatusCode | None = None) -> "_Status":
-        code = code or grpc.StatusCode[error.code]
-        message = error.message[:MESSAGE_MAX]
-        details = status_pb2.Status(code=code.value[0], message=message)
-        details.details.add().Pack(info(error))
-        return cls(code, message, (("grpc-status-details-bin", details.SerializeToString()),))
-
-
-async def _abort(context: Context, status: _Status) -> NoReturn:
-    try:
-        await context.abort(status.code, status.message, status.trailers)
-    except grpc.aio.AbortError as error:
-        # gRPC keeps the exception with the call, to which its traceback refers. Nodes rarely
-        # collect old reference cycles, so this one is broken when the call is over.
-        _current_task().add_done_callback(partial(_drop_traceback, error))
-        raise
-
-
-def _drop_traceback(error: BaseException, _task: object) -> None:
-    error.__traceback__ = None
+        return ErrorStatus.from_error(error, grpc.StatusCode.INTERNAL)
 
 
 def _release_when_done(quota: Quota, client: Hashable, units: int) -> None:
     """The task of a call ends when gRPC has sent the status, after the handler has returned."""
     _current_task().add_done_callback(lambda _: quota.release(client, units))
+
+
+def _track_current_task(calls: set[asyncio.Task[Any]]) -> asyncio.Task[Any]:
+    """Keeps the current call's task in `calls` until its status has been sent."""
+    task = _current_task()
+    calls.add(task)
+    task.add_done_callback(calls.discard)
+    return task
+
+
+async def _cancel_calls(calls: set[asyncio.Task[Any]]) -> None:
+    """Cancels the handlers and waits for their statuses to be sent."""
+    if cancelled := set(calls):
+        for task in cancelled:
+            task.cancel()
+        await asyncio.wait(cancelled, timeout=STATUS_TIMEOUT_S)
 
 
 def _current_task() -> asyncio.Task[Any]:
@@ -368,102 +365,6 @@ async def _next(responses: AsyncIterator[bytes]) -> bytes | None:
     return await anext(responses, None)
 
 
-def _queue_wait_s(context: Context) -> float:
-    """At most half of the caller's time, so that it can still try another node."""
-    left_s = context.time_remaining()
-    return WAIT_MAX_S if left_s is None else min(WAIT_MAX_S, left_s / 2)
-
-
 def _serialize(message: Message | bytes) -> bytes:
     """Handlers return bytes where one serialization serves many callers."""
     return message if isinstance(message, bytes) else message.SerializeToString()
-
-
-def _host(context: Context) -> str:
-    address = unquote(context.peer())
-    return address.removeprefix("ipv4:").removeprefix("ipv6:").rpartition(":")[0] or address
-
-
-def parse(kind: type[M], raw: bytes) -> M:
-    """Raises InvalidArgument."""
-    try:
-        return kind.FromString(raw)
-    except DecodeError:
-        raise malformed() from None
-
-
-def is_change(request: object) -> bool:
-    """Whether a unary request may write to the log."""
-    if isinstance(request, member_pb2.HeartbeatRequest | member_pb2.WitnessRequest):
-        return True
-    if isinstance(request, member_pb2.HeirsRequest):
-        return bool(request.slot_term.term)
-    return hasattr(request, "request_id") and not getattr(request, "dry_run", False)
-
-
-def info(error: CoordError) -> error_details_pb2.ErrorInfo:
-    facts = {name: fact[:MESSAGE_MAX] for name, fact in error.facts.items()}
-    return error_details_pb2.ErrorInfo(reason=error.reason, domain=DOMAIN, metadata=facts)
-
-
-def malformed() -> InvalidArgument:
-    return InvalidArgument(
-        "the request is no message of this method; compare the client's proto files with "
-        "proto/coord/api/v1 of this version"
-    )
-
-
-def endpoints_elsewhere(coordinator: Coordinator) -> list[str]:
-    """Where else a client can go: API endpoints of the other nodes that were heard of lately."""
-    silent_ms = coordinator.nodes_silent_ms()
-    return [
-        report.api
-        for report in coordinator.nodes()
-        if report.api
-        and report.node != coordinator.name
-        and 0 <= silent_ms.get(NodeName(report.node), -1) < HEARD_LATELY_MS
-    ]
-
-
-HEARD_LATELY_MS: Final = 5_000
-"""Nodes report about once a second; after five missed ones a client had better try others first."""
-
-
-def leaving(coordinator: Coordinator) -> Unavailable:
-    others = ", ".join(endpoints_elsewhere(coordinator))
-    return Unavailable(
-        f"node {coordinator.name} is stopping; go on with another: {others or 'none is known'}",
-        endpoints=others,
-        leader=coordinator.header().leader or "",
-    )
-
-
-def caller(context: Context) -> str:
-    """Who asks, for the audit log: the name that the gate knows them by, else the address.
-
-    Without certificates anybody may call themselves anything in `x-coord-actor`: it is shown beside
-    the address, and nothing is decided by it.
-    """
-    if identity := calling().identity:
-        return identity
-    host = _host(context)
-    for key, said in context.invocation_metadata() or ():
-        if key == "x-coord-actor":
-            return f"{str(said)[:NAME_MAX]} ({host})"
-    return host
-
-
-NAME_MAX: Final = 100
-
-
-TOLD_IN_TIME_MS: Final = 200
-"""An answer needs its way back: "no majority, nothing was changed" is worth more than silence."""
-
-
-def handler_timeout_ms(context: Context, most_ms: int) -> int:
-    """How long there is to work on an answer that the caller will still hear, at most `most_ms`."""
-    left_s = context.time_remaining()
-    if left_s is None:
-        return most_ms
-    left_ms = int(left_s * 1000)
-    return max(1, min(most_ms, left_ms - min(TOLD_IN_TIME_MS, left_ms // 5)))

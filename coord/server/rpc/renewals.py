@@ -15,13 +15,13 @@ from coord.ports import Clock
 
 RENEWALS_PER_LEASE: Final = 12
 """Four times what members send by default."""
-EXTRA_BEATS: Final = 8
+EXTRA_HEARTBEATS: Final = 8
 """Other heartbeats in a message are excess if they outnumber its renewals by more than this."""
-TAKEN_PER_BEAT: Final = 128
-"""So many taken slots count as one other heartbeat. The SDK sends at most 1,000 at a time."""
+TAKEN_PER_HEARTBEAT: Final = 128
+"""This many taken slots count as one other heartbeat. The SDK sends at most 1,000 at a time."""
 
 
-class Renewals:
+class RenewalFilter:
     def __init__(self, coordinator: Coordinator, clock: Clock, heartbeat_ms: int = 0) -> None:
         """`heartbeat_ms`: the configured interval; 0: a third of each lease."""
         self._coordinator = coordinator
@@ -47,6 +47,9 @@ class Renewals:
             else:
                 others.append(beat)
             taken += len(beat.taken)
-        if renewals and len(others) + taken // TAKEN_PER_BEAT <= len(renewals) + EXTRA_BEATS:
+        if (
+            renewals
+            and len(others) + taken // TAKEN_PER_HEARTBEAT <= len(renewals) + EXTRA_HEARTBEATS
+        ):
             return beats, None
         return renewals, others

@@ -9,7 +9,7 @@ import grpc.aio
 
 from coord.config.tls import Identity
 from coord.errors import ConfigError
-from coord.server.rpc.auth import BEATS_BYTES_MAX
+from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
 
 # In quotes: this class takes parameters in its type stubs only.
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
@@ -55,7 +55,7 @@ OPTIONS: Final = {
     # follow each heartbeat with a ping.
     "grpc.http2.bdp_probe": 0,
     "grpc.http2.lookahead_bytes": 16 << 10,
-    "grpc.max_receive_message_length": BEATS_BYTES_MAX,
+    "grpc.max_receive_message_length": MEMBER_REQUEST_BYTES_MAX,
     "grpc.enable_channelz": 0,
 }
 

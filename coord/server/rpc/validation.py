@@ -1,17 +1,18 @@
-"""Limits on the fields of every API request, checked before any work is done for it.
+"""Parses API requests and checks the limits on their fields before any work is done for them.
 
 The check follows the message's descriptor, so a new field gets the default limit of its type. A new
 repeated field is refused until it is listed here. Rules that need the cluster's state, and the
 meaning of a value, are left to the handlers.
 """
 
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.duration_pb2 import Duration
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from coord.api.v1 import member_pb2
 from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument
 from coord.wire.api import LABELS_MAX, LATEST_MS, NUMBER_MAX, TEXT_MAX
@@ -41,7 +42,7 @@ _ANY_VALUE: Final = frozenset(
     {
         # An error here would end the stream for all of its members. They get an OpenFailed.
         "SessionRequest.open",
-        # Checked in `beats`, which corrects what it can: a bad status must not cost a lease.
+        # Checked in `member.decode`, which is lenient: a bad status must not cost a lease.
         "SessionRequest.beats",
         "Beat.health",
         "Beat.detail",
@@ -66,16 +67,43 @@ _ANY_VALUE: Final = frozenset(
 )
 
 
+M = TypeVar("M", bound=Message)
+
+
+def parse(kind: type[M], raw: bytes) -> M:
+    """Raises InvalidArgument."""
+    try:
+        return kind.FromString(raw)
+    except DecodeError:
+        raise malformed_error() from None
+
+
+def is_change(request: object) -> bool:
+    """Whether a unary request may write to the log."""
+    if isinstance(request, member_pb2.HeartbeatRequest | member_pb2.WitnessRequest):
+        return True
+    if isinstance(request, member_pb2.HeirsRequest):
+        return bool(request.slot_term.term)
+    return hasattr(request, "request_id") and not getattr(request, "dry_run", False)
+
+
+def malformed_error() -> InvalidArgument:
+    return InvalidArgument(
+        "the request is not a valid message for this method; compare the client's proto files "
+        "with proto/coord/api/v1 of this version"
+    )
+
+
 def validate_request(request: Message) -> None:
     """Raises InvalidArgument, with the field's name as the fact `field`."""
     prefix = f"{request.DESCRIPTOR.name}."
     value: Any
     for field, value in request.ListFields():
         key = prefix + field.name
-        if field.is_repeated and len(value) > (most := _ENTRIES_MAX.get(key, 0)):
-            raise _invalid(field, f"at most {most} entries, not {len(value)}")
-        if key in _MESSAGE_BYTES_MAX and value.ByteSize() > (most := _MESSAGE_BYTES_MAX[key]):
-            raise _invalid(field, f"at most {most} bytes, not {value.ByteSize()}")
+        if field.is_repeated and len(value) > (limit := _ENTRIES_MAX.get(key, 0)):
+            raise _invalid(field, f"at most {limit} entries, not {len(value)}")
+        if key in _MESSAGE_BYTES_MAX and value.ByteSize() > (limit := _MESSAGE_BYTES_MAX[key]):
+            raise _invalid(field, f"at most {limit} bytes, not {value.ByteSize()}")
         if key not in _ANY_VALUE:
             for item in value if field.is_repeated else (value,):
                 _check_value(key, field, item)
@@ -83,11 +111,11 @@ def validate_request(request: Message) -> None:
 
 def _check_value(key: str, field: Any, value: Any) -> None:
     if isinstance(value, str):
-        most = _CHARACTERS_MAX.get(key, TEXT_MAX)
-        if len(value) > most or not value.isprintable():
+        limit = _CHARACTERS_MAX.get(key, TEXT_MAX)
+        if len(value) > limit or not value.isprintable():
             raise _invalid(
                 field,
-                f"at most {most} printable characters on one line, not {len(value)} characters "
+                f"at most {limit} printable characters on one line, not {len(value)} characters "
                 f"starting {value[:20]!r}",
             )
     elif isinstance(value, bytes):
@@ -106,8 +134,8 @@ def _check_value(key: str, field: Any, value: Any) -> None:
         raise _invalid(field, f"0 to {NUMBER_MAX}, not {value}")
 
 
-def _check_time(field: Any, value: Duration | Timestamp, most_s: int, allowed: str) -> None:
-    if not (0 <= value.seconds <= most_s and 0 <= value.nanos < _NANOS_PER_S):
+def _check_time(field: Any, value: Duration | Timestamp, max_s: int, allowed: str) -> None:
+    if not (0 <= value.seconds <= max_s and 0 <= value.nanos < _NANOS_PER_S):
         raise _invalid(field, f"{allowed}, not {value.seconds} s and {value.nanos} ns")
 
 
