@@ -193,5 +193,5 @@ def _digest(content: dict[str, object]) -> str:
 
 
 def _peer_key(name: NodeName, since: int) -> str:
-    """After `node replace` the same name denotes a different node, so it gets a new key."""
+    """After `node replace` the name denotes a different node, so it gets a new key."""
     return f"{name}#{since}" if since else name

@@ -177,13 +177,17 @@ async def _open_ports(
     http = await start_http(
         coordinator,
         address=node_config.http,
-        call=server.calls.ask,
+        call=server.dispatcher.serve_http,
         tls=credentials.http_context,
         knows=authorizer.authenticate_page if config.security.pages is not WebAuth.OPEN else None,
         admit=authorizer.authorize,
         connections_max=limits.http,
         signing=Signing(
-            authorizer, server.calls.ask, clock, rng, host=node_config.http.rpartition(":")[0]
+            authorizer,
+            server.dispatcher.serve_http,
+            clock,
+            rng,
+            host=node_config.http.rpartition(":")[0],
         ),
     )
     stack.push_async_callback(http.close)

@@ -11,12 +11,12 @@ from coord.core.keys import slot_for
 from coord.core.state import Group
 from coord.errors import NotFound
 from coord.node.port import Coordinator
-from coord.server.admin.queries import group_named
-from coord.server.rpc.auth import audit_actor
-from coord.server.rpc.cache import GroupCache
-from coord.server.rpc.context import Context, handler_timeout_ms
-from coord.server.rpc.dispatch import TIMEOUT_MS, Call, Calls
-from coord.server.rpc.headers import Headers
+from coord.server.admin.queries import find_group
+from coord.server.grpc_handler.auth import audit_actor
+from coord.server.grpc_handler.cache import GroupCache
+from coord.server.grpc_handler.context import Context, handler_timeout_ms
+from coord.server.grpc_handler.dispatch import TIMEOUT_MS, Call, Dispatcher
+from coord.server.grpc_handler.headers import Headers
 from coord.server.watch import WatchHub
 from coord.wire.api import slot_to_proto
 
@@ -25,11 +25,11 @@ CONFIRM_TIMEOUT_MS: Final = 5_000
 
 class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
     def __init__(
-        self, coordinator: Coordinator, headers: Headers, calls: Calls, groups: GroupCache
+        self, coordinator: Coordinator, headers: Headers, dispatcher: Dispatcher, groups: GroupCache
     ) -> None:
         self._coordinator = coordinator
         self._headers = headers
-        self._calls = calls
+        self._dispatcher = dispatcher
         self._watches = WatchHub(coordinator, headers, groups)
         self.on_stale_term: Callable[[], None] = lambda: None
         """Called when CheckTerm receives a term that has been superseded."""
@@ -39,7 +39,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
     ) -> discovery_pb2.GetPrimaryResponse:
         await self._ensure_consistency(request.consistency, context)
         state = self._coordinator.state
-        group = group_named(state, request.group)
+        group = find_group(state, request.group)
         slot = slot_for(request.key, group.spec.slots) if request.key else request.slot
         check_slot(group, slot)
         current = group.slots[slot]
@@ -53,14 +53,14 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
     ) -> object:
         await self._ensure_consistency(request.consistency, context)
         call = Call(actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS))
-        return await self._calls.answer("ListMembers", request, call)
+        return await self._dispatcher.dispatch("ListMembers", request, call)
 
     async def CheckTerm(
         self, request: discovery_pb2.CheckTermRequest, context: Context
     ) -> discovery_pb2.CheckTermResponse:
         await self._ensure_consistency(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
         state = self._coordinator.state
-        group = group_named(state, request.group)
+        group = find_group(state, request.group)
         check_slot(group, request.slot)
         slot = group.slots[request.slot]
         owner = state.sessions.get(slot.owner)
@@ -84,7 +84,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
             # and must not report it as missing.
             await self._ensure_consistency(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
         if request.group and not request.after_index:
-            group_named(self._coordinator.state, request.group)
+            find_group(self._coordinator.state, request.group)
         watcher, message = self._watches.add(GroupName(request.group), request.after_index)
         try:
             while True:

@@ -19,26 +19,26 @@ from coord.ports import Clock, RandomSource
 from coord.server.admin.drills import Drills
 from coord.server.admin.membership import Membership
 from coord.server.admin.operations import Operations
-from coord.server.admin.queries import Overview
-from coord.server.admin.schedule import Agenda
-from coord.server.admin.scheduler import Keeper
-from coord.server.admin.submit import Wishes
+from coord.server.admin.queries import Queries
+from coord.server.admin.schedule import Schedules
+from coord.server.admin.scheduler import Scheduler
+from coord.server.admin.submit import CommandSubmitter
 from coord.server.discovery import DiscoveryService
+from coord.server.grpc_handler.admission import Admission
+from coord.server.grpc_handler.auth import Authorizer
+from coord.server.grpc_handler.cache import GroupCache
+from coord.server.grpc_handler.dispatch import Dispatcher
+from coord.server.grpc_handler.headers import Headers
+from coord.server.grpc_handler.interceptor import Interceptor, Wrapper
+from coord.server.grpc_handler.renewals import RenewalFilter
+from coord.server.grpc_handler.status import other_endpoints
+from coord.server.grpc_handler.transport import Handler, create_server
 from coord.server.member.outbox import WAITING_MAX
 from coord.server.member.service import MemberService
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.monitoring.health import SERVICES, HealthService
 from coord.server.monitoring.probes import Prober
 from coord.server.monitoring.timing import TimingMonitor
-from coord.server.rpc.admission import Admission
-from coord.server.rpc.auth import Authorizer
-from coord.server.rpc.cache import GroupCache
-from coord.server.rpc.dispatch import Calls
-from coord.server.rpc.headers import Headers
-from coord.server.rpc.interceptor import Interceptor, Wrapper
-from coord.server.rpc.renewals import RenewalFilter
-from coord.server.rpc.status import other_endpoints
-from coord.server.rpc.transport import Handler, create_server
 
 REDIRECT_TIMEOUT_MS: Final = 300
 """How long a stopping node waits for its redirects to be written to members."""
@@ -51,9 +51,9 @@ class Server:
 
     port: int
     members: MemberService
-    calls: Calls
+    dispatcher: Dispatcher
     discovery: DiscoveryService
-    keeper: Keeper
+    scheduler: Scheduler
     acks: AckLatency
     _coordinator: Coordinator
     _interceptor: Interceptor
@@ -124,20 +124,20 @@ async def start_server(
         renewals=renewals,
     )
     timing_monitor = TimingMonitor(coordinator, clock, config) if config else None
-    overview = Overview(coordinator, headers, clock, groups, timing_monitor)
-    wishes, drills = Wishes(coordinator, clock, rng), Drills(coordinator, clock, rng)
-    keeper = Keeper(coordinator, drills, clock, rng)
-    operations = Operations(coordinator, headers, overview, wishes, drills, clock=clock)
-    membership = Membership(coordinator, headers, wishes)
-    agenda = Agenda(coordinator, headers, wishes, keeper, clock)
-    calls = Calls(coordinator, [overview, operations, agenda, membership], admission)
-    discovery = DiscoveryService(coordinator, headers, calls, groups)
+    queries = Queries(coordinator, headers, clock, groups, timing_monitor)
+    submitter, drills = CommandSubmitter(coordinator, clock, rng), Drills(coordinator, clock, rng)
+    scheduler = Scheduler(coordinator, drills, clock, rng)
+    operations = Operations(coordinator, headers, queries, submitter, drills, clock=clock)
+    membership = Membership(coordinator, headers, submitter)
+    schedules = Schedules(coordinator, headers, submitter, scheduler, clock)
+    dispatcher = Dispatcher(coordinator, [queries, operations, schedules, membership], admission)
+    discovery = DiscoveryService(coordinator, headers, dispatcher, groups)
     reflection_service = reflection.aio.ReflectionServicer(
         (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
     )
     services = {
         **_handlers(interceptor, member_pb2.DESCRIPTOR, partial(getattr, members)),
-        **_handlers(interceptor, admin_pb2.DESCRIPTOR, calls.rpc),
+        **_handlers(interceptor, admin_pb2.DESCRIPTOR, dispatcher.grpc_handler),
         **_handlers(interceptor, discovery_pb2.DESCRIPTOR, partial(getattr, discovery)),
         **_handlers(
             interceptor, health_pb2.DESCRIPTOR, partial(getattr, HealthService(coordinator))
@@ -147,13 +147,22 @@ async def start_server(
     server, port = create_server(services, address, credentials, connections_max)
     await server.start()
     background = (
-        asyncio.create_task(keeper.run()),
+        asyncio.create_task(scheduler.run()),
         asyncio.create_task(Prober(coordinator).run()),
         asyncio.create_task(membership.run()),
         *([asyncio.create_task(timing_monitor.run())] if timing_monitor else []),
     )
     return Server(
-        port, members, calls, discovery, keeper, acks, coordinator, interceptor, server, background
+        port,
+        members,
+        dispatcher,
+        discovery,
+        scheduler,
+        acks,
+        coordinator,
+        interceptor,
+        server,
+        background,
     )
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, initial_roster
-from coord.daemon.join_guard import NAME, JoinGuard
+from coord.daemon.join_guard import FILE_NAME, JoinGuard
 from coord.errors import StorageError
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
@@ -20,12 +20,12 @@ def hello(incarnation: bytes = b"first") -> peer_pb2.Hello:
 
 
 def test_a_new_node_takes_part_once_it_has_met_all_others():
-    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
-    assert admission.missing == OTHERS
-    admission.peer_connected(OTHERS[0])
-    assert not admission.admitted.is_set()
-    admission.peer_connected(OTHERS[1])
-    assert admission.admitted.is_set()
+    guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    assert guard.missing == OTHERS
+    guard.peer_connected(OTHERS[0])
+    assert not guard.admitted.is_set()
+    guard.peer_connected(OTHERS[1])
+    assert guard.admitted.is_set()
 
 
 def test_later_it_starts_alone():
@@ -43,17 +43,17 @@ def test_an_operator_can_vouch_for_it_and_a_single_node_needs_nobody():
 
 def test_a_peer_with_another_directory_than_before_is_refused_also_after_a_restart():
     disk = MemoryDisk()
-    admission = JoinGuard(disk, OTHERS, first_start=False)
-    assert admission.check_peer(OTHERS[0], hello()) is None
-    assert admission.check_peer(OTHERS[0], hello()) is None
-    disk.crash(type("Dice", (), {"fraction": lambda self: 0.9})())
+    guard = JoinGuard(disk, OTHERS, first_start=False)
+    assert guard.check_peer(OTHERS[0], hello()) is None
+    assert guard.check_peer(OTHERS[0], hello()) is None
+    disk.crash(type("Rng", (), {"fraction": lambda self: 0.9})())
     again = JoinGuard(disk, OTHERS, first_start=False)
-    assert "forgotten what it promised" in (again.check_peer(OTHERS[0], hello(b"second")) or "")
+    assert "lost its Raft vote and log" in (again.check_peer(OTHERS[0], hello(b"second")) or "")
 
 
 def test_a_damaged_file_is_not_taken_for_a_new_one():
     disk = MemoryDisk()
-    disk.append(NAME, b"{half")
+    disk.append(FILE_NAME, b"{half")
     with pytest.raises(StorageError, match="damaged"):
         JoinGuard(disk, OTHERS, first_start=False)
 
@@ -61,9 +61,9 @@ def test_a_damaged_file_is_not_taken_for_a_new_one():
 def test_one_flipped_bit_is_noticed_wherever_it_is():
     disk = MemoryDisk()
     JoinGuard(disk, OTHERS, first_start=True).check_peer(OTHERS[0], hello())
-    for place in range(disk.size(NAME)):
+    for offset in range(disk.size(FILE_NAME)):
         damaged = disk.copy()
-        damaged.flip(NAME, place)
+        damaged.flip(FILE_NAME, offset)
         with suppress(StorageError):
             again = JoinGuard(damaged, OTHERS, first_start=False)
             assert again.check_peer(OTHERS[0], hello()) is None
@@ -72,12 +72,12 @@ def test_one_flipped_bit_is_noticed_wherever_it_is():
 
 def test_a_peer_that_cannot_be_noted_is_refused_until_it_can():
     disk = MemoryDisk()
-    admission = JoinGuard(disk, OTHERS, first_start=True)
+    guard = JoinGuard(disk, OTHERS, first_start=True)
     disk.failing = {"append"}
     for _ in range(2):
-        assert "cannot be noted" in (admission.check_peer(OTHERS[0], hello()) or "")
+        assert "could not store" in (guard.check_peer(OTHERS[0], hello()) or "")
     disk.failing = set()
-    assert admission.check_peer(OTHERS[0], hello()) is None
+    assert guard.check_peer(OTHERS[0], hello()) is None
     assert (
         JoinGuard(disk, OTHERS, first_start=False).check_peer(OTHERS[0], hello(b"second"))
         is not None
@@ -101,33 +101,33 @@ def test_a_node_that_joins_waits_for_nobody_founds_nothing_and_stays_so():
 
 
 def test_a_replaced_node_is_known_by_its_new_directory_only():
-    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
     name = OTHERS[0]
-    assert admission.check_peer(name, hello()) is None
-    admission.roster = initial_roster(OTHERS).with_node(Node(name=name))
-    assert admission.check_peer(name, hello(b"second")) is None
-    assert "node replace n2" in (admission.check_peer(name, hello()) or "")
-    admission.roster = admission.roster.with_voter(name, b"third")
-    assert admission.check_peer(name, hello(b"second")) is not None
+    assert guard.check_peer(name, hello()) is None
+    guard.roster = initial_roster(OTHERS).with_node(Node(name=name))
+    assert guard.check_peer(name, hello(b"second")) is None
+    assert "node replace n2" in (guard.check_peer(name, hello()) or "")
+    guard.roster = guard.roster.with_voter(name, b"third")
+    assert guard.check_peer(name, hello(b"second")) is not None
 
 
 def test_whoever_has_a_newer_list_of_nodes_knows_better_who_belongs_to_it():
-    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
-    assert admission.check_peer(OTHERS[0], hello()) is None
+    guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    assert guard.check_peer(OTHERS[0], hello()) is None
     newer = peer_pb2.Hello(incarnation=b"second", epoch=3)
-    assert admission.check_peer(OTHERS[0], newer) is None
+    assert guard.check_peer(OTHERS[0], newer) is None
 
 
 def test_a_new_node_that_meets_a_cluster_which_has_changed_its_nodes_joins_it():
-    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
-    assert admission.check_peer(OTHERS[0], peer_pb2.Hello(incarnation=b"first", epoch=1)) is None
-    assert admission.admitted.is_set()
-    assert admission.joins
+    guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    assert guard.check_peer(OTHERS[0], peer_pb2.Hello(incarnation=b"first", epoch=1)) is None
+    assert guard.admitted.is_set()
+    assert guard.joins
 
 
 def test_a_peer_that_is_too_old_for_the_cluster_is_told_to_be_upgraded():
-    admission = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
-    admission.roster = replace(initial_roster(OTHERS), epoch=1, level=2)
-    assert "upgrade it" in (admission.check_peer(OTHERS[0], hello()) or "")
+    guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
+    guard.roster = replace(initial_roster(OTHERS), epoch=1, level=2)
+    assert "upgrade it" in (guard.check_peer(OTHERS[0], hello()) or "")
     current = peer_pb2.Hello(incarnation=b"first", feature_level=2)
-    assert admission.check_peer(OTHERS[0], current) is None
+    assert guard.check_peer(OTHERS[0], current) is None

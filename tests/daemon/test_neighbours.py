@@ -10,7 +10,7 @@ from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import FEATURE_LEVEL, Node
 from coord.core.state import State
 from coord.daemon.join_guard import JoinGuard
-from coord.daemon.peers import Addresses, Neighbours
+from coord.daemon.peers import Addresses, Peers
 from coord.errors import ConfigError
 from coord.server.rpc.auth import Authorizer
 from coord.sim.env.disk import MemoryDisk
@@ -27,68 +27,68 @@ class Links:
         self.addresses, self.removed = addresses, removed
 
 
-def neighbours(**how: bool) -> Neighbours:
-    admission = JoinGuard(MemoryDisk(), [N2, N3], first_start=True, **how)
-    found = Neighbours(CONFIG, N1, admission, Authorizer(SystemClock(), insecure=True), b"one")
+def make_peers(**options: bool) -> Peers:
+    guard = JoinGuard(MemoryDisk(), [N2, N3], first_start=True, **options)
+    found = Peers(CONFIG, N1, guard, Authorizer(SystemClock(), insecure=True), b"one")
     found.links = Links()  # type: ignore[assignment]
     return found
 
 
 def test_before_any_change_the_nodes_are_those_of_the_file() -> None:
-    mine = neighbours()
-    assert [node.name for node in mine.founders().nodes] == [N1, N2, N3]
-    assert mine.founders().nodes[0].incarnation == b"one"
-    assert mine.hello.config_digest == config_digest(CONFIG)
+    peers = make_peers()
+    assert [node.name for node in peers.initial_roster().nodes] == [N1, N2, N3]
+    assert peers.initial_roster().nodes[0].incarnation == b"one"
+    assert peers.hello.config_digest == config_digest(CONFIG)
 
 
 def test_a_node_that_joins_knows_no_list_and_compares_no_file() -> None:
-    mine = neighbours(joins=True)
-    assert mine.founders().nodes == ()
-    assert mine.hello.config_digest == b""
+    peers = make_peers(joins=True)
+    assert peers.initial_roster().nodes == ()
+    assert peers.hello.config_digest == b""
 
 
 def test_from_the_first_change_on_nobody_compares_files() -> None:
-    mine, state = neighbours(), State()
-    state.roster = mine.founders().with_node(Node(name=N4, peer="h4:1"))
-    mine.update_roster(state)
-    assert (mine.hello.epoch, mine.hello.config_digest) == (1, b"")
-    assert mine.links.addresses[N4] == "h4:1"  # type: ignore[attr-defined]
+    peers, state = make_peers(), State()
+    state.roster = peers.initial_roster().with_node(Node(name=N4, peer="h4:1"))
+    peers.update_roster(state)
+    assert (peers.hello.epoch, peers.hello.config_digest) == (1, b"")
+    assert peers.links.addresses[N4] == "h4:1"  # type: ignore[attr-defined]
 
 
 def test_nodes_that_all_lost_power_know_each_other_by_their_logs() -> None:
     """Found by the simulator: their states come to the newest list only once there is a leader, and
     by the oldest one they refused whoever had been replaced."""
-    mine, state = neighbours(), State()
+    peers, state = make_peers(), State()
     old, new = peer_pb2.Hello(incarnation=b"old"), peer_pb2.Hello(incarnation=b"new")
-    assert mine.check_peer(N2, old) is None
-    assert mine.check_peer(N2, new) is not None
-    replaced = mine.founders().with_node(Node(name=N2, peer="h9:1"))
-    mine.set_roster_from_log(replaced.with_voter(N2, b"new"), LogIndex(7))
-    mine.update_roster(state)
-    assert mine.check_peer(N2, new) is None
-    assert mine.check_peer(N2, old) is not None
-    assert mine.links.addresses[N2]  # type: ignore[attr-defined]
+    assert peers.check_peer(N2, old) is None
+    assert peers.check_peer(N2, new) is not None
+    replaced = peers.initial_roster().with_node(Node(name=N2, peer="h9:1"))
+    peers.set_roster_from_log(replaced.with_voter(N2, b"new"), LogIndex(7))
+    peers.update_roster(state)
+    assert peers.check_peer(N2, new) is None
+    assert peers.check_peer(N2, old) is not None
+    assert peers.links.addresses[N2]  # type: ignore[attr-defined]
 
 
 def test_a_list_that_was_never_committed_counts_no_more_once_the_state_is_past_it() -> None:
-    mine, state = neighbours(), State()
-    mine.set_roster_from_log(mine.founders().without_node(N2), LogIndex(7))
-    assert N2 not in mine.links.addresses  # type: ignore[attr-defined]
-    assert mine.links.removed == ()  # type: ignore[attr-defined]
+    peers, state = make_peers(), State()
+    peers.set_roster_from_log(peers.initial_roster().without_node(N2), LogIndex(7))
+    assert N2 not in peers.links.addresses  # type: ignore[attr-defined]
+    assert peers.links.removed == ()  # type: ignore[attr-defined]
     state.applied = LogIndex(7)
-    mine.update_roster(state)
-    assert N2 in mine.links.addresses  # type: ignore[attr-defined]
+    peers.update_roster(state)
+    assert N2 in peers.links.addresses  # type: ignore[attr-defined]
 
 
 def test_where_list_and_file_differ_each_address_is_tried() -> None:
-    roster = neighbours().founders()
+    roster = make_peers().initial_roster()
     found = Addresses(roster, {N2: "elsewhere:1"})
     assert {found[N2] for _ in range(4)} == {"elsewhere:1", CONFIG.node(N2).peer}
 
 
 def test_a_node_that_is_too_old_for_the_cluster_says_so() -> None:
-    mine, state = neighbours(), State()
-    new = mine.founders().with_node(Node(name=N4))
+    peers, state = make_peers(), State()
+    new = peers.initial_roster().with_node(Node(name=N4))
     state.roster = type(new)(epoch=1, level=FEATURE_LEVEL + 1, nodes=new.nodes)
     with pytest.raises(ConfigError, match="upgrade this node"):
-        mine.update_roster(state)
+        peers.update_roster(state)

@@ -8,7 +8,7 @@ import pytest
 
 from coord.config import Config, load
 from coord.config.certs import create_authority, issue, renew
-from coord.daemon.credentials import Links, Papers
+from coord.daemon.credentials import Credentials, PeerContexts
 from coord.errors import Unauthenticated
 from coord.server.rpc.auth import Authorizer
 from coord.system import SystemClock
@@ -29,7 +29,7 @@ key = "{node}.key"
 ANNA = f'[[access]]\nname = "anna"\ntoken = "sha256:{"0" * 64}"\n'
 
 
-class Running:
+class RunningNode:
     """What a node has of its papers."""
 
     def __init__(self, folder: Path) -> None:
@@ -39,43 +39,43 @@ class Running:
         create_authority(folder)
         issue(folder, "n1", hosts=["127.0.0.1"])
         self.authorizer = Authorizer(SystemClock(), ["n1"])
-        read: Callable[[], Config] = lambda: load(self.file)  # noqa: E731
-        self.papers = Papers(read(), "n1", self.authorizer, read)
-        self.links: list[Links] = []
-        self.papers.on_links = self.links.append
+        load_config: Callable[[], Config] = lambda: load(self.file)  # noqa: E731
+        self.credentials = Credentials(load_config(), "n1", self.authorizer, load_config)
+        self.peer_contexts: list[PeerContexts] = []
+        self.credentials.on_peer_contexts = self.peer_contexts.append
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Running:
-    return Running(tmp_path)
+def node(tmp_path: Path) -> RunningNode:
+    return RunningNode(tmp_path)
 
 
-def test_a_renewed_certificate_is_taken_up_once(node: Running) -> None:
-    node.papers.look()
-    assert node.links == []
+def test_a_renewed_certificate_is_taken_up_once(node: RunningNode) -> None:
+    node.credentials.reload_certificates()
+    assert node.peer_contexts == []
     renew(node.folder, "n1")
-    node.papers.look()
-    node.papers.look()
-    assert len(node.links) == 1
+    node.credentials.reload_certificates()
+    node.credentials.reload_certificates()
+    assert len(node.peer_contexts) == 1
 
 
 def test_files_that_do_not_fit_leave_the_old_ones_in_force(
-    node: Running, caplog: pytest.LogCaptureFixture
+    node: RunningNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     (node.folder / "n1.key").write_bytes((node.folder / "ca.key").read_bytes())
     with caplog.at_level(logging.ERROR):
-        node.papers.look()
-    assert node.links == []
+        node.credentials.reload_certificates()
+    assert node.peer_contexts == []
     assert "`key` does not belong to `cert`" in str(vars(caplog.records[0])["why"])
 
 
-def test_callers_change_with_the_file_unless_it_is_wrong(node: Running) -> None:
-    known = node.authorizer._callers
+def test_callers_change_with_the_file_unless_it_is_wrong(node: RunningNode) -> None:
+    before = node.authorizer._callers
     node.file.write_text(TEXT + ANNA)
-    node.papers.reload()
-    assert list(node.authorizer._callers) == ["anna"] != list(known)
+    node.credentials.reload()
+    assert list(node.authorizer._callers) == ["anna"] != list(before)
     node.file.write_text("[access")
-    node.papers.reload()
+    node.credentials.reload()
     assert list(node.authorizer._callers) == ["anna"]
     with pytest.raises(Unauthenticated):
-        node.authorizer.bearer("Bearer anna")
+        node.authorizer.authenticate_bearer("Bearer anna")

@@ -12,13 +12,18 @@ from aiohttp.test_utils import RawTestServer
 from coord.core.events import Moved
 from coord.core.ids import GroupName, LogIndex, MemberId
 from coord.core.state import Move, Transition
-from coord.daemon.telemetry import WANTED, open_spans
+from coord.daemon.telemetry import ENABLING_VARIABLES, start_tracing
 from tests.server.one_node import OneNode
 
 
 @pytest.fixture(autouse=True)
 def nothing_set(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in (*WANTED, "OTEL_SERVICE_NAME", "OTEL_RESOURCE_ATTRIBUTES", "OTEL_SDK_DISABLED"):
+    for name in (
+        *ENABLING_VARIABLES,
+        "OTEL_SERVICE_NAME",
+        "OTEL_RESOURCE_ATTRIBUTES",
+        "OTEL_SDK_DISABLED",
+    ):
         monkeypatch.delenv(name, raising=False)
 
 
@@ -35,27 +40,27 @@ async def test_spans_are_sent_where_the_environment_says(monkeypatch: pytest.Mon
         received.append(await request.read())
         return web.Response()
 
-    async with RawTestServer(collect) as collector, AsyncExitStack() as parts:
+    async with RawTestServer(collect) as collector, AsyncExitStack() as stack:
         monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", f"http://127.0.0.1:{collector.port}")
         node = OneNode()
-        assert open_spans(node, parts) is not None
+        assert start_tracing(node, stack) is not None
         lost = Transition(
             index=LogIndex(1), group=GroupName("payments"), moves=(Move(old=MemberId("a")),)
         )
         for listener in node.listeners:
             listener([Moved(lost)])
-        await parts.aclose()
+        await stack.aclose()
         assert b"payments" in b"".join(received), "the last ones leave before the node does"
 
 
 async def test_without_a_wish_or_with_one_that_cannot_be_met_the_node_goes_on(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with AsyncExitStack() as parts:
-        assert open_spans(OneNode(), parts) is None
+    async with AsyncExitStack() as stack:
+        assert start_tracing(OneNode(), stack) is None
         assert not caplog.records
         monkeypatch.setenv("OTEL_TRACES_EXPORTER", "pigeon")
         with caplog.at_level(logging.WARNING):
-            assert open_spans(OneNode(), parts) is None
+            assert start_tracing(OneNode(), stack) is None
     [record] = caplog.records
     assert record.why == "the exporter pigeon is not installed"  # type: ignore[attr-defined]

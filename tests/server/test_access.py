@@ -34,7 +34,7 @@ ENTRIES = [
 ]
 
 
-def keeper(node: OneNode) -> Authorizer:
+def make_authorizer(node: OneNode) -> Authorizer:
     return Authorizer(node.clock, ["n1", "n2"], ENTRIES)
 
 
@@ -50,7 +50,7 @@ async def code(call: Any) -> grpc.StatusCode:
     return grpc.StatusCode.OK
 
 
-class Known(Service):
+class AuthenticatedMember(Service):
     """A member that shows a token."""
 
     def __init__(self, members: member_pb2_grpc.MemberServiceStub, name: str) -> None:
@@ -71,7 +71,7 @@ def test_every_rpc_says_who_may_call_it() -> None:
 
 async def test_each_role_may_do_its_own(serving: Any, one_node: Any) -> None:
     node = one_node()
-    async with serving(node, authorizer=keeper(node)) as world:
+    async with serving(node, authorizer=make_authorizer(node)) as world:
         allowed = {
             name: [
                 await code(call(request, **token(name))) is not grpc.StatusCode.PERMISSION_DENIED
@@ -94,31 +94,31 @@ async def test_each_role_may_do_its_own(serving: Any, one_node: Any) -> None:
 
 async def test_without_a_token_that_is_known_nobody_gets_in(serving: Any, one_node: Any) -> None:
     node = one_node()
-    async with serving(node, authorizer=keeper(node)) as world:
-        ask = world.admin.GetStatus
+    async with serving(node, authorizer=make_authorizer(node)) as world:
+        get_status = world.admin.GetStatus
         for shown in ({}, token("eve"), {"metadata": (("authorization", "ada"),)}):
-            asked = ask(admin_pb2.GetStatusRequest(), **shown)
-            assert await code(asked) is grpc.StatusCode.UNAUTHENTICATED
+            call = get_status(admin_pb2.GetStatusRequest(), **shown)
+            assert await code(call) is grpc.StatusCode.UNAUTHENTICATED
 
 
 async def test_a_member_joins_its_own_groups_only(serving: Any, one_node: Any) -> None:
     node = one_node()
     node.create("payments")
-    async with serving(node, authorizer=keeper(node)) as world:
-        await Known(world.members, "gateway").join("payments", "a")
-        stranger = Known(world.members, "ledger")
-        wish = member_pb2.Open(group="payments", member="b", request_id="b")
-        await stranger.send(open=wish)
-        assert "may be a member of ledger" in (await stranger.read("open_failed")).message
+    async with serving(node, authorizer=make_authorizer(node)) as world:
+        await AuthenticatedMember(world.members, "gateway").join("payments", "a")
+        outsider = AuthenticatedMember(world.members, "ledger")
+        request = member_pb2.Open(group="payments", member="b", request_id="b")
+        await outsider.send(open=request)
+        assert "may be a member of ledger" in (await outsider.read("open_failed")).message
         assert [session.identity for session in node.state.sessions.values()] == ["gateway"]
 
 
 async def test_nobody_speaks_for_another_one_s_session(serving: Any, one_node: Any) -> None:
     node = one_node()
     node.create("payments")
-    async with serving(node, authorizer=keeper(node)) as world:
-        opened = await Known(world.members, "gateway").join("payments", "a")
-        thief = Known(world.members, "ledger")
+    async with serving(node, authorizer=make_authorizer(node)) as world:
+        opened = await AuthenticatedMember(world.members, "gateway").join("payments", "a")
+        thief = AuthenticatedMember(world.members, "ledger")
         await thief.beat(opened.session_id)
         assert await thief.end() is grpc.StatusCode.PERMISSION_DENIED
         close = member_pb2.HeartbeatRequest(close=member_pb2.Close(session_id=opened.session_id))
@@ -136,23 +136,23 @@ async def test_a_certificate_tells_nodes_from_clients(
         for name, kind in (("n1", "node"), ("n2", "client"), ("ada", "client"), ("eve", "client"))
     }
     ca = ca_file.read_bytes()
-    papers = {name: [path.read_bytes() for path in pair] for name, pair in files.items()}
+    pems = {name: [path.read_bytes() for path in pair] for name, pair in files.items()}
     node = one_node()
-    own = Identity(ca_file, *files["n1"], ca, *papers["n1"])
+    own = Identity(ca_file, *files["n1"], ca, *pems["n1"])
     credentials = server_credentials(lambda: own, require_client_cert=True)
-    async with serving(node, credentials=credentials, authorizer=keeper(node)) as world:
-        told = {}
-        for name, (own_cert, own_key) in papers.items():
+    async with serving(node, credentials=credentials, authorizer=make_authorizer(node)) as world:
+        codes = {}
+        for name, (own_cert, own_key) in pems.items():
             shown = grpc.ssl_channel_credentials(ca, own_key, own_cert)
             async with grpc.aio.secure_channel(f"127.0.0.1:{world.server.port}", shown) as channel:
                 request = admin_pb2.CreateGroupRequest(name=f"by-{name}")
                 metadata = (("x-coord-actor", "somebody else"),)
                 admin = admin_pb2_grpc.AdminServiceStub(channel)
-                told[name] = await code(admin.CreateGroup(request, metadata=metadata))
+                codes[name] = await code(admin.CreateGroup(request, metadata=metadata))
     refused = grpc.StatusCode.PERMISSION_DENIED
-    fine = grpc.StatusCode.OK
+    ok = grpc.StatusCode.OK
     # A client may call itself n2 as much as it likes.
-    assert told == {"n1": fine, "n2": refused, "ada": fine, "eve": refused}
+    assert codes == {"n1": ok, "n2": refused, "ada": ok, "eve": refused}
     assert [entry.actor for entry in node.state.audit] == ["n1", "ada"]
 
 
@@ -164,30 +164,33 @@ async def test_a_request_that_is_too_long_is_not_even_read(serving: Any) -> None
 
 def test_whoever_asks_too_often_has_to_wait(one_node: Any) -> None:
     node = one_node()
-    door = keeper(node)
-    otto, vera = door.bearer("Bearer otto"), door.bearer("Bearer vera")
+    authorizer = make_authorizer(node)
+    otto, vera = (
+        authorizer.authenticate_bearer("Bearer otto"),
+        authorizer.authenticate_bearer("Bearer vera"),
+    )
     status = "/coord.api.v1.AdminService/GetStatus"
     for _ in range(CALLS_BURST):
-        door.admit(status, otto)
-    with pytest.raises(TooMuch, match="'otto' asks this node too often"):
-        door.admit(status, otto)
-    door.admit(status, vera)
+        authorizer.authorize(status, otto)
+    with pytest.raises(TooMuch, match="'otto' exceeded its rate limit"):
+        authorizer.authorize(status, otto)
+    authorizer.authorize(status, vera)
     node.clock.ms += 1000
-    door.admit(status, otto)
+    authorizer.authorize(status, otto)
 
 
 def test_reads_do_not_keep_an_identitys_members_from_connecting(one_node: Any) -> None:
-    door = keeper(one_node())
-    gateway = door.bearer("Bearer gateway")
+    authorizer = make_authorizer(one_node())
+    gateway = authorizer.authenticate_bearer("Bearer gateway")
     with pytest.raises(TooMuch):  # noqa: PT012
         while True:
-            door.admit("/coord.api.v1.DiscoveryService/GetPrimary", gateway)
-    door.admit("/coord.api.v1.MemberService/Session", gateway)
+            authorizer.authorize("/coord.api.v1.DiscoveryService/GetPrimary", gateway)
+    authorizer.authorize("/coord.api.v1.MemberService/Session", gateway)
 
 
 def test_entries_are_exchanged_while_the_node_runs(one_node: Any) -> None:
-    door = keeper(one_node())
-    door.renew([Access(name="new", token_sha256=token_digest("new"))])
-    assert door.bearer("Bearer new").identity == "new"
+    authorizer = make_authorizer(one_node())
+    authorizer.set_access([Access(name="new", token_sha256=token_digest("new"))])
+    assert authorizer.authenticate_bearer("Bearer new").identity == "new"
     with pytest.raises(Exception, match="is not known here"):
-        door.bearer("Bearer ada")
+        authorizer.authenticate_bearer("Bearer ada")

@@ -4,12 +4,12 @@ from typing import Any
 
 from coord.core.commands import Renew
 from coord.core.ids import Handle, SessionId
-from coord.server.monitoring.ack_latency import GIVEN_UP_S, AckLatency
+from coord.server.monitoring.ack_latency import TIMEOUT_S, AckLatency
 from coord.store.v1 import peer_pb2
 from tests.server.test_warnings import join
 
 
-class Silent:
+class NullStream:
     """A member's connection."""
 
     def acked(self, acks: object) -> None:
@@ -20,7 +20,7 @@ def member(node: Any) -> tuple[SessionId, Handle]:
     node.create("g")
     join(node, "a")
     session = node.state.session_of("g", "a")
-    node.streams[session.id] = Silent()
+    node.streams[session.id] = NullStream()
     return session.id, session.handle
 
 
@@ -29,16 +29,16 @@ def test_one_heartbeat_at_a_time_is_followed_until_its_own_ack(one_node: Any) ->
     acks = AckLatency(node, node.clock)
     acks.on_ack = seen.append
     session, handle = member(node)
-    acks.follow(session, 7)
+    acks.sample(session, 7)
     node.clock.ms += 40
-    acks.follow(session, 8)
+    acks.sample(session, 8)
     node.apply(Renew(handles=(handle,), sequences=(6,)))
     assert not seen
     node.clock.ms += 10
     node.apply(Renew(handles=(handle,), sequences=(8,)))
     assert [round(seconds, 3) for seconds in seen] == [0.05]
     report = peer_pb2.NodeReport()
-    acks.tell(report)
+    acks.add_to_report(report)
     assert round(report.ack_ms) == 50
 
 
@@ -47,7 +47,7 @@ def test_a_heartbeat_that_was_lost_counts_for_what_it_waited(one_node: Any) -> N
     acks = AckLatency(node, node.clock)
     acks.on_ack = seen.append
     session, _ = member(node)
-    acks.follow(session, 1)
-    node.clock.ms += int(GIVEN_UP_S * 1000)
-    acks.follow(session, 2)
-    assert seen == [GIVEN_UP_S]
+    acks.sample(session, 1)
+    node.clock.ms += int(TIMEOUT_S * 1000)
+    acks.sample(session, 2)
+    assert seen == [TIMEOUT_S]

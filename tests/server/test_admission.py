@@ -12,8 +12,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.limits import scheduler
 from coord.limits.quota import Quota
 from coord.server import serve
-from coord.server.rpc import admission as budgets
-from coord.server.rpc import interceptor as interceptor
+from coord.server.rpc import context, interceptor
 from coord.server.rpc.admission import Admission
 from tests.server.one_node import Clock
 from tests.server.test_access import code
@@ -25,7 +24,7 @@ EXHAUSTED = grpc.StatusCode.RESOURCE_EXHAUSTED
 def clock(monkeypatch):
     """The shares' clock. It stands still, so an exhausted share stays exhausted."""
     clock = Clock()
-    monkeypatch.setattr(budgets, "SystemClock", lambda: clock)
+    monkeypatch.setattr("coord.server.rpc.admission.SystemClock", lambda: clock)
     return clock
 
 
@@ -40,7 +39,7 @@ def admission(monkeypatch):
 async def test_renewals_are_served_while_every_share_is_exhausted(
     clock, admission, serving, monkeypatch
 ):
-    monkeypatch.setattr(interceptor, "WAIT_MAX_S", 0.05)
+    monkeypatch.setattr(context, "WAIT_MAX_S", 0.05)
     async with serving() as world:
         world.node.create("payments")
         service = world.connect()

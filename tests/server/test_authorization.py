@@ -102,7 +102,7 @@ async def test_only_the_expected_callers_are_served(serving, call):
 @pytest.mark.parametrize("call", [call for call in CALLS if ALLOWED.get(call) == OWNER])
 async def test_an_owner_that_lost_its_group_is_refused(serving, call):
     async with protected(serving) as world:
-        world.authorizer.renew([replace(entry, groups=("other",)) for entry in ACCESS])
+        world.authorizer.set_access([replace(entry, groups=("other",)) for entry in ACCESS])
         before = effects(world.node)
         await send(world, call, request_for(call), "owner")
         assert effects(world.node) == before

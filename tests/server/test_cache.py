@@ -47,7 +47,7 @@ async def test_a_cancelled_request_does_not_fail_those_that_share_its_reply():
 
 
 async def test_a_large_group_is_converted_once_per_change(serving, monkeypatch: pytest.MonkeyPatch):
-    converted, convert = [], cache.group_told
+    converted, convert = [], cache.group_to_proto
     monkeypatch.setattr(
         cache, "group_to_proto", lambda *args: converted.append(1) or convert(*args)
     )

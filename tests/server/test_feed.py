@@ -14,7 +14,7 @@ async def test_a_watcher_that_falls_behind_is_told_to_come_back() -> None:
     assert await watcher.next() == b"change"
     watcher.push(WAITING_MAX + 1, b"change")
     watcher.push(WAITING_MAX + 2, b"one too many")
-    with pytest.raises(TooMuch, match="watching after the last index"):
+    with pytest.raises(TooMuch, match="watch again after the last index"):
         await watcher.next()
 
 

@@ -34,7 +34,7 @@ async def test_a_switchover_is_done_at_its_time_and_not_before(
         world.node.create("payments", lease_ms=10_000)
         members = await join(world, "payments", "gateway-1", "gateway-2")
         made = await schedule(world, "switchover", HOUR_MS, to="gateway-2", reason="disk")
-        world.server.keeper.look()
+        world.server.scheduler.start_due()
         assert world.node.state.owner_of("payments").member == "gateway-1"
         assert [one.id for one in await listed(world)] == [made.id]
         world.node.clock.ms += HOUR_MS
@@ -57,7 +57,7 @@ async def test_what_is_not_wanted_any_more_is_called_off(serving: Any) -> None:
         cancel.dry_run = False
         await world.admin.CancelAppointment(cancel)
         assert await listed(world) == []
-        assert "there are: none" in (await refusal(world.admin.CancelAppointment(cancel)))[1]
+        assert "ids: none" in (await refusal(world.admin.CancelAppointment(cancel)))[1]
 
 
 async def test_a_drill_waits_until_every_standby_is_fit(serving: Any, eventually: Wait) -> None:
@@ -67,9 +67,9 @@ async def test_a_drill_waits_until_every_standby_is_fit(serving: Any, eventually
         ill = world.node.state.session_of("payments", "gateway-3").handle
         world.node.said[ill] = type(world.node.facts(ill).report)(health=2, detail="no disk")
         await schedule(world, "drill", every=Duration(seconds=86_400))
-        await eventually(lambda: world.server.keeper.waiting)
+        await eventually(lambda: world.server.scheduler.waiting)
         [told] = await listed(world)
-        assert told.outcome.startswith("waits until every standby is fit (gateway-3: rejected")
+        assert told.outcome.startswith("waits until every standby is eligible (gateway-3: rejected")
         assert not world.node.state.history["payments"][1:]
         del world.node.said[ill]
         await eventually(lambda: any(a.outcome for a in world.node.state.appointments.values()))
@@ -98,7 +98,7 @@ async def test_a_drill_that_another_leader_began_is_not_held_again(
         assert world.node.state.owner_of("payments").member == "gateway-1"
         [drill] = (await world.admin.ListDrills(admin_pb2.ListDrillsRequest())).drills
         assert not drill.passed
-        assert "the node that held it went away" in drill.detail
+        assert "the node that ran the drill stopped" in drill.detail
         part(members)
 
 
@@ -107,8 +107,8 @@ async def test_a_follower_keeps_nothing(serving: Any) -> None:
         world.node.create("payments")
         await schedule(world, "switchover")
         world.node.leading = False
-        world.server.keeper.look()
-        assert not world.server.keeper._keeping
+        world.server.scheduler.start_due()
+        assert not world.server.scheduler._running
 
 
 @pytest.mark.parametrize(

@@ -329,7 +329,7 @@ async def test_members_are_told_where_to_go_before_a_node_stops(serving: Any) ->
         stopping = asyncio.create_task(world.server.drain())
         redirect = await service.read("redirect")
         assert list(redirect.endpoints) == ["127.0.0.1:7102", "127.0.0.1:7103"]
-        with pytest.raises(grpc.aio.AioRpcError, match=r"go on with another: 127.0.0.1:7102"):
+        with pytest.raises(grpc.aio.AioRpcError, match=r"use another node: 127.0.0.1:7102"):
             await world.connect().read()
         await stopping
 

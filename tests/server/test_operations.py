@@ -99,7 +99,7 @@ async def test_a_failover_by_hand_says_what_may_be_lost_before_it_is(serving: An
         world.node.create("payments")
         members = await join(world, "payments", "gateway-1", "gateway-2")
         request = admin_pb2.FailoverRequest(group="payments", now=True, dry_run=True)
-        assert "names its member" in (await refusal(world.admin.Failover(request)))[1]
+        assert "needs a target member" in (await refusal(world.admin.Failover(request)))[1]
         request.to = "gateway-2"
         supposed = await world.admin.Failover(request)
         assert any("may still act as primary" in loss for loss in supposed.losses)
@@ -120,7 +120,7 @@ async def test_a_drained_zone_is_left_and_the_moves_are_told(serving: Any) -> No
         members += await join(world, "orders", "o1", zone="a")
         answer = await world.admin.Drain(admin_pb2.DrainRequest(zone="a", reason="power"))
         assert list(answer.moving) == [
-            "orders: o1 -> nobody is fit: it stays until somebody is",
+            "orders: o1 -> no eligible member: it stays until there is one",
             "payments: p1 -> p2",
         ]
         assert world.node.state.closed_places == {"zone:a": "power"}
@@ -199,7 +199,7 @@ async def test_a_drill_that_would_be_an_outage_is_refused(serving: Any) -> None:
         members = await join(world, "payments", "gateway-1")
         assert "would be an outage" in (await drill("switchover"))[1]
         members += await join(world, "payments", "gateway-2")
-        assert "did not agree" in (await drill("crash"))[1]
+        assert "does not allow crash" in (await drill("crash"))[1]
         assert (await drill("earthquake"))[0] == grpc.StatusCode.INVALID_ARGUMENT
         assert [entry.action for entry in world.node.state.audit] == ["group create"]
         part(members)

@@ -40,7 +40,7 @@ def kinds(outbox: Outbox) -> list[Any]:
 async def test_of_many_acks_and_roles_the_newest_are_kept(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
     for sequence in range(1, 1000):
-        outbox.heard[session.id] = sequence
+        outbox.unacked[session.id] = sequence
         outbox.acked([(session.id, sequence)])
         outbox.roles_changed(session, node.state.applied)
     acks, roles = outbox.take(), outbox.take()
@@ -55,14 +55,14 @@ async def test_of_many_acks_and_roles_the_newest_are_kept(node: Any, outbox: Out
 async def test_roles_are_told_before_a_release_is_asked_for(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
     outbox.release_requested(session, 0, 1, 1000, "")  # type: ignore[arg-type]
-    outbox.begin(session)
+    outbox.queue_opened(session)
     assert kinds(outbox) == ["opened", "roles", "release_requested"]
 
 
 async def test_acknowledgements_go_first(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
-    outbox.roles_due(session)
-    outbox.heard[session.id] = 1
+    outbox.queue_roles(session)
+    outbox.unacked[session.id] = 1
     outbox.acked([(session.id, 1)])
     assert kinds(outbox) == ["acks", "roles"]
 
@@ -71,22 +71,22 @@ async def test_a_heartbeat_is_acknowledged_by_the_node_that_heard_it(
     node: Any, outbox: Outbox
 ) -> None:
     session = member(node, "m1")
-    outbox.heard[session.id] = 1
+    outbox.unacked[session.id] = 1
     outbox.acked([(session.id, 2)])  # It went to another node.
     assert not outbox.waiting
-    outbox.heard[session.id] = 4
+    outbox.unacked[session.id] = 4
     outbox.acked([(session.id, 3)])
     outbox.acked([(session.id, 4)])
     acks = outbox.take()
     assert acks is not None
     assert [ack.sequence for ack in acks.acks.acks] == [4]
-    assert not outbox.heard
+    assert not outbox.unacked
 
 
 async def test_nothing_follows_the_end_of_a_session(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
-    outbox.roles_due(session)
-    outbox.heard[session.id] = 1
+    outbox.queue_roles(session)
+    outbox.unacked[session.id] = 1
     outbox.acked([(session.id, 1)])
     outbox.closed(session.id, "expired", "")
     assert kinds(outbox) == ["closed"]
@@ -99,7 +99,7 @@ async def test_messages_are_written_one_at_a_time_until_the_end(node: Any, outbo
         written.append(message)
         await read.wait()
 
-    outbox.begin(member(node, "m1"))
+    outbox.queue_opened(member(node, "m1"))
     writer = asyncio.create_task(outbox.write_all(write))
     await asyncio.sleep(0)
     assert (len(written), outbox.waiting) == (1, True)
@@ -112,6 +112,6 @@ async def test_messages_are_written_one_at_a_time_until_the_end(node: Any, outbo
 async def test_what_cannot_be_merged_is_bounded(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
     for _ in range(4):
-        outbox.begin(session)
+        outbox.queue_opened(session)
     assert outbox.overflowed
     assert kinds(outbox) == ["roles"]

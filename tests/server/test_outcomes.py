@@ -103,7 +103,9 @@ async def test_a_forwarded_read_is_unavailable_when_the_leader_is_silent():
         cluster.partition()
         request = admin_pb2.ExplainRequest(group="g")
         with pytest.raises(Unavailable):
-            await cluster.followers[0].server.calls.answer("Explain", request, Call(timeout_ms=10))
+            await cluster.followers[0].server.dispatcher.dispatch(
+                "Explain", request, Call(timeout_ms=10)
+            )
 
 
 async def test_an_old_leaders_claim_that_nothing_changed_is_not_passed_on():
@@ -121,7 +123,9 @@ async def test_an_uncommitted_change_of_nodes_is_unknown():
     async with running() as cluster:
         cluster.partition()
         with pytest.raises(OutcomeUnknown):
-            await cluster.leader.server.calls.answer("AddNode", ADD_NODE, Call(timeout_ms=500))
+            await cluster.leader.server.dispatcher.dispatch(
+                "AddNode", ADD_NODE, Call(timeout_ms=500)
+            )
         await appended(cluster.leader)
 
 

@@ -34,7 +34,7 @@ def refusing(monkeypatch, owner, name, refusals):
 @pytest.fixture
 def overloaded(serving, monkeypatch):
     @asynccontextmanager
-    async def start(owner=Authorizer, name="know", refusals=REFUSALS):
+    async def start(owner=Authorizer, name="authenticate", refusals=REFUSALS):
         refusing(monkeypatch, owner, name, refusals)
         async with serving(populated()) as world:
             yield world.node, [f"127.0.0.1:{world.server.port}"]
@@ -42,7 +42,7 @@ def overloaded(serving, monkeypatch):
     return start
 
 
-@pytest.mark.parametrize("refused_by", [(Authorizer, "know"), (SessionCommands, "open")])
+@pytest.mark.parametrize("refused_by", [(Authorizer, "authenticate"), (SessionCommands, "open")])
 async def test_a_member_joins(overloaded, refused_by):
     async with (
         overloaded(*refused_by) as (node, endpoints),

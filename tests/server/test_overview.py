@@ -25,8 +25,8 @@ async def test_the_status_shows_nodes_groups_and_warnings(serving: Any) -> None:
         ]
         assert status.groups[0].slots[0].owner == "gateway-1"
         assert list(status.warnings) == [
-            "node n3 has not been heard for 60 s",
-            "payments: no standby is fit: if the primary fails, nobody takes over",
+            "node n3 has not reported for 60 s",
+            "payments: no standby is eligible: if the primary fails, no member takes over",
         ]
 
 
@@ -59,7 +59,7 @@ async def test_without_a_leader_the_old_picture_is_shown_and_said_to_be_old(
         world.node.create("payments")
         world.node.leading, world.node.leader, world.node.quorum = False, None, False
         status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
-        assert status.warnings[0].startswith("no leader answers: this is what node n1 knows")
+        assert status.warnings[0].startswith("no leader answers: showing the state of node n1")
         assert "no majority" in status.warnings[1]
         [group] = (await world.admin.ListGroups(admin_pb2.ListGroupsRequest())).groups
         assert group.warnings[0].startswith("no leader answers")
@@ -110,7 +110,7 @@ async def test_a_backup_is_the_whole_state(serving: Any) -> None:
 async def test_http_asks_the_same_questions_in_bytes(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
-        answer = await world.server.calls.ask("ListGroups", b"")
+        answer = await world.server.dispatcher.serve_http("ListGroups", b"")
         assert admin_pb2.ListGroupsResponse.FromString(answer).groups[0].name == "payments"
 
 
@@ -123,7 +123,7 @@ async def test_a_manual_group_without_a_primary_shows_whom_it_proposes(serving: 
         world.node.pass_ms(100)
         status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert list(status.warnings)[:2] == [
-            "payments: no primary since gateway-1 went (expired)",
+            "payments: no primary since gateway-1 left (expired)",
             "payments: proposed is gateway-2 (nothing is known that would be lost): coordctl "
             "failover payments --to gateway-2",
         ]

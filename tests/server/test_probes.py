@@ -10,13 +10,19 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from coord.core.events import GroupChanged
 from coord.core.ids import GroupName
-from coord.server.monitoring.probes import SILENT_MS, USUALLY_MS, Prober, between_ms, look_at
+from coord.server.monitoring.probes import (
+    INTERVAL_MS,
+    SILENT_INTERVAL_MS,
+    Prober,
+    probe_address,
+    probe_interval_ms,
+)
 
 Wait = Callable[[Callable[[], Any]], Awaitable[None]]
 TIMEOUT_MS = 5_000
 
 
-async def page(status: bytes) -> asyncio.Server:
+async def http_server(status: bytes) -> asyncio.Server:
     """Answers every connection with this line."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -32,28 +38,28 @@ def address_of(server: asyncio.Server) -> str:
 
 
 @pytest.mark.parametrize(
-    ("how", "status", "expected"),
+    ("spec", "status", "expected"),
     [
         ("tcp", b"", (True, "tcp {} answers")),
         ("http:/health", b"HTTP/1.1 200 OK", (True, "http {}/health answers 200")),
         ("http:/health", b"HTTP/1.1 503 No", (False, "http {}/health: status 503")),
-        ("http:/", b"SSH-2.0", (False, "http {}/: what answers does not speak http")),
+        ("http:/", b"SSH-2.0", (False, "http {}/: the response is not http")),
     ],
 )
 async def test_what_answers_is_told_as_it_answers(
-    how: str, status: bytes, expected: tuple[bool, str]
+    spec: str, status: bytes, expected: tuple[bool, str]
 ) -> None:
-    async with await page(status) as server:
+    async with await http_server(status) as server:
         address = address_of(server)
-        well, told = await look_at(address, how, TIMEOUT_MS)
-        assert (well, told) == (expected[0], expected[1].format(address))
+        healthy, result = await probe_address(address, spec, TIMEOUT_MS)
+        assert (healthy, result) == (expected[0], expected[1].format(address))
 
 
 async def test_a_port_where_nobody_listens_refuses() -> None:
-    async with await page(b"") as server:
+    async with await http_server(b"") as server:
         gone = address_of(server)
-    assert await look_at(gone, "tcp", TIMEOUT_MS) == (False, f"tcp {gone} refused")
-    assert await look_at(gone, "grpc", TIMEOUT_MS) == (False, f"grpc {gone} refused")
+    assert await probe_address(gone, "tcp", TIMEOUT_MS) == (False, f"tcp {gone} refused")
+    assert await probe_address(gone, "grpc", TIMEOUT_MS) == (False, f"grpc {gone} refused")
 
 
 async def test_a_grpc_service_says_how_it_is() -> None:
@@ -62,17 +68,20 @@ async def test_a_grpc_service_says_how_it_is() -> None:
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
     await servicer.set("", health_pb2.HealthCheckResponse.SERVING)
-    assert await look_at(address, "grpc", TIMEOUT_MS) == (True, f"grpc {address} says SERVING")
+    assert await probe_address(address, "grpc", TIMEOUT_MS) == (
+        True,
+        f"grpc {address} reports SERVING",
+    )
     await servicer.set("", health_pb2.HealthCheckResponse.NOT_SERVING)
-    well, told = await look_at(address, "grpc", TIMEOUT_MS)
-    assert not well
-    assert "not_serving" in told
+    healthy, result = await probe_address(address, "grpc", TIMEOUT_MS)
+    assert not healthy
+    assert "not_serving" in result
     await server.stop(None)
 
 
 @pytest.mark.parametrize("address", ["", "gateway-1", "host:0", "host:99999", "-f:80"])
 async def test_an_address_that_is_none_is_told_and_raises_nothing(address: str) -> None:
-    assert not (await look_at(address, "ping", TIMEOUT_MS))[0]
+    assert not (await probe_address(address, "ping", TIMEOUT_MS))[0]
 
 
 async def test_silence_is_told_with_the_time_that_was_waited() -> None:
@@ -82,12 +91,12 @@ async def test_silence_is_told_with_the_time_that_was_waited() -> None:
 
     async with await asyncio.start_server(mute, "127.0.0.1", 0) as server:
         address = address_of(server)
-        told = (await look_at(address, "http:/", 50))[1]
-        assert told == f"http {address}/ does not answer within 50 ms"
+        result = (await probe_address(address, "http:/", 50))[1]
+        assert result == f"http {address}/ does not answer within 50 ms"
 
 
 async def test_only_groups_that_ask_for_it_are_looked_at(serving: Any, eventually: Wait) -> None:
-    async with serving() as world, await page(b"") as server:
+    async with serving() as world, await http_server(b"") as server:
         world.node.create("payments", probe="tcp")
         world.node.create("orders")
         for group in ("payments", "orders"):
@@ -99,12 +108,12 @@ async def test_only_groups_that_ask_for_it_are_looked_at(serving: Any, eventuall
 
 
 def test_a_look_from_before_the_silence_is_not_told_as_its_cause() -> None:
-    assert between_ms(silent_ms=400, lease_ms=1000) == USUALLY_MS
+    assert probe_interval_ms(silent_ms=400, lease_ms=1000) == INTERVAL_MS
     # It was looked at 100 ms after its last heartbeat, and was killed 50 ms later.
-    assert between_ms(silent_ms=450, lease_ms=1000) < 350
+    assert probe_interval_ms(silent_ms=450, lease_ms=1000) < 350
     # It was looked at when it had been silent for 450 ms.
-    assert between_ms(silent_ms=600, lease_ms=1000) > 150
-    assert between_ms(silent_ms=6000, lease_ms=10_000) == SILENT_MS
+    assert probe_interval_ms(silent_ms=600, lease_ms=1000) > 150
+    assert probe_interval_ms(silent_ms=6000, lease_ms=10_000) == SILENT_INTERVAL_MS
 
 
 async def test_a_node_that_does_not_lead_looks_at_nobody(one_node: Any) -> None:
@@ -112,6 +121,6 @@ async def test_a_node_that_does_not_lead_looks_at_nobody(one_node: Any) -> None:
     node.create("payments", probe="tcp")
     node.leading = False
     prober = Prober(node)
-    prober._hear([GroupChanged(GroupName("payments"))])
-    prober.look()
-    assert not prober._looking
+    prober._on_events([GroupChanged(GroupName("payments"))])
+    prober.start_due_probes()
+    assert not prober._running

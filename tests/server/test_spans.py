@@ -17,7 +17,7 @@ from tests.server.one_node import OneNode
 from tests.server.test_gate import refusal
 
 
-class Told:
+class Collector:
     """Everything that was exported."""
 
     def __init__(self) -> None:
@@ -27,7 +27,7 @@ class Told:
         provider.add_span_processor(SimpleSpanProcessor(self._exporter))
         self.spans = Tracing(self.node, provider)
 
-    def hear(self, *events: Event) -> None:
+    def emit(self, *events: Event) -> None:
         for listener in self.node.listeners:
             listener(events)
 
@@ -36,8 +36,8 @@ class Told:
 
 
 @pytest.fixture
-def told() -> Told:
-    return Told()
+def collector() -> Collector:
+    return Collector()
 
 
 MOVE = Move(slot=SlotIndex(0), term=Term(7), old=MemberId("a"), new=MemberId("b"))
@@ -52,15 +52,15 @@ FAILOVER = Transition(
 )
 
 
-async def test_each_call_is_a_span_within_the_callers(serving: Any, told: Told) -> None:
-    async with serving(told.node, around=told.spans.around) as world:
+async def test_each_call_is_a_span_within_the_callers(serving: Any, collector: Collector) -> None:
+    async with serving(collector.node, wrapper=collector.spans.wrap) as world:
         trace, parent = "ab" * 16, "cd" * 8
         sent = (("traceparent", f"00-{trace}-{parent}-01"),)
         await world.admin.ListGroups(admin_pb2.ListGroupsRequest(), metadata=sent)
         await refusal(world.admin.GetGroup(admin_pb2.GetGroupRequest(name="nowhere")))
-        told.node.draining = True
+        collector.node.draining = True
         await refusal(world.admin.GetStatus(admin_pb2.GetStatusRequest()))
-    [listed], [refused], [failed] = map(told.named, ("/ListGroups", "/GetGroup", "/GetStatus"))
+    [listed], [refused], [failed] = map(collector.named, ("/ListGroups", "/GetGroup", "/GetStatus"))
     assert f"{listed.context.trace_id:x}" == trace
     assert listed.parent is not None
     assert f"{listed.parent.span_id:x}" == parent
@@ -69,18 +69,18 @@ async def test_each_call_is_a_span_within_the_callers(serving: Any, told: Told) 
     assert [span.status.is_ok for span in (listed, refused, failed)] == [True, True, False]
 
 
-async def test_heartbeats_are_not_worth_a_span(serving: Any, told: Told) -> None:
-    async with serving(told.node, around=told.spans.around) as world:
+async def test_heartbeats_are_not_worth_a_span(serving: Any, collector: Collector) -> None:
+    async with serving(collector.node, wrapper=collector.spans.wrap) as world:
         await world.members.Heartbeat(member_pb2.HeartbeatRequest())
-    assert not told.named("")
+    assert not collector.named("")
 
 
-def test_a_failover_is_one_span_with_its_phases(told: Told) -> None:
-    told.hear(Moved(FAILOVER))
-    assert not told.named(""), "the new primary has not confirmed yet"
-    told.hear(TakenOver(replace(FAILOVER, acknowledged_ms=40)))
-    told.hear(TakenOver(replace(FAILOVER, acknowledged_ms=50)))
-    [span] = told.named("coord.transition")
+def test_a_failover_is_one_span_with_its_phases(collector: Collector) -> None:
+    collector.emit(Moved(FAILOVER))
+    assert not collector.named(""), "the new primary has not confirmed yet"
+    collector.emit(TakenOver(replace(FAILOVER, acknowledged_ms=40)))
+    collector.emit(TakenOver(replace(FAILOVER, acknowledged_ms=50)))
+    [span] = collector.named("coord.transition")
     assert span.attributes["coord.cause"] == "expired"
     assert (span.attributes["coord.old_primary"], span.attributes["coord.new_primary"]) == (
         "a",
@@ -92,16 +92,16 @@ def test_a_failover_is_one_span_with_its_phases(told: Told) -> None:
     assert span.status.is_ok
 
 
-def test_a_transition_that_helped_nobody_is_an_error(told: Told) -> None:
-    told.hear(Moved(FAILOVER))
+def test_a_transition_that_helped_nobody_is_an_error(collector: Collector) -> None:
+    collector.emit(Moved(FAILOVER))
     lost = replace(FAILOVER, index=LogIndex(10), moves=(replace(MOVE, new=MemberId("")),))
-    told.hear(Moved(lost))
-    whys = [span.status.description for span in told.named("coord.transition")]
-    assert whys == ["the new primary never confirmed", "nobody took over"]
+    collector.emit(Moved(lost))
+    descriptions = [span.status.description for span in collector.named("coord.transition")]
+    assert descriptions == ["the new primary never confirmed", "no member took over"]
 
 
-def test_only_the_leader_tells_of_transitions(told: Told) -> None:
+def test_only_the_leader_tells_of_transitions(collector: Collector) -> None:
     """Else there were one for each node, and all of them again after a restart."""
-    told.node.leading = False
-    told.hear(Moved(FAILOVER), TakenOver(replace(FAILOVER, acknowledged_ms=40)))
-    assert not told.named("")
+    collector.node.leading = False
+    collector.emit(Moved(FAILOVER), TakenOver(replace(FAILOVER, acknowledged_ms=40)))
+    assert not collector.named("")

@@ -16,7 +16,7 @@ from coord.errors import InvalidArgument, Unavailable
 from coord.node.heartbeats import HeartbeatBuffer
 from coord.node.taken import check_taken
 from coord.server.admin import operations
-from coord.server.monitoring.probes import look_at
+from coord.server.monitoring.probes import probe_address
 from coord.server.rpc.validation import validate_request
 from coord.wire.commands import encode_command
 from coord.wire.json import to_json_dict
@@ -208,7 +208,7 @@ def test_the_cached_time_of_an_appointment_follows_the_clock():
 
 @pytest.mark.parametrize("address", ["a" * 70 + ":1", "a..b:1", "a b:1", "a:²", "-a:1", "a/b:1"])
 async def test_an_address_that_no_resolver_accepts_is_not_used(serving, address):
-    assert await look_at(address, "tcp", 1) == (
+    assert await probe_address(address, "tcp", 1) == (
         False,
         f"tcp: the address '{address[:60]}' is not HOST:PORT",
     )

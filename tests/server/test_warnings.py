@@ -9,7 +9,7 @@ from coord.core.commands import Note, Open, SetPause
 from coord.core.ids import GroupName, MemberId, SessionId
 from coord.core.planning.ranking import Report
 from coord.core.state import FailoverMode, Opening
-from coord.server.admin.queries import members_told
+from coord.server.admin.queries import members_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 
 DAY_MS = 86_400_000
@@ -17,7 +17,7 @@ DAY_MS = 86_400_000
 
 def warnings(node: Any) -> list[str]:
     group = node.state.groups["g"]
-    members = members_told(node.state, group, node.facts)
+    members = members_to_proto(node.state, group, node.facts)
     return group_warnings(node.state, group, members, node.clock.wall_ms())
 
 
@@ -47,12 +47,12 @@ def test_a_group_in_one_zone_goes_down_with_it(node: Any) -> None:
     node.create("g")
     join(node, "a", zone="z1")
     join(node, "b", zone="z1")
-    assert warnings(node) == ["all fit members are in zone z1: its loss takes the group down"]
+    assert warnings(node) == ["all eligible members are in zone z1: its loss takes the group down"]
 
 
 def test_an_empty_group_has_no_primary_yet(node: Any) -> None:
     node.create("g")
-    assert warnings(node) == ["no primary yet: no fit member has joined"]
+    assert warnings(node) == ["no primary yet: no eligible member has joined"]
 
 
 def test_a_standby_that_cannot_take_over_does_not_count(node: Any) -> None:
@@ -62,7 +62,7 @@ def test_a_standby_that_cannot_take_over_does_not_count(node: Any) -> None:
     session = node.state.session_of("g", "b")
     node.said[session.handle] = Report(health=2, detail="no disk")
     assert warnings(node) == [
-        "no standby is fit: if the primary fails, nobody takes over",
+        "no standby is eligible: if the primary fails, no member takes over",
         "b reports itself failed: no disk",
     ]
 
@@ -74,8 +74,8 @@ def test_a_manual_group_that_lost_its_primary_says_what_to_type(node: Any) -> No
     join(node, "b")
     node.pass_ms(600)
     assert warnings(node) == [
-        "no primary since a went (expired)",
-        "fails over by hand only; choose with: coordctl failover g --to MEMBER",
+        "no primary since a left (expired)",
+        "failover is manual; choose with: coordctl failover g --to MEMBER",
     ]
 
 
@@ -97,7 +97,7 @@ def test_a_group_that_flaps_or_misses_its_objective_says_so(node: Any) -> None:
     node.pass_ms(600)
     join(node, "c")
     assert warnings(node) == [
-        "1 failover in 600 s, the group's bound: the next one waits for an operator",
+        "1 failover in 600 s, the group's limit: the next one waits for an operator",
         "the last failover took 1100 ms, above the objective of 1000 ms",
     ]
 
@@ -127,10 +127,10 @@ def test_the_clusters_own_troubles_are_told() -> None:
     behind.worst_stall.FromMilliseconds(4000)
     assert cluster_warnings([calm], quorum=True) == []
     assert cluster_warnings([calm, behind], quorum=False) == [
-        "no majority of nodes answers: nothing can be granted, leases run out",
+        "no majority of nodes answers: no slot can be granted and leases expire",
         "node n2 is 5000 entries behind",
         "node n2 has 1 MiB of disk left",
-        "node n2 stood still lately, up to 4000 ms; is its machine overloaded or paused?",
+        "node n2 stalled recently, for up to 4000 ms; is its machine overloaded or paused?",
         "2 nodes survive no more failures than 1 would; add or remove one",
     ]
 
@@ -139,8 +139,8 @@ def test_a_node_that_was_heard_is_told_from_one_that_never_was() -> None:
     gone, new = (types_pb2.Node(name=name, role="unreachable") for name in ("n1", "n2"))
     gone.silent_for.FromMilliseconds(7000)
     assert cluster_warnings([gone, new, types_pb2.Node()], quorum=True) == [
-        "node n1 has not been heard for 7 s",
-        "node n2 has not been heard yet",
+        "node n1 has not reported for 7 s",
+        "node n2 has not reported yet",
     ]
 
 
@@ -155,4 +155,4 @@ def test_a_standby_that_lags_too_much_does_not_count(node: Any) -> None:
     for name, progress in (("a", 1000), ("b", 5)):
         join(node, name)
         node.said[node.state.session_of("g", name).handle] = Report(progress=progress)
-    assert warnings(node) == ["no standby is fit: if the primary fails, nobody takes over"]
+    assert warnings(node) == ["no standby is eligible: if the primary fails, no member takes over"]

@@ -38,7 +38,7 @@ _OUTCOME_PATTERN: Final = re.compile(
 )
 
 
-def outcome_noted(drill: admin_pb2.Drill) -> str:
+def format_outcome(drill: admin_pb2.Drill) -> str:
     """The text of a drill's audit entry. `recorded_drills` parses it, so its format is fixed."""
     verdict = "passed" if drill.passed else "failed"
     objective_ms = drill.objective.ToMilliseconds()
@@ -46,7 +46,7 @@ def outcome_noted(drill: admin_pb2.Drill) -> str:
     return f"{drill.kind} {verdict}: {drill.delay.ToMilliseconds()} ms{objective}; {drill.detail}"
 
 
-def drills_noted(state: State, group: str = "") -> list[admin_pb2.Drill]:
+def recorded_drills(state: State, group: str = "") -> list[admin_pb2.Drill]:
     """Drills of one group, or of all, newest first."""
     if group:
         entries = state.drills.get(GroupName(group), ())
@@ -114,7 +114,7 @@ class Drills:
             )
         return primary
 
-    def unready(self, group: Group) -> list[str]:
+    def why_not_ready(self, group: Group) -> list[str]:
         """Reasons to postpone an unattended drill, for which every standby must be eligible."""
         state = self._coordinator.state
         members = state.members.get(group.name, {})
@@ -207,11 +207,11 @@ class Drills:
                 )
         finally:
             waiter.close()
-        with after_change(f"the drill ran ({outcome_noted(drill)})"):
+        with after_change(f"the drill ran ({format_outcome(drill)})"):
             await self._record(drill, f"{request_id}/result")
         return drill
 
-    async def interrupted(self, group: Group, kind: str, actor: str) -> str:
+    async def record_interrupted(self, group: Group, kind: str, actor: str) -> str:
         """Records a drill whose node stopped before the end. Returns the recorded outcome."""
         drill = admin_pb2.Drill(
             group=group.name,
@@ -221,7 +221,7 @@ class Drills:
             actor=actor,
         )
         await self._record(drill, f"note/{self._rng.token(12).hex()}")
-        return outcome_noted(drill)
+        return format_outcome(drill)
 
     async def _record(self, drill: admin_pb2.Drill, request_id: str) -> None:
         await self._coordinator.submit(
@@ -230,7 +230,7 @@ class Drills:
                 actor=drill.actor,
                 action=DRILL,
                 target=drill.group,
-                outcome=outcome_noted(drill),
+                outcome=format_outcome(drill),
                 at_ms=WallMs(self._clock.wall_ms()),
             )
         )

@@ -33,7 +33,7 @@ from coord.errors import (
 )
 from coord.node.port import Coordinator
 from coord.server.admin.node_status import SILENT_MS
-from coord.server.admin.submit import Wishes
+from coord.server.admin.submit import CommandSubmitter
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
@@ -57,10 +57,12 @@ _ADDRESS_FIELDS: Final = ("peer", "api", "http")
 
 
 class Membership:
-    def __init__(self, coordinator: Coordinator, headers: Headers, wishes: Wishes) -> None:
+    def __init__(
+        self, coordinator: Coordinator, headers: Headers, submitter: CommandSubmitter
+    ) -> None:
         self._coordinator = coordinator
         self._headers = headers
-        self._wishes = wishes
+        self._submitter = submitter
 
     # ---- rpcs ----
 
@@ -113,10 +115,10 @@ class Membership:
         call: Call,
     ) -> None:
         """Submits a membership change, retrying while the previous one is still in progress."""
-        stamp = self._wishes.stamp(action, request, call)
+        common = self._submitter.common_fields(action, request, call)
 
         async def attempt(timeout_ms: int) -> None:
-            existing = self._coordinator.state.requests.get(stamp["request_id"])
+            existing = self._coordinator.state.requests.get(common["request_id"])
             if existing is not None:
                 if existing.error:
                     raise rejected_at(existing.index, existing.error, existing.message)
@@ -124,9 +126,9 @@ class Membership:
             roster = updated(self._current_roster())
             if why := why_invalid_change(self._coordinator.roster, roster):
                 raise Conflict(why)
-            command = SetNodes(roster=roster, action=action, target=name, **stamp)
+            command = SetNodes(roster=roster, action=action, target=name, **common)
             limited = replace(call, timeout_ms=timeout_ms)
-            await self._wishes.do(command, limited, dry_run=request.dry_run)
+            await self._submitter.submit(command, limited, dry_run=request.dry_run)
 
         await _retry(f"{action} {name}", attempt, call.timeout_ms)
 
@@ -199,7 +201,7 @@ class Membership:
         roster = self._coordinator.roster
         request = admin_pb2.AddNodeRequest(request_id=f"{node.name}/{roster.epoch}")
         command = SetNodes(
-            **self._wishes.stamp("promote", request, Call()),
+            **self._submitter.common_fields("promote", request, Call()),
             roster=roster.with_voter(node.name, report.incarnation),
             action="node votes",
             target=node.name,

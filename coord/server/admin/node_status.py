@@ -17,7 +17,7 @@ SILENT_MS: Final = 3_500
 reports, and a disconnected one at once."""
 
 
-def nodes_told(coordinator: Coordinator) -> list[types_pb2.Node]:
+def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
     """Every node of the cluster. One that has never reported has only its name."""
     reports = {report.node: report for report in coordinator.nodes()}
     silent_ms = coordinator.nodes_silent_ms()
@@ -72,7 +72,7 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
     )
 
 
-def violations_between(coordinator: Coordinator) -> list[str]:
+def find_divergences(coordinator: Coordinator) -> list[str]:
     """Describes nodes that applied the same log but have different states, which is a bug."""
     findings = [explain(finding) for finding in divergences(coordinator)]
     return findings or _history_differences(coordinator.nodes())

@@ -1,4 +1,7 @@
-"""What operators do: each rpc becomes one command, and the state machine's answer is the answer."""
+"""The rpcs with which operators change groups, members and primaries.
+
+Each becomes one command, and the state machine's result is the response.
+"""
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
@@ -23,8 +26,8 @@ from coord.errors import Conflict, InvalidArgument, NotFound
 from coord.node.port import Coordinator
 from coord.ports import Clock
 from coord.server.admin.drills import Drills
-from coord.server.admin.queries import Overview, group_named
-from coord.server.admin.submit import Wishes
+from coord.server.admin.queries import Queries, find_group
+from coord.server.admin.submit import CommandSubmitter
 from coord.server.admin.switchover import run_failover, run_switchover
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
@@ -36,13 +39,15 @@ from coord.wire.api import (
     transition_to_proto,
 )
 
-ACKNOWLEDGED_WITHIN_MS: Final = 2_000
-"""A hand-over's answer waits so long for the new owner's word, to tell the whole delay."""
-MOVING_TOLD: Final = 200
+CONFIRMATION_TIMEOUT_MS: Final = 2_000
+"""How long a switchover or failover waits for the new owner to confirm, so that its response can
+report the total delay."""
+MOVES_LISTED_MAX: Final = 200
+NO_SUCCESSOR: Final = "no eligible member: it stays until there is one"
 CLUSTER_SLOTS_MAX: Final = 200_000
-"""Of all groups together: every node keeps them in memory and writes them to each snapshot."""
+"""The total over all groups. Every node keeps them in memory and writes them to each snapshot."""
 DRAINED_PLACES_MAX: Final = 1_000
-"""Zones and regions. A drain stays after the last member has left its place."""
+"""Drained zones and regions. A drain remains after the last member there has left."""
 
 
 class Operations:
@@ -50,17 +55,17 @@ class Operations:
         self,
         coordinator: Coordinator,
         headers: Headers,
-        overview: Overview,
-        wishes: Wishes,
+        queries: Queries,
+        submitter: CommandSubmitter,
         drills: Drills,
         *,
         clock: Clock,
     ) -> None:
         self._coordinator = coordinator
         self._headers = headers
-        self._overview = overview
+        self._queries = queries
         self._clock = clock
-        self._wishes = wishes
+        self._submitter = submitter
         self._drills = drills
         self._slots_pending = 0
         """Slots that this node's requests in progress will add."""
@@ -71,7 +76,7 @@ class Operations:
         self, request: admin_pb2.CreateGroupRequest, call: Call
     ) -> admin_pb2.CreateGroupResponse:
         check_name("group", request.name)
-        group = await self._put(request, 0, "create", call)
+        group = await self._put_group(request, 0, "create", call)
         return admin_pb2.CreateGroupResponse(header=self._headers.now(), group=group)
 
     async def UpdateGroup(
@@ -79,39 +84,41 @@ class Operations:
     ) -> admin_pb2.UpdateGroupResponse:
         if not request.generation:
             raise InvalidArgument(
-                "an update names the generation that it read (GetGroup tells it), so that two "
-                "operators do not undo each other's changes",
+                "generation is required: send the one from GetGroup, so that concurrent updates do "
+                "not overwrite each other",
                 field="generation",
             )
-        group = await self._put(request, request.generation, "update", call)
+        group = await self._put_group(request, request.generation, "update", call)
         return admin_pb2.UpdateGroupResponse(header=self._headers.now(), group=group)
 
-    async def _put(self, request: Any, generation: int, what: str, call: Call) -> types_pb2.Group:
+    async def _put_group(
+        self, request: Any, generation: int, action: str, call: Call
+    ) -> types_pb2.Group:
         command = PutGroup(
             name=GroupName(request.name),
             spec=spec_from_proto(request.spec),
             generation=generation,
-            **self._wishes.stamp(what, request, call),
+            **self._submitter.common_fields(action, request, call),
         )
         added = self._check_growth(command)
         self._slots_pending += added
         try:
-            state = await self._wishes.do(command, call, dry_run=request.dry_run)
+            state = await self._submitter.submit(command, call, dry_run=request.dry_run)
         finally:
             self._slots_pending -= added
-        return self._overview.group(group_named(state, request.name))
+        return self._queries.group_to_proto(find_group(state, request.name))
 
     def _check_growth(self, command: PutGroup) -> int:
-        """How many slots the command adds. Raises Conflict if the cluster has no room for them."""
+        """How many slots the command adds. Raises Conflict above the cluster's limit."""
         groups = self._coordinator.state.groups
-        known = groups.get(command.name)
-        added = command.spec.slots - (len(known.slots) if known else 0)
+        existing = groups.get(command.name)
+        added = command.spec.slots - (len(existing.slots) if existing else 0)
         if added <= 0 or command.spec.slots > SLOTS_MAX:  # The state machine refuses the latter.
             return 0
         total = sum(len(group.slots) for group in groups.values()) + self._slots_pending
         if total + added > CLUSTER_SLOTS_MAX:
             raise Conflict(
-                f"the cluster has {total} slots and holds at most {CLUSTER_SLOTS_MAX}; ask for "
+                f"the cluster has {total} slots and holds at most {CLUSTER_SLOTS_MAX}; request "
                 f"fewer, or shrink or delete another group"
             )
         return added
@@ -120,9 +127,9 @@ class Operations:
         self, request: admin_pb2.DeleteGroupRequest, call: Call
     ) -> admin_pb2.DeleteGroupResponse:
         command = DeleteGroup(
-            name=GroupName(request.name), **self._wishes.stamp("delete", request, call)
+            name=GroupName(request.name), **self._submitter.common_fields("delete", request, call)
         )
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.DeleteGroupResponse(header=self._headers.now())
 
     async def Pause(self, request: admin_pb2.PauseRequest, call: Call) -> admin_pb2.PauseResponse:
@@ -135,9 +142,9 @@ class Operations:
             paused=True,
             reason=request.reason,
             until_ms=WallMs(until_ms),
-            **self._wishes.stamp("pause", request, call),
+            **self._submitter.common_fields("pause", request, call),
         )
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.PauseResponse(header=self._headers.now())
 
     async def Resume(
@@ -146,55 +153,58 @@ class Operations:
         command = SetPause(
             group=GroupName(request.group),
             paused=False,
-            **self._wishes.stamp("resume", request, call),
+            **self._submitter.common_fields("resume", request, call),
         )
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.ResumeResponse(header=self._headers.now())
 
     # ---- members ----
 
     async def Drain(self, request: admin_pb2.DrainRequest, call: Call) -> admin_pb2.DrainResponse:
         check_text("reason", request.reason)
-        command = self._drained(request, call, drained=True, reason=request.reason)
-        leaving = self._leaving(request)
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        command = self._drain_command(request, call, drained=True, reason=request.reason)
+        leaving = self._predict_departures(request)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         moving = [
-            f"{one.group}: {one.member} -> {one.to or 'nobody is fit: it stays until somebody is'}"
-            for one in leaving[:MOVING_TOLD]
+            f"{departure.group}: {departure.member} -> {departure.to or NO_SUCCESSOR}"
+            for departure in leaving[:MOVES_LISTED_MAX]
         ]
-        if len(leaving) > MOVING_TOLD:
-            moving.append(f"and {len(leaving) - MOVING_TOLD} more")
+        if len(leaving) > MOVES_LISTED_MAX:
+            moving.append(f"and {len(leaving) - MOVES_LISTED_MAX} more")
         return admin_pb2.DrainResponse(header=self._headers.now(), moving=moving, leaving=leaving)
 
     async def Undrain(
         self, request: admin_pb2.UndrainRequest, call: Call
     ) -> admin_pb2.UndrainResponse:
-        command = self._drained(request, call, drained=False)
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        command = self._drain_command(request, call, drained=False)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.UndrainResponse(header=self._headers.now())
 
-    def _drained(self, request: Any, call: Call, *, drained: bool, reason: str = "") -> SetDrain:
-        """Exactly one of: group and member, a zone, a region. Raises InvalidArgument, NotFound."""
-        asked = [bool(request.group or request.member), bool(request.zone), bool(request.region)]
-        if sum(asked) != 1 or bool(request.group) != bool(request.member):
+    def _drain_command(
+        self, request: Any, call: Call, *, drained: bool, reason: str = ""
+    ) -> SetDrain:
+        """The request must name exactly one of: a group and a member, a zone, a region. Raises
+        InvalidArgument, NotFound, Conflict."""
+        targets = [bool(request.group or request.member), bool(request.zone), bool(request.region)]
+        if sum(targets) != 1 or bool(request.group) != bool(request.member):
             raise InvalidArgument("name either a group and a member, or a zone, or a region")
-        stamp = self._wishes.stamp("drain" if drained else "undrain", request, call)
+        common = self._submitter.common_fields("drain" if drained else "undrain", request, call)
         if request.group:
             return SetDrain(
                 group=GroupName(request.group),
                 member=MemberId(request.member),
                 drained=drained,
                 reason=reason,
-                **stamp,
+                **common,
             )
         kind, name = ("zone", request.zone) if request.zone else ("region", request.region)
         check_name(kind, name)
         state = self._coordinator.state
         places = {getattr(session, kind) for session in state.sessions.values()} - {""}
-        repeated = stamp["request_id"] in state.requests
+        repeated = common["request_id"] in state.requests
         if drained and name not in places and not repeated:
-            known = ", ".join(sorted(places)[:8]) or "none"
-            raise NotFound(f"no live member is in {kind} '{name}' (there are: {known})")
+            names = ", ".join(sorted(places)[:8]) or "none"
+            raise NotFound(f"no live member is in {kind} '{name}' (known: {names})")
         place = f"{kind}:{name}"
         full = len(state.closed_places) >= DRAINED_PLACES_MAX
         if drained and full and place not in state.closed_places and not repeated:
@@ -202,13 +212,13 @@ class Operations:
                 f"{DRAINED_PLACES_MAX} zones and regions are drained, the limit; undrain those "
                 f"that are no longer in use"
             )
-        return SetDrain(place=place, drained=drained, reason=reason, **stamp)
+        return SetDrain(place=place, drained=drained, reason=reason, **common)
 
-    def _leaving(self, request: admin_pb2.DrainRequest) -> list[admin_pb2.Departure]:
-        """Which owners have to hand over, and to whom as things are."""
+    def _predict_departures(self, request: admin_pb2.DrainRequest) -> list[admin_pb2.Departure]:
+        """The owners that the drain would move, each with its currently expected successor."""
         state = self._coordinator.state
         if request.group:
-            groups = [group_named(state, request.group)]
+            groups = [find_group(state, request.group)]
         else:
             groups = [state.groups[name] for name in sorted(state.groups)]
         lost = request.member or (
@@ -217,22 +227,24 @@ class Operations:
         leaving: list[admin_pb2.Departure] = []
         for group in groups:
             owners = Counter(slot.owner for slot in group.slots if slot.owner != NOBODY)
-            hit = {
+            affected = {
                 owner.member: slots
                 for owner, slots in ((state.sessions[handle], n) for handle, n in owners.items())
                 if request.member == owner.member
                 or (request.zone and request.zone == owner.zone)
                 or (request.region and request.region == owner.region)
             }
-            if hit:
-                # Not its successor after a crash: an operator's word moves manual groups, too.
+            if affected:
+                # Not `successor`, which is for a crash: a drain also moves manual groups.
                 verdicts = explain(
                     self._coordinator.leader_view(), group.name, f"lose {lost}"
                 ).verdicts
                 to = next((verdict.member for verdict in verdicts if verdict.accepted), "")
                 leaving += [
-                    admin_pb2.Departure(group=group.name, member=member, slots=hit[member], to=to)
-                    for member in sorted(hit)
+                    admin_pb2.Departure(
+                        group=group.name, member=member, slots=affected[member], to=to
+                    )
+                    for member in sorted(affected)
                 ]
         return leaving
 
@@ -242,9 +254,9 @@ class Operations:
         command = RemoveMember(
             group=GroupName(request.group),
             member=MemberId(request.member),
-            **self._wishes.stamp("remove", request, call),
+            **self._submitter.common_fields("remove", request, call),
         )
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.RemoveMemberResponse(header=self._headers.now())
 
     # ---- primaries ----
@@ -253,7 +265,7 @@ class Operations:
         self, request: admin_pb2.SwitchoverRequest, call: Call
     ) -> admin_pb2.SwitchoverResponse:
         check_text("reason", request.reason)
-        stamp = self._wishes.stamp("switchover", request, call)
+        common = self._submitter.common_fields("switchover", request, call)
         index = await run_switchover(
             self._coordinator,
             GroupName(request.group),
@@ -261,12 +273,12 @@ class Operations:
             request.to,
             reason=request.reason,
             actor=call.actor,
-            request_id=stamp["request_id"],
+            request_id=common["request_id"],
             timeout_ms=call.timeout_ms,
             dry_run=request.dry_run,
         )
         response = admin_pb2.SwitchoverResponse(header=self._headers.now())
-        transition = await self._acknowledged(GroupName(request.group), index)
+        transition = await self._wait_for_confirmation(GroupName(request.group), index)
         if transition is not None:
             response.transition.CopyFrom(transition_to_proto(transition))
         return response
@@ -277,10 +289,10 @@ class Operations:
         check_text("reason", request.reason)
         if not request.to:
             raise InvalidArgument(
-                "a failover by hand names its member; to let coord choose, use a switchover",
+                "a manual failover needs a target member; to let coord choose, use a switchover",
                 field="to",
             )
-        stamp = self._wishes.stamp("failover", request, call)
+        common = self._submitter.common_fields("failover", request, call)
         index, losses = await run_failover(
             self._coordinator,
             GroupName(request.group),
@@ -289,47 +301,47 @@ class Operations:
             now=request.now,
             reason=request.reason,
             actor=call.actor,
-            request_id=stamp["request_id"],
+            request_id=common["request_id"],
             timeout_ms=call.timeout_ms,
             dry_run=request.dry_run,
         )
         response = admin_pb2.FailoverResponse(header=self._headers.now(), losses=losses)
-        transition = await self._acknowledged(GroupName(request.group), index)
+        transition = await self._wait_for_confirmation(GroupName(request.group), index)
         if transition is not None:
             response.transition.CopyFrom(transition_to_proto(transition))
         return response
 
-    async def _acknowledged(self, group: GroupName, index: LogIndex) -> Transition | None:
-        """The transition at `index`, with the new owner's word if that comes soon."""
-        news = asyncio.Event()
-        stop = self._coordinator.subscribe(lambda events: news.set())
+    async def _wait_for_confirmation(self, group: GroupName, index: LogIndex) -> Transition | None:
+        """The transition at `index`, after a short wait for the new owner's confirmation."""
+        changed = asyncio.Event()
+        unsubscribe = self._coordinator.subscribe(lambda events: changed.set())
         try:
-            async with asyncio.timeout(ACKNOWLEDGED_WITHIN_MS / 1000):
+            async with asyncio.timeout(CONFIRMATION_TIMEOUT_MS / 1000):
                 while True:
-                    found = self._transition(group, index)
+                    found = self._find_transition(group, index)
                     if index == 0 or (found is not None and found.acknowledged_ms):
                         return found
-                    news.clear()
-                    await news.wait()
+                    changed.clear()
+                    await changed.wait()
         except TimeoutError:
-            return self._transition(group, index)
+            return self._find_transition(group, index)
         finally:
-            stop()
+            unsubscribe()
 
-    def _transition(self, group: GroupName, index: LogIndex) -> Transition | None:
+    def _find_transition(self, group: GroupName, index: LogIndex) -> Transition | None:
         history = self._coordinator.state.history.get(group, ())
-        return next((known for known in reversed(history) if known.index == index), None)
+        return next((entry for entry in reversed(history) if entry.index == index), None)
 
     async def RunDrill(
         self, request: admin_pb2.RunDrillRequest, call: Call
     ) -> admin_pb2.RunDrillResponse:
-        request_id = self._wishes.stamp("drill", request, call)["request_id"]
-        group = group_named(self._coordinator.state, request.group)
+        request_id = self._submitter.common_fields("drill", request, call)["request_id"]
+        group = find_group(self._coordinator.state, request.group)
         kind = request.kind or "switchover"
         if request.dry_run:
             primary = self._drills.check(group, kind)
             drill = admin_pb2.Drill(
-                group=group.name, kind=kind, detail=f"would hit {primary.member}"
+                group=group.name, kind=kind, detail=f"would fail over from {primary.member}"
             )
         else:
             drill = await self._drills.run_once(group, kind, call.actor, request_id)
@@ -350,10 +362,10 @@ class Operations:
             target=request.to or "any node",
             outcome="asked",
             # Not one of the call's commands: an audit entry alone changes nothing.
-            **self._wishes.stamp("transfer", request, Call(actor=call.actor)),
+            **self._submitter.common_fields("transfer", request, Call(actor=call.actor)),
         )
         repeated = command.request_id in self._coordinator.state.requests
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         if request.dry_run or (repeated and request.to == self._coordinator.name):
             return admin_pb2.TransferLeadershipResponse(header=self._headers.now())
         if not self._coordinator.transfer_leadership(NodeName(request.to) if request.to else None):

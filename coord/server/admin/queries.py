@@ -19,8 +19,8 @@ from coord.core.state import Group, State
 from coord.errors import NotFound
 from coord.node.port import Coordinator, MemberFacts
 from coord.ports import Clock
-from coord.server.admin.drills import drills_noted
-from coord.server.admin.node_status import nodes_told, violations_between
+from coord.server.admin.drills import recorded_drills
+from coord.server.admin.node_status import find_divergences, nodes_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 from coord.server.monitoring.timing import TimingMonitor
 from coord.server.rpc.cache import GroupCache
@@ -46,7 +46,7 @@ CHECK_INTERVAL_S: Final = 5.0
 """The invariant check reads the whole state, which is too slow for each dashboard refresh."""
 
 
-class Overview:
+class Queries:
     def __init__(
         self,
         coordinator: Coordinator,
@@ -74,7 +74,7 @@ class Overview:
         if request.compare_state:
             coordinator.compare_state()
         groups = await self._all_groups()
-        nodes = nodes_told(coordinator)
+        nodes = nodes_to_proto(coordinator)
         quorum = coordinator.status().quorum
         timing = self._timing_monitor.to_proto() if self._timing_monitor else None
         warnings = cluster_warnings(nodes, quorum=quorum) + list(timing.broken if timing else [])
@@ -88,13 +88,13 @@ class Overview:
             quorum=quorum,
             epoch=coordinator.state.roster.epoch,
             timing=timing,
-            violations=[*await self._check_invariants(), *violations_between(coordinator)],
+            violations=[*await self._check_invariants(), *find_divergences(coordinator)],
         )
 
     async def GetGroup(
         self, request: admin_pb2.GetGroupRequest, call: Call
     ) -> admin_pb2.GetGroupResponse:
-        message = self.group_to_proto(group_named(self._coordinator.state, request.name))
+        message = self.group_to_proto(find_group(self._coordinator.state, request.name))
         if call.warning:
             message.warnings.insert(0, call.warning)
         return admin_pb2.GetGroupResponse(header=self._headers.now(), group=message)
@@ -112,14 +112,14 @@ class Overview:
         self, request: discovery_pb2.ListMembersRequest, call: Call
     ) -> discovery_pb2.ListMembersResponse:
         state = self._coordinator.state
-        members = members_told(state, group_named(state, request.group), self._coordinator.facts)
+        members = members_to_proto(state, find_group(state, request.group), self._coordinator.facts)
         return discovery_pb2.ListMembersResponse(header=self._headers.now(), members=members)
 
     def group_to_proto(self, group: Group) -> types_pb2.Group:
         """A group with its members, scheduled operations, failover times and warnings."""
         state = self._coordinator.state
         message = self._group_cache.to_proto(state, group)
-        message.members.extend(members_told(state, group, self._coordinator.facts))
+        message.members.extend(members_to_proto(state, group, self._coordinator.facts))
         now_ms = self._clock.wall_ms()
         if state.appointments:
             message.appointments.extend(appointments_to_proto(state, now_ms, group.name))
@@ -154,7 +154,7 @@ class Overview:
     async def Explain(
         self, request: admin_pb2.ExplainRequest, call: Call
     ) -> admin_pb2.ExplainResponse:
-        group = group_named(self._coordinator.state, request.group)
+        group = find_group(self._coordinator.state, request.group)
         view = self._coordinator.leader_view()
         if request.member:
             explanation = explain_member(view, group.name, request.member)
@@ -178,7 +178,7 @@ class Overview:
     ) -> admin_pb2.ListTransitionsResponse:
         state = self._coordinator.state
         if request.group:
-            histories = [state.history.get(group_named(state, request.group).name, ())]
+            histories = [state.history.get(find_group(state, request.group).name, ())]
         else:
             histories = list(state.history.values())
         newest = heapq.merge(
@@ -204,8 +204,8 @@ class Overview:
     ) -> admin_pb2.ListDrillsResponse:
         state = self._coordinator.state
         if request.group:
-            group_named(state, request.group)
-        drills = drills_noted(state, request.group)
+            find_group(state, request.group)
+        drills = recorded_drills(state, request.group)
         return admin_pb2.ListDrillsResponse(header=self._headers.now(), drills=drills)
 
     async def Backup(
@@ -232,7 +232,7 @@ async def _to_completion(work: Coroutine[Any, Any, bytes]) -> bytes:
             await asyncio.wait([task])
 
 
-def group_named(state: State, name: str) -> Group:
+def find_group(state: State, name: str) -> Group:
     """Raises NotFound, with a list of existing groups."""
     group = state.groups.get(GroupName(name))
     if group is None:
@@ -250,7 +250,7 @@ FactsLookup = Callable[[Handle], MemberFacts | None]
 """Returns what the leader knows about a live session beyond the replicated state."""
 
 
-def members_told(state: State, group: Group, facts: FactsLookup) -> list[types_pb2.Member]:
+def members_to_proto(state: State, group: Group, facts: FactsLookup) -> list[types_pb2.Member]:
     """All members of the group: owners first, then other live members, then departed ones."""
     owned: dict[Handle, list[int]] = defaultdict(list)
     for number, slot in enumerate(group.slots):

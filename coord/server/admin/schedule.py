@@ -13,9 +13,9 @@ from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.ports import Clock
 from coord.server.admin.drills import check_kind
-from coord.server.admin.queries import group_named
-from coord.server.admin.scheduler import Keeper
-from coord.server.admin.submit import Wishes
+from coord.server.admin.queries import find_group
+from coord.server.admin.scheduler import Scheduler
+from coord.server.admin.submit import CommandSubmitter
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
 from coord.wire.schedule import (
@@ -26,34 +26,34 @@ from coord.wire.schedule import (
 )
 
 
-class Agenda:
+class Schedules:
     def __init__(
         self,
         coordinator: Coordinator,
         headers: Headers,
-        wishes: Wishes,
-        keeper: Keeper,
+        submitter: CommandSubmitter,
+        scheduler: Scheduler,
         clock: Clock,
     ) -> None:
         self._coordinator = coordinator
         self._headers = headers
-        self._wishes = wishes
-        self._keeper = keeper
+        self._submitter = submitter
+        self._scheduler = scheduler
         self._clock = clock
 
     async def Schedule(
         self, request: admin_pb2.ScheduleRequest, call: Call
     ) -> admin_pb2.ScheduleResponse:
-        stamp = self._wishes.stamp("schedule", request, call)
-        group_named(self._coordinator.state, request.appointment.group)
-        actor, now_ms = stamp.pop("actor"), stamp["at_ms"]
+        common = self._submitter.common_fields("schedule", request, call)
+        find_group(self._coordinator.state, request.appointment.group)
+        actor, now_ms = common.pop("actor"), common["at_ms"]
         requested = replace(appointment_from_proto(request.appointment, now_ms), actor=actor)
         if requested.kind:
             check_kind(requested.kind)
-        if stamp["request_id"] not in self._coordinator.state.requests:
+        if common["request_id"] not in self._coordinator.state.requests:
             check_windows(requested, now_ms)
-        command = PutAppointment(appointment=requested, **stamp)
-        state = await self._wishes.do(command, call, dry_run=request.dry_run)
+        command = PutAppointment(appointment=requested, **common)
+        state = await self._submitter.submit(command, call, dry_run=request.dry_run)
         # A retry creates nothing new, so return the newest equal entry.
         equal = [a for a in state.appointments.values() if replace(a, id="") == requested]
         created = equal[-1] if equal else requested
@@ -66,28 +66,28 @@ class Agenda:
     ) -> admin_pb2.ListAppointmentsResponse:
         state = self._coordinator.state
         if request.group:
-            group_named(state, request.group)
+            find_group(state, request.group)
         return admin_pb2.ListAppointmentsResponse(
             header=self._headers.now(),
             appointments=appointments_to_proto(
-                state, self._clock.wall_ms(), request.group, self._keeper.waiting
+                state, self._clock.wall_ms(), request.group, self._scheduler.waiting
             ),
         )
 
     async def CancelAppointment(
         self, request: admin_pb2.CancelAppointmentRequest, call: Call
     ) -> admin_pb2.CancelAppointmentResponse:
-        stamp = self._wishes.stamp("cancel", request, call)
+        common = self._submitter.common_fields("cancel", request, call)
         appointments = self._coordinator.state.appointments
         if (
             request.id not in appointments
-            and stamp["request_id"] not in self._coordinator.state.requests
+            and common["request_id"] not in self._coordinator.state.requests
         ):
             ids = ", ".join(list(appointments)[:8]) or "none"
             raise NotFound(
                 f"there is no scheduled operation '{request.id[:40]}' (ids: {ids}); see: "
                 f"coordctl agenda list"
             )
-        command = DropAppointment(id=request.id, **stamp)
-        await self._wishes.do(command, call, dry_run=request.dry_run)
+        command = DropAppointment(id=request.id, **common)
+        await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.CancelAppointmentResponse(header=self._headers.now())

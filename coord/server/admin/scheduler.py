@@ -16,7 +16,7 @@ from coord.core.schedule import LATE_MS, Appointment, ScheduledAction, due_at_ms
 from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
-from coord.server.admin.drills import Drills, outcome_noted
+from coord.server.admin.drills import Drills, format_outcome
 from coord.server.admin.switchover import run_switchover
 
 log = logging.getLogger("coord.server.keeper")
@@ -30,7 +30,7 @@ RECORD_ATTEMPTS: Final = 20
 """About a minute without a majority; after that the drill counts as interrupted."""
 
 
-class Keeper:
+class Scheduler:
     def __init__(
         self, coordinator: Coordinator, drills: Drills, clock: Clock, rng: RandomSource
     ) -> None:
@@ -62,8 +62,8 @@ class Keeper:
         if not self._coordinator.leading:
             self.waiting.clear()
             return
-        for id in [id for id in self.waiting if id not in appointments]:
-            del self.waiting[id]
+        for removed in self.waiting.keys() - appointments.keys():
+            del self.waiting[removed]
         now_ms = self._clock.wall_ms()
         for operation in list(appointments.values()):
             if len(self._running) >= CONCURRENT_MAX:
@@ -143,13 +143,13 @@ class Keeper:
     async def _run_drill(self, operation: Appointment) -> str:
         group = self._coordinator.state.groups[operation.group]
         if operation.begun_ms:
-            return await self._drills.interrupted(group, operation.kind, operation.actor)
+            return await self._drills.record_interrupted(group, operation.kind, operation.actor)
         if self._drill_running:
             return ""
         self._drill_running = True
         try:
             self._drills.check(group, operation.kind)
-            if unready := self._drills.unready(group):
+            if unready := self._drills.why_not_ready(group):
                 self.waiting[operation.id] = (
                     f"waits until every standby is eligible ({'; '.join(unready)})"
                 )
@@ -157,7 +157,7 @@ class Keeper:
             if not await self._claim(operation):
                 return ""
             request_id = f"drill/appointment-{operation.id}-{operation.due_ms}"
-            return outcome_noted(
+            return format_outcome(
                 await self._drills.run(group, operation.kind, operation.actor, request_id)
             )
         except Rejected as error:

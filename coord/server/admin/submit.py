@@ -23,13 +23,13 @@ class MutatingRequest(Protocol):
     request_id: str
 
 
-class Wishes:
+class CommandSubmitter:
     def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
         self._coordinator = coordinator
         self._clock = clock
         self._rng = rng
 
-    def stamp(self, action: str, request: MutatingRequest, call: Call) -> dict[str, Any]:
+    def common_fields(self, action: str, request: MutatingRequest, call: Call) -> dict[str, Any]:
         """The fields that all commands share. Generates a request id if the caller sent none."""
         check_text("request_id", request.request_id)
         request_id = f"{action}/{request.request_id or self._rng.token(12).hex()}"
@@ -40,7 +40,7 @@ class Wishes:
             "at_ms": WallMs(self._clock.wall_ms()),
         }
 
-    async def do(self, command: Command, call: Call, *, dry_run: bool) -> State:
+    async def submit(self, command: Command, call: Call, *, dry_run: bool) -> State:
         """Returns the state after the command. Raises the error of a rejected command."""
         state = self._coordinator.state
         if not dry_run:

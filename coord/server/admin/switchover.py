@@ -108,25 +108,28 @@ def _find_grant(
     state: State, group: GroupName, slot: SlotIndex, since: LogIndex
 ) -> LogIndex | None:
     """The first transition from `since` on that gave the slot a new owner. None: in progress."""
-    transitions = [one for one in state.history.get(group, ()) if one.index >= since]
+    transitions = [entry for entry in state.history.get(group, ()) if entry.index >= since]
     for transition in transitions:
         if any(move.slot == slot and move.new for move in transition.moves):
             return transition.index
     if group not in state.groups or slot >= len(state.groups[group].slots):
         raise _not_moved(group, slot, "the slot was deleted")
-    now = state.groups[group].slots[slot]
-    if now.owner == NOBODY or now.release or state.sessions[now.owner].refused:
+    current = state.groups[group].slots[slot]
+    if current.owner == NOBODY or current.release or state.sessions[current.owner].refused:
         return None
     for transition in transitions:
         # A large transition lists only its first moves.
-        if transition.move_count > len(transition.moves) and transition.at_ms == now.granted_at_ms:
+        if (
+            transition.move_count > len(transition.moves)
+            and transition.at_ms == current.granted_at_ms
+        ):
             return transition.index
-    raise _not_moved(group, slot, f"'{now.last_member}' owns it under term {now.term}")
+    raise _not_moved(group, slot, f"'{current.last_member}' owns it under term {current.term}")
 
 
-def _not_moved(group: GroupName, slot: SlotIndex, why: str) -> CoordError:
+def _not_moved(group: GroupName, slot: SlotIndex, reason: str) -> CoordError:
     return CoordError(
-        f"the handover of slot {slot} of '{group}' ended without a recorded new owner: {why}; "
+        f"the transfer of slot {slot} of '{group}' ended without a recorded new owner: {reason}; "
         f"see: coordctl explain {group}",
         group=group,
     )

@@ -11,7 +11,7 @@ from coord.api.v1 import types_pb2
 from coord.core.ids import NOBODY
 from coord.core.planning.assignment import FAILOVERS, recent_failovers
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
-from coord.server.admin.drills import drills_noted
+from coord.server.admin.drills import recorded_drills
 from coord.wire.api import duration_from_proto
 
 LAG_MAX: Final = 1_000
@@ -130,7 +130,7 @@ def _drill_warnings(state: State, group: Group, wall_ms: int) -> list[str]:
     every_ms = group.spec.drill_every_ms
     if not every_ms:
         return []
-    drill = next((drill for drill in drills_noted(state, group.name) if drill.passed), None)
+    drill = next((drill for drill in recorded_drills(state, group.name) if drill.passed), None)
     since_ms = group.created_at_ms if drill is None else drill.at.ToMilliseconds()
     if wall_ms - since_ms <= every_ms:
         return []

@@ -265,11 +265,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     # ---- heartbeats ----
 
     async def _submit_heartbeats(self, beats: Sequence[member_pb2.Beat], outbox: Outbox) -> None:
-        is_attached, submit, unacked = (
-            self._registry.is_attached,
-            self._coordinator.heartbeat,
-            outbox.unacked,
-        )
+        is_attached, submit = self._registry.is_attached, self._coordinator.heartbeat
+        unacked = outbox.unacked
         for beat in beats:
             session, sequence = SessionId(beat.session_id), beat.sequence
             if not is_attached(outbox, session):

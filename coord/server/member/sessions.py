@@ -182,7 +182,8 @@ class SessionCommands:
             raise InvalidArgument("replaces_data needs data", field="replaces_data")
         if request.slot_term.term:
             if not self.records_lineage and (request.HasField("lineage") or request.replaces_data):
-                await self._coordinator.read_barrier()  # This node may not have applied the level yet.
+                # This node may not have applied the feature level yet.
+                await self._coordinator.read_barrier()
             lineage = Lineage(
                 term=Term(request.slot_term.term),
                 sequence=request.lineage.sequence,

@@ -1,8 +1,8 @@
-"""Calls of the public API that one node may answer for another.
+"""Runs admin calls on this node, or forwards them to the leader.
 
-Some answers need what only the leader knows: how long each member has been silent, who would be
-next. Such a call runs on the leader, whichever node it reached, through the same handlers; the
-caller notices nothing. What is merely shown is shown without a leader too, with a warning on top.
+Some calls need what only the leader knows, such as each member's last heartbeat or the expected
+successor. Any node accepts them and forwards them transparently, and the leader runs the same
+handlers. If no leader answers, status reads fall back to this node's state and carry a warning.
 """
 
 import asyncio
@@ -16,14 +16,14 @@ from google.protobuf.message import Message
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause_text
 from coord.node.port import Coordinator
-from coord.server.rpc.admission import Admission
-from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
-from coord.server.rpc.cache import ReplyCache
-from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms
-from coord.server.rpc.interceptor import Serve
-from coord.server.rpc.validation import is_change, malformed_error, parse, validate_request
+from coord.server.grpc_handler.admission import Admission
+from coord.server.grpc_handler.auth import RPC_PERMISSIONS, Permission, audit_actor
+from coord.server.grpc_handler.cache import ReplyCache
+from coord.server.grpc_handler.context import ARRIVED_S, Context, handler_timeout_ms
+from coord.server.grpc_handler.interceptor import Serve
+from coord.server.grpc_handler.validation import is_change, malformed_error, parse, validate_request
 
-ON_LEADER: Final = frozenset(
+LEADER_METHODS: Final = frozenset(
     {
         "GetStatus",
         "GetGroup",
@@ -40,64 +40,61 @@ ON_LEADER: Final = frozenset(
         "ListAppointments",
     }
 )
-WITHOUT_LEADER: Final = frozenset(
+STALE_READ_METHODS: Final = frozenset(
     {"GetStatus", "GetGroup", "ListGroups", "ListMembers", "ListAppointments"}
 )
-READS: Final = frozenset(
+READ_METHODS: Final = frozenset(
     path.rpartition("/")[2] for path in RPC_PERMISSIONS if RPC_PERMISSIONS[path] is Permission.READ
 )
 TIMEOUT_MS: Final = 60_000
 """For callers without a deadline of their own."""
-LEADER_MS: Final = 2_000
-"""A frozen leader is replaced within an election; until then an old answer beats none."""
+LEADER_TIMEOUT_MS: Final = 2_000
+"""How long a status read waits for the leader. Replacing a frozen leader takes an election, and
+until then a stale response is better than none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Call:
-    """One call of an operator or of a program in their name."""
+    """The caller and the deadline of one admin call."""
 
     actor: str = ""
     timeout_ms: int = TIMEOUT_MS
     arrived_s: float | None = None
     """A read may get a reply that was computed since then. None: now."""
     warning: str = ""
-    """Not empty: this node answers although the leader should."""
+    """Set if this node answers in place of an unreachable leader."""
     request_ids: list[str] = field(default_factory=list)
-    """Of the commands that carry out this call; `Wishes.stamp` adds them."""
+    """The ids of this call's commands, added by `CommandSubmitter.common_fields`."""
 
 
 Handler = Callable[[Any, Call], Awaitable[Message]]
 Compute = Callable[[str, Message, Call], Awaitable[bytes]]
 
 
-class Calls:
-    """Every method of AdminService, and those of others that the leader answers."""
+class Dispatcher:
+    """Dispatches every method of AdminService, and DiscoveryService's ListMembers."""
 
     def __init__(
-        self, coordinator: Coordinator, desks: Sequence[object], admission: Admission
+        self, coordinator: Coordinator, services: Sequence[object], admission: Admission
     ) -> None:
-        """`desks` have one method for each rpc, named like it. Every rpc must have one."""
+        """`services`: objects that together have a handler, of the same name, for every rpc."""
         self._coordinator = coordinator
         self._admission = admission
         self._replies = ReplyCache(admission.clock)
-        self._kinds: dict[str, type[Message]] = {}
+        self._request_types: dict[str, type[Message]] = {}
         self._handlers: dict[str, Handler] = {}
-        services = (
-            admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods,
-            [
-                discovery_pb2.DESCRIPTOR.services_by_name["DiscoveryService"].methods_by_name[
-                    "ListMembers"
-                ]
-            ],
-        )
-        for method in (method for methods in services for method in methods):
-            self._kinds[method.name] = message_factory.GetMessageClass(method.input_type)
+        admin = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
+        discovery = discovery_pb2.DESCRIPTOR.services_by_name["DiscoveryService"]
+        for method in (*admin.methods, discovery.methods_by_name["ListMembers"]):
+            self._request_types[method.name] = message_factory.GetMessageClass(method.input_type)
             self._handlers[method.name] = next(
-                getattr(desk, method.name) for desk in desks if hasattr(desk, method.name)
+                getattr(service, method.name)
+                for service in services
+                if hasattr(service, method.name)
             )
-        coordinator.serve_calls(self.answer_node)
+        coordinator.serve_calls(self.serve_forwarded)
 
-    def rpc(self, method: str) -> Serve:
+    def grpc_handler(self, method: str) -> Serve:
         """The gRPC handler of a method of AdminService."""
 
         async def serve(request: Message, context: Context) -> bytes:
@@ -106,45 +103,47 @@ class Calls:
                 timeout_ms=handler_timeout_ms(context, TIMEOUT_MS),
                 arrived_s=ARRIVED_S.get(),
             )
-            return await self.answer(method, request, call)
+            return await self.dispatch(method, request, call)
 
         return serve
 
-    async def answer(self, method: str, request: Message, call: Call) -> bytes:
+    async def dispatch(self, method: str, request: Message, call: Call) -> bytes:
         """The serialized response. Raises CoordError."""
-        if method not in ON_LEADER or self._coordinator.leading:
-            return await self._answer_here(method, request, call)
-        shown_anyway = method in WITHOUT_LEADER
-        wait_ms = min(call.timeout_ms // 2, LEADER_MS) if shown_anyway else call.timeout_ms
+        if method not in LEADER_METHODS or self._coordinator.leading:
+            return await self._run_locally(method, request, call)
+        allows_stale = method in STALE_READ_METHODS
+        wait_ms = min(call.timeout_ms // 2, LEADER_TIMEOUT_MS) if allows_stale else call.timeout_ms
         try:
             async with asyncio.timeout(wait_ms / 1000):
-                return await self._shared(self._ask_leader, method, request, call)
+                return await self._run_or_share(self._forward_to_leader, method, request, call)
         except TimeoutError:
-            unheard = _unanswered(
+            failure = _timeout_error(
                 request, f"the leader did not answer {method} within {wait_ms} ms"
             )
         except OutcomeUnknown as error:
-            unheard = error if is_change(request) else Unavailable(error.message, **error.facts)
+            failure = error if is_change(request) else Unavailable(error.message, **error.facts)
         except Unavailable as error:
-            unheard = error
-        if not shown_anyway:
-            raise unheard
+            failure = error
+        if not allows_stale:
+            raise failure
         warning = (
-            f"no leader answers: this is what node {self._coordinator.name} knows, and may be old "
-            f"({unheard.message})"
+            f"no leader answers: showing the state of node {self._coordinator.name}, which may be "
+            f"stale ({failure.message})"
         )
-        return await self._answer_here(method, request, replace(call, warning=warning))
+        return await self._run_locally(method, request, replace(call, warning=warning))
 
-    async def _ask_leader(self, method: str, request: Message, call: Call) -> bytes:
+    async def _forward_to_leader(self, method: str, request: Message, call: Call) -> bytes:
         raw = request.SerializeToString()
         return await self._coordinator.call_leader(method, raw, actor=call.actor)
 
-    async def _answer_here(self, method: str, request: Message, call: Call) -> bytes:
-        return await self._shared(self._handle, method, request, call)
+    async def _run_locally(self, method: str, request: Message, call: Call) -> bytes:
+        return await self._run_or_share(self._handle, method, request, call)
 
-    async def _shared(self, compute: Compute, method: str, request: Message, call: Call) -> bytes:
+    async def _run_or_share(
+        self, compute: Compute, method: str, request: Message, call: Call
+    ) -> bytes:
         """Computes the response, or shares it with equal reads."""
-        if method not in READS:
+        if method not in READ_METHODS:
             return await compute(method, request, call)
         key = (compute, call.warning, method, request.SerializeToString())
         arrived_s = self._admission.clock.engine_s() if call.arrived_s is None else call.arrived_s
@@ -165,39 +164,39 @@ class Calls:
                     ) from None
             raise
 
-    async def ask(self, method: str, request: bytes, actor: str = "") -> bytes:
-        """As `answer`, for the HTTP server."""
-        return await self._admit(self.answer, method, request, actor)
+    async def serve_http(self, method: str, request: bytes, actor: str = "") -> bytes:
+        """As `dispatch`, for the HTTP server."""
+        return await self._run_metered(self.dispatch, method, request, actor)
 
-    async def _admit(self, compute: Compute, method: str, raw: bytes, actor: str) -> bytes:
+    async def _run_metered(self, compute: Compute, method: str, raw: bytes, actor: str) -> bytes:
         """Validates and meters a request that did not come through this node's gRPC port."""
-        if method not in self._kinds:
+        if method not in self._request_types:
             raise malformed_error()
         admission = self._admission
         call = Call(actor=actor, arrived_s=admission.clock.engine_s())
 
         async def work() -> bytes:
-            request = parse(self._kinds[method], raw)
+            request = parse(self._request_types[method], raw)
             validate_request(request)
             reply = await compute(method, request, call)
             admission.charge_reply((actor, method), reply)
             return reply
 
-        share = admission.reads if method in READS else admission.commands
+        share = admission.reads if method in READ_METHODS else admission.commands
         return await share.run((actor, method), work())
 
-    async def answer_node(self, method: str, raw: bytes, actor: str) -> bytes:
-        """What another node's client asked for. Raises NotLeader, or what the handler raises."""
+    async def serve_forwarded(self, method: str, raw: bytes, actor: str) -> bytes:
+        """Serves a call that another node forwarded. Raises NotLeader or the handler's error."""
         if not self._coordinator.leading:
             leader = self._coordinator.header().leader or ""
-            raise NotLeader(f"node {self._coordinator.name} does not lead", leader=leader)
-        return await self._admit(self._answer_here, method, raw, actor)
+            raise NotLeader(f"node {self._coordinator.name} is not the leader", leader=leader)
+        return await self._run_metered(self._run_locally, method, raw, actor)
 
 
-def _unanswered(request: Message, why: str) -> CoordError:
+def _timeout_error(request: Message, reason: str) -> CoordError:
     if not is_change(request):
-        return Unavailable(why)
+        return Unavailable(reason)
     return OutcomeUnknown(
-        f"{why}; it may have happened: look with coordctl status, or try again with the same "
+        f"{reason}; it may have happened: check with coordctl status, or retry with the same "
         f"request id"
     )

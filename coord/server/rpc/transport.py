@@ -81,7 +81,7 @@ def create_server(
     except RuntimeError as error:
         raise ConfigError(
             f"cannot listen for clients on {address}: the port is in use (by another node?) or the "
-            f"address is not this machine's; look with: ss -ltnp",
+            f"address is not this machine's; check with: ss -ltnp",
             address=address,
         ) from error
 
