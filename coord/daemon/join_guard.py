@@ -183,8 +183,8 @@ class JoinGuard:
             self._disk.sync_names()
         except OSError as error:
             raise StorageError(
-                f"the file '{FILE_NAME}' in the data directory cannot be written: {error}. Check the "
-                f"disk's health and free space"
+                f"the file '{FILE_NAME}' in the data directory cannot be written: {error}. "
+                f"Check the disk's health and free space"
             ) from error
 
 

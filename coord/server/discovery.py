@@ -12,11 +12,11 @@ from coord.core.state import Group
 from coord.errors import NotFound
 from coord.node.port import Coordinator
 from coord.server.admin.queries import find_group
-from coord.server.grpc_handler.auth import audit_actor
-from coord.server.grpc_handler.cache import GroupCache
-from coord.server.grpc_handler.context import Context, handler_timeout_ms
-from coord.server.grpc_handler.dispatch import TIMEOUT_MS, Call, Dispatcher
-from coord.server.grpc_handler.headers import Headers
+from coord.server.rpc.auth import audit_actor
+from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.context import Context, handler_timeout_ms
+from coord.server.rpc.dispatch import TIMEOUT_MS, Call, Dispatcher
+from coord.server.rpc.headers import Headers
 from coord.server.watch import WatchHub
 from coord.wire.api import slot_to_proto
 

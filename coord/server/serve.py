@@ -24,21 +24,21 @@ from coord.server.admin.schedule import Schedules
 from coord.server.admin.scheduler import Scheduler
 from coord.server.admin.submit import CommandSubmitter
 from coord.server.discovery import DiscoveryService
-from coord.server.grpc_handler.admission import Admission
-from coord.server.grpc_handler.auth import Authorizer
-from coord.server.grpc_handler.cache import GroupCache
-from coord.server.grpc_handler.dispatch import Dispatcher
-from coord.server.grpc_handler.headers import Headers
-from coord.server.grpc_handler.interceptor import Interceptor, Wrapper
-from coord.server.grpc_handler.renewals import RenewalFilter
-from coord.server.grpc_handler.status import other_endpoints
-from coord.server.grpc_handler.transport import Handler, create_server
 from coord.server.member.outbox import WAITING_MAX
 from coord.server.member.service import MemberService
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.monitoring.health import SERVICES, HealthService
 from coord.server.monitoring.probes import Prober
 from coord.server.monitoring.timing import TimingMonitor
+from coord.server.rpc.admission import Admission
+from coord.server.rpc.auth import Authorizer
+from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.dispatch import Dispatcher
+from coord.server.rpc.headers import Headers
+from coord.server.rpc.interceptor import Interceptor, Wrapper
+from coord.server.rpc.renewals import RenewalFilter
+from coord.server.rpc.status import other_endpoints
+from coord.server.rpc.transport import Handler, create_server
 
 REDIRECT_TIMEOUT_MS: Final = 300
 """How long a stopping node waits for its redirects to be written to members."""

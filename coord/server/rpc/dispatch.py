@@ -16,12 +16,12 @@ from google.protobuf.message import Message
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause_text
 from coord.node.port import Coordinator
-from coord.server.grpc_handler.admission import Admission
-from coord.server.grpc_handler.auth import RPC_PERMISSIONS, Permission, audit_actor
-from coord.server.grpc_handler.cache import ReplyCache
-from coord.server.grpc_handler.context import ARRIVED_S, Context, handler_timeout_ms
-from coord.server.grpc_handler.interceptor import Serve
-from coord.server.grpc_handler.validation import is_change, malformed_error, parse, validate_request
+from coord.server.rpc.admission import Admission
+from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
+from coord.server.rpc.cache import ReplyCache
+from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms
+from coord.server.rpc.interceptor import Serve
+from coord.server.rpc.validation import is_change, malformed_error, parse, validate_request
 
 LEADER_METHODS: Final = frozenset(
     {
