@@ -68,7 +68,7 @@ class Doors(Protocol):
         self, token: str, certificate: Mapping[str, Any] | None
     ) -> Callable[[], Any]: ...
 
-    def admit(self, method: str, caller: Any) -> None: ...
+    def authorize(self, method: str, caller: Any) -> None: ...
 
     def is_allowed(self, method: str, caller: Any) -> bool: ...
 
@@ -162,7 +162,7 @@ class Signing:
         if method not in ACTIONS:
             raise InvalidArgument(f"only {', '.join(ACTIONS)} can be done here, not {method[:50]}")
         caller = self._known(request)
-        self._doors.admit(SERVICE + method, caller)
+        self._doors.authorize(SERVICE + method, caller)
         asked = getattr(admin_pb2, f"{method}Request")()
         try:
             json_format.ParseDict(body, asked)

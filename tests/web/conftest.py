@@ -48,7 +48,7 @@ async def _serving(
     doors = Authorizer(SystemClock(), (), STAFF, insecure=insecure)
     signing = Signing(doors, api, SystemClock(), SimRandomSource("pages"), host="n1.internal")
     if closed:
-        options |= {"knows": doors.look, "admit": doors.admit}
+        options |= {"knows": doors.authenticate_page, "admit": doors.authorize}
     server = await start_http(node, address="127.0.0.1:0", call=api, signing=signing, **options)
     try:
         async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as client:

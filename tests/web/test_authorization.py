@@ -34,10 +34,10 @@ async def request_status(port, method, template, **headers):
 
 def use_up_rate_limit(port, monkeypatch, name):
     monkeypatch.setattr(access, "CALLS_PER_S", 0)
-    caller = port.doors.look(f"{name}'s token", None)
+    caller = port.doors.authenticate_page(f"{name}'s token", None)
     with pytest.raises(TooMuch):  # noqa: PT012
         while True:
-            port.doors.admit(signing.SERVICE + "GetStatus", caller)
+            port.doors.authorize(signing.SERVICE + "GetStatus", caller)
 
 
 async def test_only_probes_answer_without_credentials(serving):

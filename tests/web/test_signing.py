@@ -142,7 +142,7 @@ async def test_a_browser_that_shows_its_certificate_types_nothing(tmp_path: Path
         address="127.0.0.1:0",
         call=FakeApi(),
         tls=own.http_context(request_cert=True),
-        knows=doors.look,
+        knows=doors.authenticate_page,
         signing=signing,
     )
     root = f"https://127.0.0.1:{server.port}"
@@ -172,7 +172,7 @@ def test_a_certificate_signs_in_too_and_a_role_that_was_taken_away_is_gone_at_on
     with pytest.raises(PermissionDenied):
         doors.caller_resolver("", {"subject": ((("commonName", "eve"),),)})
     with pytest.raises(Unauthenticated):
-        doors.look("\udcff", None)  # What a header has that is no text.
-    doors.renew([])
+        doors.authenticate_page("\udcff", None)  # What a header has that is no text.
+    doors.set_access([])
     with pytest.raises(PermissionDenied):
         known()
