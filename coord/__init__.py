@@ -1,75 +1,93 @@
-"""coord: exactly one primary, always.
+"""coord: a failover coordinator that guarantees at most one primary per slot.
 
-Nodes agree through Raft on who is primary of what; services keep their role by heartbeats, each
-under a term that only grows, and stop by themselves when nobody has confirmed them for the length
-of a lease. So a failover needs neither luck nor a working network to the one that failed.
+The nodes agree through Raft on which member of a group is primary. The primary renews a lease with
+heartbeats and holds a term that only increases. It steps down by its own clock when the lease runs
+out, so a failover does not need to reach the failed primary.
 
     async with coord.Member("payments", "gateway-1") as member:
         if member.is_primary(): ...
 
-The rooms, and who may know whom (downwards only):
+The layers. Each imports only those below it; packages joined by | do not import each other.
 
     cli                                   coordctl
-    sim                                   the whole cluster on simulated clocks, links and disks
-    daemon | agent                        coordd, coord-agent
+    sim                                   deterministic simulation of a whole cluster
+    daemon | agent                        coordd; coord-agent
     sync                                  the SDK for programs without asyncio
-    server | web | client | fencing       gRPC, HTTP, the SDK, guards for the protected resource
-    node                                  heartbeats gathered, entries applied, answers given
-    engine                                agreeing on order: Raft
-    config | wire                         settings; records <-> protobuf
-    api | store                           generated: the public contract; what is on disk
+    server | web | client | fencing       gRPC API; HTTP and DNS; the SDK; term checks at a resource
+    node                                  one node: batches heartbeats, applies the log, replies
+    engine                                Raft, its storage and its transport
+    config | wire                         cluster.toml; conversion between records and protobuf
+    api | store                           generated protobuf code: public API; storage formats
     limits                                admission control
-    system                                clocks, dice, disks of this machine
-    core                                  THE RULES: pure
-    ports, errors
+    system | logqueue                     clocks, randomness and disks; non-blocking logging
+    core                                  the state machine and the planner, without I/O
+    ports                                 interfaces that `system` and `sim` implement
+    errors                                exception classes
+    compat                                aliases for the public names of earlier releases
 
-Read `core` to see why there is never a second primary, `client/session.py` for the member's half of
-it.
+Read `core` for the nodes' half of the guarantee, and `client/session.py` for the member's half.
 """
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-if TYPE_CHECKING:
-    from coord import fencing as fencing
-    from coord import sync as sync
-    from coord.client.aio import Client as Client
-    from coord.client.aio import Member as Member
-    from coord.client.channel import Tls as Tls
-    from coord.client.records import Change as Change
-    from coord.client.records import Grant as Grant
-    from coord.client.records import MemberStatus as MemberStatus
-    from coord.client.records import Primary as Primary
-    from coord.client.shared_connection import SharedConnection as SharedConnection
-    from coord.core.keys import slot_for as slot_for
-    from coord.core.replication import Replication as Replication
-    from coord.core.replication import ReplicationState as ReplicationState
-    from coord.core.replication import SyncMode as SyncMode
+from coord.compat import NAMES as _ALIASES
 
-_HOMES = {
+if TYPE_CHECKING:
+    from coord import fencing, sync
+    from coord.client.aio import Client, Member
+    from coord.client.channel import Tls
+    from coord.client.records import Change, Grant, MemberStatus, Primary
+    from coord.client.shared_connection import SharedConnection
+    from coord.core.keys import slot_for
+    from coord.core.replication import Replication, ReplicationState, SyncMode
+
+    # Type checkers cannot read `compat.NAMES`.
+    Company = SharedConnection
+    Tenure = Grant
+
+__all__ = [
+    "Change",
+    "Client",
+    "Company",
+    "Grant",
+    "Member",
+    "MemberStatus",
+    "Primary",
+    "Replication",
+    "ReplicationState",
+    "SharedConnection",
+    "SyncMode",
+    "Tenure",
+    "Tls",
+    "fencing",
+    "slot_for",
+    "sync",
+]
+
+_DEFINED_IN = {
     "Change": "coord.client.records",
     "Client": "coord.client.aio",
-    "SharedConnection": "coord.client.shared_connection",
+    "Grant": "coord.client.records",
     "Member": "coord.client.aio",
     "MemberStatus": "coord.client.records",
     "Primary": "coord.client.records",
     "Replication": "coord.core.replication",
     "ReplicationState": "coord.core.replication",
+    "SharedConnection": "coord.client.shared_connection",
     "SyncMode": "coord.core.replication",
-    "Grant": "coord.client.records",
     "Tls": "coord.client.channel",
     "slot_for": "coord.core.keys",
 }
-_ROOMS = ("fencing", "sync")
-
-__all__ = [*_HOMES, *_ROOMS]
+_SUBMODULES = ("fencing", "sync")
 
 
 def __getattr__(name: str) -> Any:
-    """Loads the SDK when it is first used: the programs import `coord` too, need no SDK, and must
-    set gRPC up before it is loaded."""
-    if name in _HOMES:
-        return getattr(import_module(_HOMES[name]), name)
-    if name in _ROOMS:
+    """Imports the SDK on first use. coord's own programs import this package too: they do not need
+    the SDK, and must configure gRPC before it is loaded."""
+    name = _ALIASES["coord"].get(name, name)
+    if name in _DEFINED_IN:
+        return getattr(import_module(_DEFINED_IN[name]), name)
+    if name in _SUBMODULES:
         return import_module(f"coord.{name}")
     raise AttributeError(f"module 'coord' has no attribute '{name}'")

@@ -1,22 +1,22 @@
-"""The SDK: a service joins a group, learns whether it is primary, and stops by itself in time.
+"""The SDK: a service joins a group, learns whether it is primary, and steps down in time.
 
-The problem: a service that asks "am I primary?" over the network gets an answer that is old when it
-arrives, and none at all when the network is cut, which is just when it matters. So the answer is
-computed here, from the member's own clock and the heartbeats that a majority of the coordinator has
-acknowledged: `session.py` holds the rules, reads no clock and opens no socket, and the simulator
-runs the very same code. It fails closed: no acknowledgement, no authority.
+Asking the coordinator "am I primary?" would give an answer that is outdated on arrival, and no
+answer during a network partition, when it matters most. So the member computes the answer locally,
+from its own clock and the heartbeats that a majority of the nodes has acknowledged. It fails
+closed: without an acknowledgement it is not primary.
 
-Why not stop when the connection breaks, or when the coordinator has no leader? Because neither says
-that anybody else may take over. Only the lease does; a member rides out everything that is shorter.
+A broken connection or a cluster without a leader does not demote the member, because neither allows
+another member to take over. Only lease expiry does, so a member survives any shorter outage.
 
-Read next: `session.py` (when must I stop?), `endpoints.py` (whom do I ask next?), then the thin
-skins `aio.py` and `sync.py`. Whoever writes to something that outlives the process should also
-check terms there: see `coord.fencing`.
+Read `session.py` first. It holds the lease rules and does no I/O, so the simulator runs the same
+code. `driver.py` connects it to the gRPC streams of `stream.py`; `aio.py` and `sync.py` are the
+public classes. A service that writes to external storage should also check terms there: see
+`coord.fencing`.
 """
 
 import os
 
-# gRPC's own fork handlers crash most forked children once channels are open (measured: 6 of 8). A
-# child of a member has no use for the parent's channels, and is never primary. gRPC reads this when
-# it is first imported, which the modules of this package do after this line.
+# gRPC's fork handlers crash most forked children once channels are open (measured: 6 of 8). A
+# member's child does not need its parent's channels and is never primary. gRPC reads this variable
+# on its first import, which the modules of this package do after this line.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

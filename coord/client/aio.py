@@ -1,4 +1,4 @@
-"""The asyncio skin: `Member` keeps a service in its group, `Client` finds the primary."""
+"""The asyncio API: `Member` joins a group and holds its lease, `Client` looks up the primary."""
 
 import os
 import socket
@@ -17,6 +17,7 @@ from coord.client.registration import Registration
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
 from coord.client.stream import ChannelPool
 from coord.client.witness import VARIABLE, register, register_child
+from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
 from coord.ports import Clock, RandomSource
@@ -26,29 +27,31 @@ from coord.wire.replication import encode_replication
 __all__ = ["Client", "Member"]
 
 
-class Member:
-    """One member of a group, for as long as the `async with` block lasts.
+class Member(MemberAliases):
+    """A member of a group, for the duration of an `async with` block.
 
     >>> async def serve():
     ...     async with coord.Member("payments", "gateway-1", address="10.0.0.1:9001") as member:
-    ...         tenure = await member.until_primary()
-    ...         return tenure.slot, member.is_primary(), member.term() == tenure.term
+    ...         grant = await member.until_primary()
+    ...         return grant.slot, member.is_primary(), member.term() == grant.term
     >>> asyncio.run(serve())
     (0, True, True)
 
-    Entering waits for a session. It raises AlreadyExists if the member id is live elsewhere,
-    NotFound if there is no such group, Unavailable if no node opened one within `open_timeout_ms`.
-    Sessions lost later are replaced without a word. Leaving stops the work and says goodbye, so
-    that a standby need not wait for the lease to end.
+    Entering the block opens a session. It raises AlreadyExists if the member id is live elsewhere,
+    NotFound if there is no such group, and Unavailable if no node opens a session within
+    `open_timeout_ms`. A session that is lost later is reopened automatically. Leaving the block
+    stops the work and closes the session, so that a standby need not wait for the lease to end.
 
-    Callbacks get a `Grant`, and may be functions or coroutine functions. Functions run in the
+    Callbacks receive a `Grant` and may be functions or coroutine functions. Functions run in the
     event loop and must not block.
-    `on_promote`: work may begin. If it raises, the member steps down.
-    `on_demote`: authority is gone, stop the work. The slot moves on when this returns (or raises),
-    so be quick. It cuts a running coroutine of `on_promote` short.
-    `on_at_risk`: the lease ends soon unless a heartbeat gets through.
+
+    - `on_promote`: start the work. If it raises, the member steps down.
+    - `on_demote`: the member is no longer primary; stop the work. The slot moves when this returns
+      or raises, so keep it short. A running `on_promote` coroutine is cancelled first.
+    - `on_at_risk`: the lease ends soon unless a heartbeat is acknowledged.
     """
 
+    @accept_old_keywords
     def __init__(
         self,
         group: str,
@@ -76,14 +79,15 @@ class Member:
         rng: RandomSource | None = None,
         tracker: LeaseTracker | None = None,
     ) -> None:
-        """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated).
+        """`endpoints` defaults to the environment variable COORD_ENDPOINTS (comma separated).
 
-        `state_file` lets a restarted process go on as the same member; without it, its own id is
-        live elsewhere until the old lease has run out. `drillable`: an operator's drill may really
-        kill or freeze this process. `witness`: the socket of the coord-agent on this host, by
-        default the environment variable COORD_WITNESS; with it a killed process is replaced at once
-        instead of when its lease ends (see `register_child`). `tracker`: for a process that goes on with
-        another's session (see `inheritance.py`).
+        - `state_file` lets a restarted process resume as the same member. Without it, the member id
+          stays in use until the old lease has run out.
+        - `drillable` allows an operator's drill to kill or freeze this process.
+        - `witness` is the socket of the coord-agent on this host, by default the environment
+          variable COORD_WITNESS. With it, a killed process is replaced at once instead of when its
+          lease ends (see `register_child`).
+        - `tracker` is for a process that continues another's session (see `handoff.py`).
         """
         self.group = group
         self.member = member
@@ -99,8 +103,8 @@ class Member:
         self._report = member_pb2.Beat(health=HEALTH["healthy"])
         self._tracker = tracker
         self._driver: SessionDriver | None = None
-        self.pool_factory = self._alone
-        """How it gets its connections; see `SharedConnection`."""
+        self.pool_factory = self._create_pool
+        """Creates the member's connections. `SharedConnection` replaces it."""
         self._open_request = member_pb2.Open(
             group=group,
             member=member,
@@ -116,7 +120,7 @@ class Member:
             drillable=drillable,
         )
 
-    def _alone(self) -> ChannelPool:
+    def _create_pool(self) -> ChannelPool:
         return ChannelPool(
             self._endpoints,
             tls=self._tls,
@@ -126,58 +130,58 @@ class Member:
         )
 
     def is_primary(self, slot: int = 0) -> bool:
-        """Whether this process owns the slot at this instant. Reads the clock at every call; fails
-        closed. Never true in a forked child. May be called from any thread."""
+        """Whether this process owns the slot right now. Reads the clock on every call and fails
+        closed. Always false in a forked child. Thread-safe."""
         return self.term(slot) is not None
 
     def term(self, slot: int = 0) -> int | None:
-        """The fencing token under which the slot is owned; None without authority."""
-        return None if self._driver is None else self._driver.claim.term(slot)
+        """The slot's term (its fencing token), or None if this member is not its primary."""
+        return None if self._driver is None else self._driver.ownership.term(slot)
 
     def terms(self) -> dict[int, int]:
-        """Every slot that is owned at this instant, with its term."""
-        return {} if self._driver is None else self._driver.claim.terms()
+        """Slot -> term, for every slot that this member owns right now."""
+        return {} if self._driver is None else self._driver.ownership.terms()
 
     def lease_left_ms(self) -> int:
-        """How long this member's slots stay its own if no further heartbeat gets through. Also runs
-        while work that was asked back is being stopped."""
-        return 0 if self._driver is None else self._driver.claim.left_ms()
+        """How long this member keeps its slots if no further heartbeat is acknowledged. Stays
+        positive while the work on a slot that is being released stops."""
+        return 0 if self._driver is None else self._driver.ownership.left_ms()
 
     @property
     def lease_ms(self) -> int:
-        """The whole lease of the present session."""
-        return 0 if self._driver is None else self._driver.claim.lease_ms
+        """The lease duration of the current session."""
+        return 0 if self._driver is None else self._driver.ownership.lease_ms
 
     def set_update_callback(self, call: Callable[[], object]) -> None:
-        """Has `call` run after all that the coordinator says: the lease may have got longer, or
-        another member primary."""
-        self._running().on_news = call
+        """Runs `call` after each message from the coordinator, which may have extended the lease or
+        named another primary."""
+        self._require_driver().on_update = call
 
     def set_drill_handler(self, perform: Callable[[str, int, str], object]) -> None:
-        """Has `perform` (kind, ms, the drill's id) do what a drill asks for, in place of doing it
-        to this process."""
-        self._running().perform_drill = perform
+        """Makes drills call `perform(kind, duration_ms, drill_id)` instead of killing or freezing
+        this process."""
+        self._require_driver().perform_drill = perform
 
     def simulate_partition(self, for_ms: int) -> None:
-        """For drills: neither says nor hears anything for so long, as if its network were cut."""
-        self._running().cut_off(for_ms)
+        """For drills: drops all messages to and from the coordinator for `for_ms`."""
+        self._require_driver().simulate_partition(for_ms)
 
     def primary(self, slot: int = 0) -> Primary | None:
-        """Who owns the slot, as this member was last told: a hint, possibly old. Groups of more
-        than 16 slots are not told it."""
+        """The slot's owner as last reported to this member; may be stale. Not reported in groups of
+        more than 16 slots."""
         return None if self._driver is None else self._driver.owners.get(slot)
 
     async def until_primary(self, slot: int = 0) -> Grant:
-        """Returns as soon as the slot is owned. Does not wait for `on_promote` to end."""
-        driver = self._running()
-        await driver.until(lambda: driver.claim.term(slot) is not None)
-        return Grant(self.group, slot, driver.claim.term(slot) or 0)
+        """Waits until this member owns the slot. Does not wait for `on_promote` to finish."""
+        driver = self._require_driver()
+        await driver.until(lambda: driver.ownership.term(slot) is not None)
+        return Grant(self.group, slot, driver.ownership.term(slot) or 0)
 
     async def step_down(self, slot: int = 0) -> None:
-        """Gives a slot up in favour of another fit member. Returns when the work has stopped and
-        the coordinator is being told; does nothing without authority."""
+        """Gives up a slot in favour of another eligible member. Returns once the work has stopped
+        and the release is queued. Does nothing unless this member is primary."""
         if self.is_primary(slot):
-            await self._running().step_down(slot)
+            await self._require_driver().step_down(slot)
 
     def report(
         self,
@@ -187,11 +191,15 @@ class Member:
         *,
         replication: Replication | None = None,
     ) -> None:
-        """What goes with the heartbeats from now on: "healthy", "degraded" or "failed"; why; and
-        how far the member's data is (a WAL position, say), for choosing the next primary.
-        A standby whose `replication` says that it does not replicate gets no clients."""
+        """Sets the status that heartbeats carry from now on.
+
+        `health` is "healthy", "degraded" or "failed", and `detail` says why. `progress` is how
+        recent the member's data is (a WAL position, for example) and is used to choose the next
+        primary. A standby whose `replication` shows that it is not replicating gets no client
+        traffic.
+        """
         if health not in HEALTH:
-            raise InvalidArgument(f"health is one of {', '.join(HEALTH)}, not '{health}'")
+            raise InvalidArgument(f"health must be one of {', '.join(HEALTH)}, not '{health}'")
         before = (self._report.health, self._report.replication.state)
         self._report = member_pb2.Beat(
             health=HEALTH[health],
@@ -205,16 +213,16 @@ class Member:
                 self.send_heartbeat()
 
     def send_heartbeat(self) -> None:
-        """Sends a heartbeat now, and the next ones in the usual distance from it."""
+        """Sends a heartbeat now. Later ones follow it at the usual interval."""
         if self._driver is not None:
-            self._driver.hurry()
+            self._driver.expedite_heartbeat()
 
     async def register_child(self, pid: int) -> None:
-        """To be awaited BEFORE a child process works under this member's terms, so that its witness
-        does not call the member dead while the child lives.
+        """Await this BEFORE a child process works under this member's terms, so that the witness
+        does not report the member dead while the child is alive.
 
-        Raises CoordError if the witness did not take note: then the child must not work. Without a
-        witness there is nothing to note.
+        Raises CoordError if the witness did not record the child, which then must not work. Does
+        nothing without a witness.
         """
         if self._open_request.witness:
             await register_child(self._witness, self._open_request.witness, pid)
@@ -223,11 +231,11 @@ class Member:
         if self._witness:
             self._open_request.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
-        self._joining = Registration(self._open_request, self._rng, self._state_file)
-        await self._joining.load()
+        self._registration = Registration(self._open_request, self._rng, self._state_file)
+        await self._registration.load()
         self._driver = SessionDriver(
             self._open_request,
-            self._joining,
+            self._registration,
             self.pool_factory(),
             on_promote=on_promote,
             on_demote=on_demote,
@@ -237,7 +245,7 @@ class Member:
         self._driver.report = self._report
         try:
             await self._driver.open(self._open_timeout_ms)
-            await self._joining.saved()
+            await self._registration.wait_saved()
         except BaseException:
             await self._driver.close()
             raise
@@ -249,14 +257,14 @@ class Member:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        driver = self._running()
+        driver = self._require_driver()
         try:
             await driver.leave()
-            await self._joining.saved()
+            await self._registration.wait_saved()
         finally:
             await driver.close()
 
-    def _running(self) -> SessionDriver:
+    def _require_driver(self) -> SessionDriver:
         if self._driver is None:
             raise Unavailable("the member has not joined yet: use it inside `async with`")
         return self._driver

@@ -1,4 +1,4 @@
-"""Calling the user's functions: one at a time for each slot, in order, whatever they do."""
+"""Runs the application's callbacks in order, one at a time per slot, and catches their errors."""
 
 import asyncio
 import inspect
@@ -14,7 +14,7 @@ Callback: TypeAlias = Callable[[Grant], Awaitable[object] | object]
 
 
 class Callbacks:
-    """Plain functions run in the event loop, at once; coroutines as tasks."""
+    """Plain functions run immediately in the event loop; coroutines run as tasks."""
 
     def __init__(
         self,
@@ -22,101 +22,106 @@ class Callbacks:
         on_demote: Callback | None,
         on_at_risk: Callback | None,
         *,
-        failed: Callable[[Grant], None],
-        stopped: Callable[[Grant], None],
+        on_failed: Callable[[Grant], None],
+        on_stopped: Callable[[Grant], None],
     ) -> None:
-        """`failed`: on_promote raised. `stopped`: on_demote has ended, one way or the other."""
+        """`on_failed` is called when on_promote raises, `on_stopped` when on_demote returns or
+        raises."""
         self._on_promote = on_promote
         self._on_demote = on_demote
         self._on_at_risk = on_at_risk
-        self._failed = failed
-        self._stopped = stopped
-        self._begun: dict[int, asyncio.Task[None] | None] = {}
-        """Slots whose promotion was told, with what is still running of it."""
+        self._on_failed = on_failed
+        self._on_stopped = on_stopped
+        self._promoted: dict[int, asyncio.Task[None] | None] = {}
+        """Slots for which on_promote was called, each with its task if it is a coroutine."""
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def promote(self, tenure: Grant) -> None:
-        self._begun[tenure.slot] = None
-        running = self._call("on_promote", self._on_promote, tenure, self._failed)
-        if running is not None:
-            self._begun[tenure.slot] = self._keep(running)
+    def promote(self, grant: Grant) -> None:
+        self._promoted[grant.slot] = None
+        pending = self._call("on_promote", self._on_promote, grant, self._on_failed)
+        if pending is not None:
+            self._promoted[grant.slot] = self._spawn(pending)
 
-    def at_risk(self, tenure: Grant) -> None:
-        running = self._call("on_at_risk", self._on_at_risk, tenure, _ignored)
-        if running is not None:
-            self._keep(running)
+    def at_risk(self, grant: Grant) -> None:
+        pending = self._call("on_at_risk", self._on_at_risk, grant, _ignore)
+        if pending is not None:
+            self._spawn(pending)
 
-    def demote(self, tenure: Grant) -> None:
-        """Cuts on_promote short if it still runs. Not called for a promotion that was never
-        told."""
-        if tenure.slot not in self._begun:
-            self._stopped(tenure)
+    def demote(self, grant: Grant) -> None:
+        """Cancels on_promote if it is still running, then calls on_demote. Skips on_demote if
+        on_promote was never called for the slot."""
+        if grant.slot not in self._promoted:
+            self._on_stopped(grant)
             return
-        promoting = self._begun.pop(tenure.slot)
+        promoting = self._promoted.pop(grant.slot)
         if promoting is not None and not promoting.done():
-            self._keep(self._demote_after(promoting, tenure))
+            self._spawn(self._demote_after(promoting, grant))
             return
-        running = self._call("on_demote", self._on_demote, tenure, _ignored)
-        if running is None:
-            self._stopped(tenure)
+        pending = self._call("on_demote", self._on_demote, grant, _ignore)
+        if pending is None:
+            self._on_stopped(grant)
         else:
-            self._keep(self._then_stopped(running, tenure))
+            self._spawn(self._await_then_report(pending, grant))
 
     def cancel(self) -> None:
         for task in self._tasks:
             task.cancel()
 
-    async def _demote_after(self, promoting: asyncio.Task[None], tenure: Grant) -> None:
-        # As a task of its own this runs later than on_promote's first step: what was begun is
-        # ended, and nothing is ended that was not begun.
+    async def _demote_after(self, promoting: asyncio.Task[None], grant: Grant) -> None:
+        # This task starts after on_promote's first step, so on_demote always follows an on_promote
+        # that has really started.
         promoting.cancel()
         await asyncio.wait({promoting})
-        running = self._call("on_demote", self._on_demote, tenure, _ignored)
-        await self._then_stopped(running, tenure)
+        pending = self._call("on_demote", self._on_demote, grant, _ignore)
+        await self._await_then_report(pending, grant)
 
-    async def _then_stopped(self, running: Awaitable[None] | None, tenure: Grant) -> None:
-        if running is not None:
-            await running
-        self._stopped(tenure)
+    async def _await_then_report(self, pending: Awaitable[None] | None, grant: Grant) -> None:
+        if pending is not None:
+            await pending
+        self._on_stopped(grant)
 
     def _call(
         self,
         name: str,
         callback: Callback | None,
-        tenure: Grant,
-        failed: Callable[[Grant], None],
+        grant: Grant,
+        on_failed: Callable[[Grant], None],
     ) -> Awaitable[None] | None:
-        """Runs it; returns what is left to wait for."""
+        """Calls the callback. Returns an awaitable if it has not finished yet."""
         if callback is None:
             return None
         try:
-            result = callback(tenure)
+            result = callback(grant)
         except Exception:
-            log.exception("%s failed for %s", name, tenure)
-            failed(tenure)
+            log.exception("%s failed for %s", name, grant)
+            on_failed(grant)
             return None
-        return self._finish(name, result, tenure, failed) if inspect.isawaitable(result) else None
+        return (
+            self._await_callback(name, result, grant, on_failed)
+            if inspect.isawaitable(result)
+            else None
+        )
 
-    async def _finish(
+    async def _await_callback(
         self,
         name: str,
-        running: Awaitable[object],
-        tenure: Grant,
-        failed: Callable[[Grant], None],
+        pending: Awaitable[object],
+        grant: Grant,
+        on_failed: Callable[[Grant], None],
     ) -> None:
         try:
-            await running
+            await pending
         except Exception:
-            log.exception("%s failed for %s", name, tenure)
-            failed(tenure)
+            log.exception("%s failed for %s", name, grant)
+            on_failed(grant)
 
-    def _keep(self, running: Awaitable[None]) -> asyncio.Task[None]:
-        task = asyncio.ensure_future(running)
+    def _spawn(self, pending: Awaitable[None]) -> asyncio.Task[None]:
+        task = asyncio.ensure_future(pending)
         assert isinstance(task, asyncio.Task)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
 
-def _ignored(tenure: Grant) -> None:
+def _ignore(grant: Grant) -> None:
     pass

@@ -1,4 +1,4 @@
-"""Connections to nodes: how to dial, and what a node's refusal means."""
+"""Opens gRPC channels to nodes, and converts gRPC errors to coord's exceptions."""
 
 import asyncio
 import itertools
@@ -26,9 +26,9 @@ from coord.errors import (
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 
 OPTIONS = (
-    # A node that was stopped or cut off is noticed after two seconds; by default, after many. gRPC
-    # pings once a second at most. Sooner, and a busy node would lose all its clients to the next
-    # one, which had their work as well then.
+    # Detects a stopped or unreachable node after two seconds; gRPC's default takes far longer. gRPC
+    # pings at most once a second. With a shorter timeout, a busy node would lose all of its clients
+    # to the next node and overload that one too.
     ("grpc.keepalive_time_ms", 300),
     ("grpc.keepalive_timeout_ms", 1000),
     ("grpc.http2.ping_timeout_ms", 1000),
@@ -45,11 +45,11 @@ MEMBER_OPTIONS = tuple(
     (
         dict(OPTIONS)
         | {
-            # A member's heartbeats do what pings do, and a node that does not answer them is not
-            # waited for: a second one is asked. So pings are for connections that stand idle.
+            # Heartbeats already detect a dead node, and the member then hedges to a second one. So
+            # pings matter only for idle connections.
             "grpc.keepalive_time_ms": 5000,
-            # Else each answer is followed by a ping that measures the path: as much work for a node
-            # as the heartbeat was. It is to find out how much may be on its way at once.
+            # Otherwise gRPC follows each reply with a ping to estimate the bandwidth-delay product,
+            # which costs a node as much as the heartbeat itself.
             "grpc.http2.bdp_probe": 0,
             "grpc.http2.lookahead_bytes": 1 << 20,
         }
@@ -63,7 +63,7 @@ _channels_opened = itertools.count()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tls:
-    """Files in PEM format. `cert` and `key` prove who this client is, where nodes ask for it."""
+    """Paths of PEM files. `cert` and `key` authenticate this client to nodes that require it."""
 
     ca: str | Path
     cert: str | Path | None = None
@@ -77,15 +77,15 @@ class Tls:
 
 
 def endpoints_or_default(given: Sequence[str] | None) -> list[str]:
-    """The endpoints given, or those of the environment variable COORD_ENDPOINTS.
+    """Returns `given`, or else the endpoints in the environment variable COORD_ENDPOINTS.
 
-    Raises InvalidArgument if there are none, or one is not host:port.
+    Raises InvalidArgument if there are none, or if one is not host:port.
     """
-    named = given if given is not None else os.environ.get(ENDPOINTS_VARIABLE, "").split(",")
-    endpoints = [endpoint.strip() for endpoint in named if endpoint.strip()]
+    configured = given if given is not None else os.environ.get(ENDPOINTS_VARIABLE, "").split(",")
+    endpoints = [endpoint.strip() for endpoint in configured if endpoint.strip()]
     if not endpoints:
         raise InvalidArgument(
-            f"no coord nodes are named: pass endpoints=['host:port', ...] or set "
+            f"no coord endpoints are configured: pass endpoints=['host:port', ...] or set "
             f"{ENDPOINTS_VARIABLE}=host:port,... (`coordd dev` prints the line for its own)"
         )
     for endpoint in endpoints:
@@ -125,11 +125,11 @@ _BY_CODE: dict[grpc.StatusCode, type[CoordError]] = {
     grpc.StatusCode.UNAUTHENTICATED: Unauthenticated,
     grpc.StatusCode.RESOURCE_EXHAUSTED: TooMuch,
 }
-"""For errors that no node told: they come from gRPC itself, or from something in between."""
+"""For errors without coord's ErrorInfo, which come from gRPC itself or from a proxy."""
 NEVER_SENT = "failed to connect"
-"""How gRPC begins to tell that there was no connection to send anything over."""
-HUNG_UP = "Socket closed"
-"""How it tells that the other side ended one that was being made: mostly for want of TLS."""
+"""Prefix of gRPC's message when there was no connection, so the request was not sent."""
+SOCKET_CLOSED = "Socket closed"
+"""In gRPC's message when the server closed a new connection, usually because it expects TLS."""
 
 
 def _is_cancelled() -> bool:
@@ -140,27 +140,28 @@ def _is_cancelled() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-def error_of(failure: grpc.aio.AioRpcError, *, changing: bool = False) -> CoordError:
-    """The error that a node raised, with its facts.
+def error_of(rpc_error: grpc.aio.AioRpcError, *, changing: bool = False) -> CoordError:
+    """Converts a gRPC error to the CoordError that the node raised, including its `facts`.
 
-    `changing`: the call asked for a change. Then a broken connection or a deadline leaves open
-    whether it has happened: OutcomeUnknown, not Unavailable. Raises CancelledError if it is our own
-    task that is being cancelled: gRPC may tell that as the call's end, and whoever took it for a
-    lost node would try another one for ever.
+    `changing`: the call was a write. A broken connection or a deadline then leaves its result open,
+    which gives OutcomeUnknown instead of Unavailable.
+
+    Raises CancelledError if the current task is being cancelled. gRPC may report that as a failed
+    call, and a caller that took it for a node failure would retry forever.
     """
     if _is_cancelled():
         raise asyncio.CancelledError from None
-    details = failure.details() or failure.code().name
-    for name, value in failure.trailing_metadata() or ():
+    details = rpc_error.details() or rpc_error.code().name
+    for name, value in rpc_error.trailing_metadata() or ():
         if name == "grpc-status-details-bin" and isinstance(value, bytes):
             for detail in status_pb2.Status.FromString(value).details:
                 info = error_details_pb2.ErrorInfo()
                 if detail.Unpack(info) and info.domain == "coord":
                     error = BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
                     return correct_legacy_error(error) if changing else error
-    if details.startswith(NEVER_SENT) and HUNG_UP in details:
-        details += " (if the nodes speak TLS, pass tls=coord.Tls(ca=..., cert=..., key=...))"
-    kind = _BY_CODE.get(failure.code(), CoordError)
+    if details.startswith(NEVER_SENT) and SOCKET_CLOSED in details:
+        details += " (if the nodes use TLS, pass tls=coord.Tls(ca=..., cert=..., key=...))"
+    kind = _BY_CODE.get(rpc_error.code(), CoordError)
     # gRPC reports a reset stream as INTERNAL or UNKNOWN, an oversized reply as RESOURCE_EXHAUSTED.
     if (
         changing

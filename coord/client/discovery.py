@@ -1,4 +1,4 @@
-"""For clients of the services: who is primary, and is this term still the newest?"""
+"""Read-only client: looks up primaries and members, checks terms and watches for changes."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
@@ -10,20 +10,28 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
 from coord.client.channel import OPTIONS, Tls, endpoints_or_default, error_of
-from coord.client.records import Change, MemberStatus, Primary, change_of, member_status, primary_of
+from coord.client.records import (
+    Change,
+    MemberStatus,
+    Primary,
+    change_from_proto,
+    member_from_proto,
+    primary_from_proto,
+)
 from coord.client.stream import ChannelPool
+from coord.compat import accept_old_keywords
 from coord.errors import CoordError, TooMuch, Unavailable
 from coord.ports import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
 
-TRY_MS = 2_000
-"""How long one node may think before another is asked: an election or two."""
+ATTEMPT_TIMEOUT_MS = 2_000
+"""How long to wait for one node before trying another: one or two elections."""
 
-Answer = TypeVar("Answer", bound=Message)
+Response = TypeVar("Response", bound=Message)
 
 
 class Client:
-    """Asks any node that answers.
+    """Queries the cluster through any reachable node.
 
     >>> async def find():
     ...     async with coord.Client() as client:
@@ -33,9 +41,10 @@ class Client:
     ('gateway-1', '10.0.0.1:9001')
 
     Every method raises NotFound for an unknown group, and Unavailable when no node has answered
-    within `timeout_ms`. An overloaded node counts as one that does not answer.
+    within `timeout_ms`. An overloaded node counts as unreachable.
     """
 
+    @accept_old_keywords
     def __init__(
         self,
         endpoints: Sequence[str] | None = None,
@@ -49,7 +58,7 @@ class Client:
         """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated)."""
         self._timeout_ms = timeout_ms
         self._clock = clock or SystemClock()
-        self._nodes = ChannelPool(
+        self._pool = ChannelPool(
             endpoints_or_default(endpoints),
             tls=tls,
             token=token,
@@ -67,15 +76,15 @@ class Client:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        await self._nodes.close()
+        await self._pool.close()
 
     async def primary(
         self, group: str, slot: int = 0, *, key: str = "", local: bool = False
     ) -> Primary | None:
-        """The owner of a slot, or of the slot that `key` belongs to. None: nobody owns it now.
+        """Returns the owner of a slot, or of the slot that `key` maps to; None if it has no owner.
 
-        Confirmed with a majority; with `local`, what the node asked knows, which is quicker, works
-        without a majority, and may be old.
+        The read is linearizable. With `local`, the node answers from its own state, which is faster
+        and works without a majority, but may be stale.
         """
         consistency = (
             discovery_pb2.CONSISTENCY_LOCAL if local else discovery_pb2.CONSISTENCY_LINEARIZABLE
@@ -83,79 +92,82 @@ class Client:
         request = discovery_pb2.GetPrimaryRequest(
             group=group, slot=slot, key=key, consistency=consistency
         )
-        told = await self._ask("GetPrimary", request, discovery_pb2.GetPrimaryResponse)
-        return primary_of(told.slot)
+        response = await self._call("GetPrimary", request, discovery_pb2.GetPrimaryResponse)
+        return primary_from_proto(response.slot)
 
     async def members(self, group: str) -> list[MemberStatus]:
         request = discovery_pb2.ListMembersRequest(group=group)
-        told = await self._ask("ListMembers", request, discovery_pb2.ListMembersResponse)
-        return [member_status(member) for member in told.members]
+        response = await self._call("ListMembers", request, discovery_pb2.ListMembersResponse)
+        return [member_from_proto(member) for member in response.members]
 
     async def check_term(self, group: str, term: int, slot: int = 0) -> bool:
-        """Whether no newer term was granted, and its owner has not given it up; confirmed with a
-        majority."""
+        """Whether `term` is the newest granted and its owner has not released it. Linearizable."""
         request = discovery_pb2.CheckTermRequest(group=group, slot=slot, term=term)
-        told = await self._ask("CheckTerm", request, discovery_pb2.CheckTermResponse)
-        return bool(told.current)
+        response = await self._call("CheckTerm", request, discovery_pb2.CheckTermResponse)
+        return bool(response.current)
 
     async def watch(self, group: str | None = None) -> AsyncGenerator[Change, None]:
-        """Every group (or one) as it is, then each change. Goes on over lost nodes and elections
-        for as long as it is iterated; raises Rejected only."""
-        known: set[str] = set()
-        async for told in self.updates(group):
-            if told.complete:
-                gone = known - {one.name for one in told.groups}
-                known = set()
+        """Yields the current state of every group (or of one), then each change.
+
+        Reconnects across node failures and elections. Raises only Rejected.
+        """
+        existing: set[str] = set()
+        async for response in self.updates(group):
+            if response.complete:
+                gone = existing - {one.name for one in response.groups}
+                existing = set()
             else:
-                gone = set(told.deleted_groups)
+                gone = set(response.deleted_groups)
             for name in sorted(gone):
-                yield Change(group=name, index=told.index, deleted=True)
-            known = (known | {one.name for one in told.groups}) - gone
-            for one in told.groups:
-                yield change_of(one, told)
+                yield Change(group=name, index=response.index, deleted=True)
+            existing = (existing | {one.name for one in response.groups}) - gone
+            for one in response.groups:
+                yield change_from_proto(one, response)
 
     async def updates(
         self, group: str | None = None, after_index: int = 0
     ) -> AsyncGenerator[discovery_pb2.WatchResponse, None]:
-        """`watch`, in the words of the public API: for tools that show everything."""
+        """Like `watch`, but yields the protobuf messages, for tools that need every field."""
         while True:
-            endpoint, wait_ms = self._nodes.endpoints.pick(self._clock.member_ms())
+            endpoint, wait_ms = self._pool.endpoints.pick(self._clock.member_ms())
             await asyncio.sleep(wait_ms / 1000)
-            stub = discovery_pb2_grpc.DiscoveryServiceStub(self._nodes.channel(endpoint))
+            stub = discovery_pb2_grpc.DiscoveryServiceStub(self._pool.channel(endpoint))
             request = discovery_pb2.WatchRequest(group=group or "", after_index=after_index)
             try:
-                async for told in stub.Watch(request, metadata=self._nodes.metadata):
-                    self._nodes.endpoints.worked(endpoint)
-                    after_index = told.index
-                    yield told
-            except grpc.aio.AioRpcError as failure:
-                error = error_of(failure)
-                # TooMuch: the node is overloaded, or gave up on a slow reader.
+                async for response in stub.Watch(request, metadata=self._pool.metadata):
+                    self._pool.endpoints.mark_healthy(endpoint)
+                    after_index = response.index
+                    yield response
+            except grpc.aio.AioRpcError as rpc_error:
+                error = error_of(rpc_error)
+                # TooMuch: the node is overloaded, or has dropped a slow reader.
                 if not isinstance(error, Unavailable | TooMuch):
                     raise error from None
-            self._nodes.endpoints.failed(endpoint, self._clock.member_ms())
+            self._pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
 
-    async def _ask(self, method: str, request: Message, kind: type[Answer]) -> Answer:
-        """The first answer of any node. All these calls only read, so asking twice does no harm."""
-        ends_ms = self._clock.member_ms() + self._timeout_ms
-        troubles: dict[str, CoordError] = {}
+    async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
+        """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""
+        deadline_ms = self._clock.member_ms() + self._timeout_ms
+        errors: dict[str, CoordError] = {}
         while True:
-            endpoint, wait_ms = self._nodes.endpoints.pick(self._clock.member_ms())
+            endpoint, wait_ms = self._pool.endpoints.pick(self._clock.member_ms())
             await asyncio.sleep(wait_ms / 1000)
-            left_ms = ends_ms - self._clock.member_ms()
+            left_ms = deadline_ms - self._clock.member_ms()
             if left_ms <= 0:
-                told = "; ".join(f"{node}: {error}" for node, error in troubles.items())
-                raise Unavailable(f"no answer within {self._timeout_ms} ms ({told})")
-            stub = discovery_pb2_grpc.DiscoveryServiceStub(self._nodes.channel(endpoint))
+                details = "; ".join(f"{node}: {error}" for node, error in errors.items())
+                raise Unavailable(f"no answer within {self._timeout_ms} ms ({details})")
+            stub = discovery_pb2_grpc.DiscoveryServiceStub(self._pool.channel(endpoint))
             try:
-                answer: Answer = await getattr(stub, method)(
-                    request, timeout=min(left_ms, TRY_MS) / 1000, metadata=self._nodes.metadata
+                response: Response = await getattr(stub, method)(
+                    request,
+                    timeout=min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000,
+                    metadata=self._pool.metadata,
                 )
-            except grpc.aio.AioRpcError as failure:
-                troubles[endpoint] = error = error_of(failure)
+            except grpc.aio.AioRpcError as rpc_error:
+                errors[endpoint] = error = error_of(rpc_error)
                 if not isinstance(error, Unavailable | TooMuch):
                     raise error from None
-                self._nodes.endpoints.failed(endpoint, self._clock.member_ms())
+                self._pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
             else:
-                self._nodes.endpoints.worked(endpoint)
-                return answer
+                self._pool.endpoints.mark_healthy(endpoint)
+                return response

@@ -1,4 +1,4 @@
-"""A drill done for real: the member crashes, or stands still, because an operator asked for it."""
+"""Performs a failover drill that an operator requested: crashes or freezes this process."""
 
 import os
 import signal
@@ -10,14 +10,14 @@ log = sdk_logger(__name__)
 
 
 def perform(kind: str, duration_ms: int, drill_id: str) -> None:
-    """Does to this process what a failure would do. Only for members that agreed (`drillable`)."""
+    """Injects the fault into this process. Called only for members that set `drillable`."""
     log.warning("drill %s: this process will %s now", drill_id, kind)
     for queue in (sdk_queue, stderr.queue):
         queue.flush(0.1)
     if kind == "crash":
         os.kill(os.getpid(), signal.SIGKILL)
     elif kind == "freeze":
-        # A stopped process cannot wake itself: a small one beside it does.
+        # A stopped process cannot resume itself, so a helper process sends SIGCONT.
         seconds = max(duration_ms, 1) / 1000
         subprocess.Popen(
             ["/bin/sh", "-c", f"sleep {seconds}; kill -CONT {os.getpid()}"],
@@ -28,4 +28,4 @@ def perform(kind: str, duration_ms: int, drill_id: str) -> None:
         )
         os.kill(os.getpid(), signal.SIGSTOP)
     else:
-        log.error("drill %s: this version does not know how to %s", drill_id, kind)
+        log.error("drill %s: this version of coord does not support the kind '%s'", drill_id, kind)

@@ -1,13 +1,13 @@
-"""A session that outlives its process: the next one on the same host goes on with it.
+"""Hands a session over to another process on the same host, as `coord-agent reload` does.
 
-Authority is the session's, not the process's, and both processes read the same clocks. So whoever
-keeps this record, and knows that the last process has ended, may let another one go on under the
-same term. The rules of `session.py` hold across the change:
+Terms belong to the session, not to the process, and both processes read the same clock. So a
+supervisor that holds the `SessionHandoff` and knows that the previous process has exited may let a
+new process continue under the same terms. The rules of `session.py` hold across the handoff:
 
-- The lease goes on as it was: nothing is won by a new beginning.
-- Sequences never repeat: each process counts in an era of its own.
-- What was given up stays given up. So a session is left to others only while nothing of it is being
-  given up: amid a hand-over the record is None.
+- The lease deadline is unchanged: a handoff never extends it.
+- Heartbeat sequence numbers never repeat: each process uses its own range, called an era.
+- A term that was given up stays given up. So there is no handoff state (None) while any slot is
+  being released.
 """
 
 from collections.abc import Callable
@@ -17,13 +17,16 @@ from typing import Any, Self, TypeAlias
 from coord.client.session import Action, Authority, LeaseTracker, Promote
 
 Pairs: TypeAlias = tuple[tuple[int, int], ...]
-ERA = 1 << 32
-"""Heartbeats of one process: 400 years of them at ten a second."""
+SEQUENCES_PER_ERA = 1 << 32
+"""Sequence numbers per process: enough for 13 years at ten heartbeats a second."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SessionHandoff:
-    """What one process must know to go on with another's session. Pairs are (slot, term)."""
+    """The state that a process needs to continue another's session. Pairs are (slot, term).
+
+    The field names are JSON keys that agents of different releases exchange.
+    """
 
     session: str
     """In hex."""
@@ -38,75 +41,74 @@ class SessionHandoff:
     given_up: Pairs
 
     def to_json(self) -> dict[str, Any]:
-        """For JSON."""
         return asdict(self)
 
     @classmethod
-    def from_json(cls, told: dict[str, Any]) -> Self:
-        """From what `told` gave."""
+    def from_json(cls, data: dict[str, Any]) -> Self:
         pairs = {
             name: tuple((int(slot), int(term)) for slot, term in value)
-            for name, value in told.items()
+            for name, value in data.items()
             if isinstance(value, list | tuple)
         }
-        return cls(**(told | pairs))
+        return cls(**(data | pairs))
 
 
 class HandoffTracker(LeaseTracker):
-    """A lease keeper that leaves its session to another process, and may have got it from one."""
+    """A lease tracker that publishes its state for a successor, and can resume a predecessor's."""
 
     def __init__(
         self,
-        leave: Callable[[SessionHandoff | None], object],
+        publish: Callable[[SessionHandoff | None], object],
         inherited: SessionHandoff | None = None,
         until_ms: int = 0,
     ) -> None:
-        """`leave` is called with each new state BEFORE anything is done or said because of it; None
-        while nobody may go on with the session. `until_ms`: when the inherited lease ends, on this
-        member's clock."""
+        """`publish` is called with each new state BEFORE any action that results from it, and with
+        None while the session must not be handed over. `until_ms` is the end of the inherited lease
+        on this member's clock."""
         super().__init__()
-        self._leave = leave
-        self._left: SessionHandoff | None = None
+        self._publish = publish
+        self._published: SessionHandoff | None = None
         self._inherited = inherited
         self._until_ms = until_ms
         self._era = 0
 
-    def inherit(self, now: int) -> list[Action]:
-        """Goes on with the session, if there is one.
+    def resume(self, now: int) -> list[Action]:
+        """Continues the inherited session, if there is one.
 
-        Not with one whose lease has ended while it had terms: nobody can say here that their work
-        has ended, too. Unrenewed, it runs out for the coordinator as well, and another one follows.
+        A session whose lease ended while it held terms is dropped, because the work under those
+        terms may still be running. Without renewals it expires on the coordinator too, and a new
+        one is opened.
         """
-        legacy, self._inherited = self._inherited, None
-        if legacy is None or (legacy.terms and now >= self._until_ms):
+        handoff, self._inherited = self._inherited, None
+        if handoff is None or (handoff.terms and now >= self._until_ms):
             return []
-        self.session = bytes.fromhex(legacy.session)
-        self.lease_ms, self.heartbeat_ms = legacy.lease_ms, legacy.heartbeat_ms
-        self._drift_ppm, self._index = legacy.drift_ppm, legacy.index
-        self._era = legacy.era + 1
-        self._sequence = self._era * ERA
-        self._highest, self._given_up = dict(legacy.highest), dict(legacy.given_up)
-        self._beat_at = now
-        if legacy.terms:
+        self.session = bytes.fromhex(handoff.session)
+        self.lease_ms, self.heartbeat_ms = handoff.lease_ms, handoff.heartbeat_ms
+        self._drift_ppm, self._index = handoff.drift_ppm, handoff.index
+        self._era = handoff.era + 1
+        self._sequence = self._era * SEQUENCES_PER_ERA
+        self._highest, self._given_up = dict(handoff.highest), dict(handoff.given_up)
+        self._heartbeat_at = now
+        if handoff.terms:
             self._deadline = self._until_ms
-            self._terms.update(legacy.terms)
-            self._unconfirmed.update(legacy.unconfirmed)
+            self._terms.update(handoff.terms)
+            self._unconfirmed.update(handoff.unconfirmed)
             self.authority = Authority(self._until_ms, self._terms)
-        promotions: list[Action] = [Promote(slot, term) for slot, term in legacy.terms]
+        promotions: list[Action] = [Promote(slot, term) for slot, term in handoff.terms]
         return promotions + self._due(now)
 
     def _due(self, now: int) -> list[Action]:
-        # Every event ends here, and what it returns is done afterwards.
+        # Every event ends with this call, before any of its actions is executed.
         actions = super()._due(now)
-        left = self._legacy()
-        if left != self._left:
-            self._left = left
-            self._leave(left)
+        state = self._handoff_state()
+        if state != self._published:
+            self._published = state
+            self._publish(state)
         return actions
 
-    def _legacy(self) -> SessionHandoff | None:
-        parting = self.stopping or self._releases or self._leaving or self._closing
-        if self.session is None or parting:
+    def _handoff_state(self) -> SessionHandoff | None:
+        releasing = self.stopping or self._releases or self._leaving or self._closing
+        if self.session is None or releasing:
             return None
         return SessionHandoff(
             session=self.session.hex(),

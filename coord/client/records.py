@@ -1,28 +1,29 @@
-"""What the SDK tells its users."""
+"""The values that the SDK returns, and their conversion from protobuf."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from coord.api.v1 import discovery_pb2, types_pb2
+from coord.compat import add_aliases
 from coord.core.replication import Replication
 from coord.wire.replication import decode_replication
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """One member's time as primary of one slot. `term` is its fencing token: pass it on with every
-    write (see `coord.fencing`)."""
+    """A member's ownership of one slot under one term. `term` is the fencing token: pass it with
+    every write (see `coord.fencing`)."""
 
     group: str
     slot: int
     term: int
     why: str = field(default="", compare=False)
-    """For on_demote and on_at_risk: what happened."""
+    """The reason, in on_demote and on_at_risk."""
 
 
 @dataclass(frozen=True, slots=True)
 class Primary:
-    """Who owns a slot."""
+    """The owner of a slot."""
 
     member: str
     address: str
@@ -47,22 +48,23 @@ class MemberStatus:
     progress: int | None = None
     slots: tuple[int, ...] = ()
     drained: str = ""
-    """Not empty: why it is kept free of slots."""
+    """Why the member is drained; empty if it is not."""
     replication: Replication | None = None
     unfit: str = ""
-    """Not empty: why this standby should get no clients."""
+    """Why this standby should get no client traffic; empty if it may."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """A group as it is since the state's index `index`."""
+    """The state of a group as of log index `index`."""
 
     group: str
     index: int
     primaries: Mapping[int, Primary] = field(default_factory=dict)
     """Slot -> owner; slots without one are missing."""
     transitions: tuple[types_pb2.Transition, ...] = ()
-    """What led here, with cause and delays, as in the public API."""
+    """The ownership changes that led to this state, with causes and delays, as protobuf
+    messages."""
     deleted: bool = False
 
     def primary(self, slot: int = 0) -> Primary | None:
@@ -78,13 +80,13 @@ _HEALTH_NAMES = {value: name for name, value in HEALTH.items()}
 _ROLE_NAMES = {types_pb2.ROLE_PRIMARY: "primary", types_pb2.ROLE_STANDBY: "standby"}
 
 
-def primary_of(slot: types_pb2.Slot) -> Primary | None:
+def primary_from_proto(slot: types_pb2.Slot) -> Primary | None:
     if not slot.owner:
         return None
     return Primary(slot.owner, slot.owner_address, slot.term, slot.index)
 
 
-def member_status(member: types_pb2.Member) -> MemberStatus:
+def member_from_proto(member: types_pb2.Member) -> MemberStatus:
     return MemberStatus(
         member=member.id,
         role=_ROLE_NAMES.get(member.role, ""),
@@ -102,11 +104,14 @@ def member_status(member: types_pb2.Member) -> MemberStatus:
     )
 
 
-def change_of(group: types_pb2.Group, told: discovery_pb2.WatchResponse) -> Change:
-    primaries = (primary_of(slot) for slot in group.slots)
+def change_from_proto(group: types_pb2.Group, response: discovery_pb2.WatchResponse) -> Change:
+    primaries = (primary_from_proto(slot) for slot in group.slots)
     return Change(
         group=group.name,
-        index=told.index,
+        index=response.index,
         primaries={primary.slot: primary for primary in primaries if primary},
-        transitions=tuple(one for one in told.transitions if one.group == group.name),
+        transitions=tuple(one for one in response.transitions if one.group == group.name),
     )
+
+
+add_aliases(globals())

@@ -1,24 +1,26 @@
-"""The lease keeper: what a member may believe of its own authority, and when it must stop.
+"""The member's lease state machine: when it may act as primary, and when it must stop.
 
-A pure machine. Whoever drives it passes the time (`now`, in ms on the member's own steady clock,
-`ports.Clock.member_ms`), tells it what the coordinator said, and carries out the actions that it
-returns, in their order. It is one member's, over all its sessions.
+`LeaseTracker` does no I/O. Its driver passes in each event with the time (`now`, in ms on the
+member's monotonic clock, `ports.Clock.member_ms`) and executes the returned actions in order. One
+tracker serves one member across all of its sessions.
 
 The rules:
 
-1. A heartbeat's time is read BEFORE it is sent. Its acknowledgement, whenever it comes, makes the
-   lease run until that time + ttl * (1 - drift). Nothing else does: not an answer's arrival, not
-   the session's opening, not being told of a slot.
-2. The member is primary of a slot while it holds a term for it AND the lease runs. A broken stream
-   or a leaderless coordinator takes nothing away; the clock alone does.
-3. When the lease has run out, the terms held are lost for ever, even if an acknowledgement comes
-   late: it makes the lease run for later terms.
-4. A term that was given up (released, run out, session over) is never taken up again.
-5. News older than what is known, of another session, or with a term below the highest seen, is
-   ignored.
-6. A slot's next term is taken up only when the work under its last one has been stopped.
+1. A heartbeat's time is read BEFORE it is sent. Its acknowledgement, whenever it arrives, extends
+   the lease to that time + ttl * (1 - drift). Nothing else extends it: not the arrival time of a
+   reply, not opening a session, not being granted a slot.
+2. The member is primary of a slot while it holds a term for it AND the lease is valid. A broken
+   stream or a cluster without a leader revokes nothing; only the clock does.
+3. When the lease runs out, the terms held are lost for good. A late acknowledgement extends the
+   lease only for later terms.
+4. A term that was given up (released, expired, session ended) is never accepted again.
+5. A message is ignored if it is older than one already seen, belongs to another session, or has a
+   term below the highest seen.
+6. A slot's next term is accepted only after the work under its previous term has stopped.
 
-A slot's way:  told --lease runs--> held --lost, asked for--> stopping --stopped--> released
+States of a slot:
+
+    offered --lease valid--> held --lost or release requested--> stopping --stopped--> released
 """
 
 from collections import OrderedDict, deque
@@ -29,43 +31,44 @@ from itertools import islice
 from math import inf
 from typing import TypeAlias
 
+from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms
 
-REMEMBERED_BEATS = 64
-"""Unacknowledged heartbeats whose send times are kept. A lease sees about six (two an interval,
-three intervals); those older than the lease could prolong nothing."""
+REMEMBERED_HEARTBEATS = 64
+"""Unacknowledged heartbeats whose send times are kept. About six are sent per lease (two per
+interval, three intervals); one that is older than the lease cannot extend it."""
 REMEMBERED_SESSIONS = 16
-"""Ended sessions whose late messages are told from a new session's."""
+"""Ended sessions that are kept so that their late messages are not taken for a new session."""
 STOP_TIMEOUT_MS = 10_000
-"""How long work may take to stop before the member lets its session run out, so that the slot does
-not stay with somebody who neither works nor lets go. As long as a group's releases may take."""
+"""How long work may take to stop before the member lets its session expire, so that a stuck member
+does not keep the slot. Equal to a group's default release timeout."""
 URGENT_MS = 50
-"""Between a heartbeat and an urgent one, for members that change their mind all the time."""
+"""Minimum gap before an expedited heartbeat. Limits members whose health flaps."""
 UNCONFIRMED_MAX = 1_000
-"""Promotions before the next heartbeat must be acknowledged. This renews the lease between batches
-of callbacks, and keeps a heartbeat at 15 KB, where nodes read up to 256 KiB."""
+"""Maximum promotions that no acknowledged heartbeat has confirmed yet. This renews the lease
+between batches of callbacks and keeps a heartbeat at 15 KB; nodes accept up to 256 KiB."""
 REPEATED_MAX = 1_000
-"""Releases repeated with a heartbeat while no node answers. All those of the largest group would
-keep the event loop too busy for the other members in it."""
+"""Maximum releases resent with a heartbeat while no node replies. Resending all slots of the
+largest group would starve the other members in the same event loop."""
 FROZEN_MS = 500
-"""Woken this much later than asked for, the process (or its machine) stood still."""
+"""A timer that fires this late means that the process or its host was paused."""
 
 
 @dataclass(frozen=True, slots=True)
-class SendBeat:
-    """Send a heartbeat, now. Its time has been noted: being sent late only shortens the lease."""
+class SendHeartbeat:
+    """Send a heartbeat now. Its time is already recorded, so a delay only shortens the lease."""
 
     session: bytes
     sequence: int
     taken: tuple[tuple[int, int], ...]
-    """(slot, term) taken up since the last acknowledged heartbeat."""
+    """(slot, term) accepted since the last acknowledged heartbeat."""
     hedge: bool
-    """To another node than the last one: that one has not answered in time."""
+    """Send it to a second node, because the first has not replied in time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Promote:
-    """Start to work under this term."""
+    """Start working under this term."""
 
     slot: int
     term: int
@@ -73,7 +76,7 @@ class Promote:
 
 @dataclass(frozen=True, slots=True)
 class Demote:
-    """Stop all work under this term, then call `stopped`. It has no authority any more."""
+    """The term is no longer valid. Stop all work under it, then call `LeaseTracker.stopped`."""
 
     slot: int
     term: int
@@ -82,7 +85,7 @@ class Demote:
 
 @dataclass(frozen=True, slots=True)
 class WarnAtRisk:
-    """The lease will run out if no heartbeat is acknowledged soon. Said once for each such time."""
+    """The lease will run out unless a heartbeat is acknowledged soon. Emitted once per episode."""
 
     left_ms: int
 
@@ -102,31 +105,35 @@ class SendClose:
 
 @dataclass(frozen=True, slots=True)
 class Reopen:
-    """Ask for a new session."""
+    """Open a new session."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
-class Remark:
-    """Something that people should read in the log."""
+class LogWarning:
+    """Write `text` to the log."""
 
     text: str
 
 
 Action: TypeAlias = (
-    SendBeat | Promote | Demote | WarnAtRisk | SendReleased | SendClose | Reopen | Remark
+    SendHeartbeat | Promote | Demote | WarnAtRisk | SendReleased | SendClose | Reopen | LogWarning
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Authority:
-    """What the member may claim; any thread may read it without a lock. Each change makes a new
-    one, but `terms` is one dictionary for a session's life (there may be thousands). Terms leave it
-    before a later deadline is written, so nobody ever sees an old term with a new deadline."""
+    """The terms that the member holds and when its lease ends. Readable from any thread without a
+    lock.
+
+    Each change creates a new instance, but all instances of a session share the `terms` dictionary,
+    which may have thousands of entries. Lost terms are removed before a later deadline is
+    published, so a reader never sees an old term with a new deadline.
+    """
 
     until_ms: int = 0
-    """On the member's clock; this instant no longer counts."""
+    """End of the lease on the member's clock, exclusive."""
     terms: Mapping[int, int] = field(default_factory=dict)
     """Slot -> term."""
 
@@ -135,7 +142,7 @@ class Authority:
 
 
 @dataclass(frozen=True, slots=True)
-class _Sent:
+class _SentHeartbeat:
     at_ms: int
     taken: tuple[tuple[int, int], ...]
 
@@ -144,71 +151,75 @@ class _Sent:
 class Stopping:
     term: int
     released: bool
-    """Tell the coordinator afterwards (it does not know yet)."""
+    """Whether to send Released once the work has stopped: the coordinator still counts the slot as
+    owned."""
     stepping_down: bool
 
 
 class StoppingWork:
-    """By slot. Nothing here looks at all slots: a member may have to stop thousands at once."""
+    """Slots that were demoted and whose work has not stopped yet.
+
+    No method scans all slots, because a member may have to stop thousands at once.
+    """
 
     def __init__(self) -> None:
         self._by_slot: dict[int, Stopping] = {}
-        self._limits: list[tuple[int, int, int]] = []
-        """A heap of (when it must have stopped, slot, term), also of work that has."""
+        self._deadlines: list[tuple[int, int, int]] = []
+        """A heap of (stop deadline, slot, term). Entries of finished work are removed lazily."""
 
     @property
     def slots(self) -> Collection[int]:
         return self._by_slot.keys()
 
-    def begin(self, slot: int, stopping: Stopping, *, by_ms: int) -> None:
+    def add(self, slot: int, stopping: Stopping, *, by_ms: int) -> None:
         self._by_slot[slot] = stopping
-        heappush(self._limits, (by_ms, slot, stopping.term))
+        heappush(self._deadlines, (by_ms, slot, stopping.term))
 
-    def is_under_way(self, slot: int, term: int) -> bool:
+    def contains(self, slot: int, term: int) -> bool:
         stopping = self._by_slot.get(slot)
         return stopping is not None and stopping.term == term
 
-    def end(self, slot: int, term: int) -> Stopping | None:
-        """None: no such work was stopping."""
-        return self._by_slot.pop(slot) if self.is_under_way(slot, term) else None
+    def pop(self, slot: int, term: int) -> Stopping | None:
+        """Returns None if no work was stopping under this term."""
+        return self._by_slot.pop(slot) if self.contains(slot, term) else None
 
-    def is_late(self, now: int) -> bool:
-        """Should any of it have stopped by now?"""
-        while self._limits:
-            by_ms, slot, term = self._limits[0]
-            if self.is_under_way(slot, term):
+    def is_overdue(self, now: int) -> bool:
+        """Whether any work has missed its stop deadline."""
+        while self._deadlines:
+            by_ms, slot, term = self._deadlines[0]
+            if self.contains(slot, term):
                 return now >= by_ms
-            heappop(self._limits)
+            heappop(self._deadlines)
         return False
 
 
 class LeaseTracker:
-    """Rules 1-6 for one member. Every method returns the actions to carry out now."""
+    """Implements rules 1-6 for one member. Each event method returns the actions to execute."""
 
     def __init__(self, unconfirmed_max: float = inf) -> None:
-        """`unconfirmed_max`: further promotions wait while so many are not yet acknowledged."""
+        """Further promotions wait while `unconfirmed_max` of them are not yet acknowledged."""
         self._unconfirmed_max = unconfirmed_max
         self._terms: dict[int, int] = {}
         self.authority = Authority(0, self._terms)
         self.session: bytes | None = None
-        """The session that the member lives in, if it has one."""
+        """The member's current session, if any."""
         self.lease_ms = 0
         self.heartbeat_ms = 0
         self._drift_ppm = 0
         self._deadline: int | None = None
         self._sequence = 0
-        self._sent: dict[int, _Sent] = {}
-        self._beating = False
-        self._beat_at = 0
+        self._sent: dict[int, _SentHeartbeat] = {}
+        self._sending = False
+        self._heartbeat_at = 0
         self._confirmed_at = -URGENT_MS
         self._repeat_at = 0
         self._hedge_at: int | None = None
         self._warned = False
         self._expected_at: int | None = None
         self._index = -1
-        # By slot; a group's slots are few enough to remember all that were ever this member's.
-        self._told: dict[int, int] = {}
-        self._fresh: OrderedDict[int, None] = OrderedDict()  # Candidates for promotion.
+        # Keyed by slot. A group has few enough slots to remember all that this member ever owned.
+        self._offered: dict[int, int] = {}
+        self._candidates: OrderedDict[int, None] = OrderedDict()  # Slots to promote next.
         self._highest: dict[int, int] = {}
         self._given_up: dict[int, int] = {}
         self._stopping = StoppingWork()
@@ -218,60 +229,62 @@ class LeaseTracker:
         self._leaving = False
         self._closing = False
         self._reopen: str | None = None
-        self._farewell: bytes | None = None
+        self._refused_session: bytes | None = None
 
     def is_primary(self, slot: int, now: int) -> bool:
-        """Rule 2: a comparison with the clock, and nothing else."""
+        """Rule 2: only compares the lease deadline with `now`."""
         return self.authority.term(slot, now) is not None
 
     @property
     def stopping(self) -> Collection[int]:
-        """Slots without authority whose work has not come to its end."""
+        """Slots that were demoted and whose work has not stopped yet."""
         return self._stopping.slots
 
     def wake_at(self) -> int | None:
-        """When to call `tick`, if nothing happens before; None: only when something happens."""
+        """When to call `tick` unless another event comes first. None: no timer is needed."""
         times = []
-        if self._beating:
-            times = [at for at in (self._beat_at, self._hedge_at) if at is not None]
+        if self._sending:
+            times = [at for at in (self._heartbeat_at, self._hedge_at) if at is not None]
         if self.authority.terms:
             times.append(self.authority.until_ms)
             if not self._warned:
                 times.append(self.authority.until_ms - self.lease_ms // 3)
         return min(times, default=None)
 
-    # What happened.
+    # Events.
 
     def tick(self, now: int) -> list[Action]:
-        """Time passed. May be called at any time, and must be at `wake_at`."""
+        """Handles the passing of time. May be called at any time; must be called at `wake_at`."""
         return self._expire(now) + self._due(now)
 
     def opened(
         self, now: int, session: bytes, *, lease_ms: int, heartbeat_ms: int, drift_ppm: int
     ) -> list[Action]:
-        """A session began. Its lease does not run before the first acknowledged heartbeat."""
+        """A session was opened. Its lease starts with the first acknowledged heartbeat."""
         actions = self._expire(now)
         if session == self.session or session in self._ended:
             return actions + self._due(now)
         if self.session is not None:
-            actions += self._end_session(now, "a newer session took this one's place")
+            actions += self._end_session(now, "a newer session replaced this one")
         self.session = session
         self.lease_ms, self.heartbeat_ms = lease_ms, heartbeat_ms
         self._drift_ppm = drift_ppm
         self._index = -1
         self._reopen = None
-        self._beat_at = now
-        return actions + self._idle() + self._due(now)
+        self._heartbeat_at = now
+        return actions + self._after_work_stopped() + self._due(now)
 
     def acked(self, now: int, session: bytes, sequence: int) -> list[Action]:
-        """A majority has the heartbeat. Rule 3 comes first: what ran out stays lost."""
+        """A majority has stored the heartbeat. Rule 3 applies first: expired terms stay lost."""
         actions = self._expire(now)
         sent = self._sent.get(sequence) if session == self.session else None
         if sent is not None:
             until = holder_deadline_ms(sent.at_ms, self.lease_ms, self._drift_ppm)
             self._deadline = until if self._deadline is None else max(self._deadline, until)
             self.authority = replace(self.authority, until_ms=self._deadline)
-            self._sent = {number: beat for number, beat in self._sent.items() if number > sequence}
+            self._sent = {
+                number: heartbeat for number, heartbeat in self._sent.items() if number > sequence
+            }
             for slot, term in sent.taken:
                 if self._unconfirmed.get(slot) == term:
                     del self._unconfirmed[slot]
@@ -281,17 +294,17 @@ class LeaseTracker:
         return actions + self._due(now)
 
     def roles(self, now: int, session: bytes, index: int, owned: Mapping[int, int]) -> list[Action]:
-        """All that the session owns (slot -> term) in the coordinator's state at `index`."""
+        """The coordinator listed all slots that the session owns (slot -> term) at log `index`."""
         actions = self._expire(now)
         if session != self.session or index < self._index:
             return actions + self._due(now)
         self._index = index
-        self._told = {}
+        self._offered = {}
         for slot, term in owned.items():
             highest = self._highest.get(slot, 0)
             if term < highest:
                 actions.append(
-                    Remark(
+                    LogWarning(
                         f"ignored term {term} of slot {slot}: term {highest} was seen before. Was "
                         f"coord restored without a new epoch, or is this another cluster?"
                     )
@@ -299,96 +312,100 @@ class LeaseTracker:
                 continue
             self._highest[slot] = term
             if term > self._given_up.get(slot, 0) and self.authority.terms.get(slot) != term:
-                self._told[slot] = term
-        self._fresh = OrderedDict.fromkeys(self._told)
+                self._offered[slot] = term
+        self._candidates = OrderedDict.fromkeys(self._offered)
         lost = [
             slot
             for slot, term in self.authority.terms.items()
             if slot not in owned or owned[slot] > term
         ]
         actions += self._give_up(now, lost, "the coordinator took the slot away", released=False)
-        # What is no longer listed has been noted as released.
+        # A slot that is no longer listed confirms its release.
         self._releases = {
-            slot: known for slot, known in self._releases.items() if owned.get(slot) == known[0]
+            slot: release
+            for slot, release in self._releases.items()
+            if owned.get(slot) == release[0]
         }
         return actions + self._due(now)
 
     def release_requested(
         self, now: int, session: bytes, slot: int, term: int, timeout_ms: int, reason: str
     ) -> list[Action]:
-        """The coordinator wants a slot back. The lease keeps running while the work is stopped."""
+        """The coordinator asked for a slot back. Heartbeats continue while the work stops."""
         actions = self._expire(now)
-        # A node that has just restarted may repeat requests of long ago.
-        is_news = term >= self._highest.get(slot, 0)
-        if session == self.session and not self._closing and is_news:
+        # A node that has just restarted may repeat outdated requests.
+        is_current = term >= self._highest.get(slot, 0)
+        if session == self.session and not self._closing and is_current:
             why = reason or "the coordinator asked for the slot"
             if self.authority.terms.get(slot) == term:
                 actions += self._give_up(now, [slot], why, timeout_ms=timeout_ms)
-            elif not self._stopping.is_under_way(slot, term):
+            elif not self._stopping.contains(slot, term):
                 actions += self._release(slot, term)
         return actions + self._due(now)
 
     def step_down(self, now: int, slot: int) -> list[Action]:
-        """The member itself wants to be rid of a slot."""
+        """The member gives up a slot voluntarily."""
         actions = self._expire(now)
         if slot in self.authority.terms:
             actions += self._give_up(now, [slot], "this member stepped down", stepping_down=True)
-        elif slot in self._told:
-            actions += self._release(slot, self._told[slot], stepping_down=True)
+        elif slot in self._offered:
+            actions += self._release(slot, self._offered[slot], stepping_down=True)
         return actions + self._due(now)
 
     def stopped(self, now: int, slot: int, term: int) -> list[Action]:
-        """The work that a Demote ended has come to its end."""
+        """The work that a Demote applied to has stopped."""
         actions = self._expire(now)
-        stopping = self._stopping.end(slot, term)
+        stopping = self._stopping.pop(slot, term)
         if stopping is not None:
-            self._fresh[slot] = None
+            self._candidates[slot] = None
             last = self._leaving and not self.stopping
             if stopping.released and self.session is not None and not last:
                 actions += self._release(slot, term, stepping_down=stopping.stepping_down)
-            actions += self._idle()
+            actions += self._after_work_stopped()
         return actions + self._due(now)
 
     def closed(self, now: int, session: bytes, cause: str, reason: str) -> list[Action]:
-        """The session is over, or its renewals are refused from now on."""
+        """The session has ended, or the coordinator refuses to renew it from now on."""
         actions = self._expire(now)
         if session == self.session:
             why = f"the session ended: {reason or cause}"
             if cause == "refused" and not self._closing:
-                # It still stands until its lease ends: a goodbye spares the others that wait.
-                self._farewell = session
+                # A refused session lasts until its lease ends. Closing it lets a standby take over
+                # sooner.
+                self._refused_session = session
             actions += self._end_session(now, why)
             self._reopen = why
-            actions += self._idle()
+            actions += self._after_work_stopped()
         return actions + self._due(now)
 
     def stream_lost(self, now: int) -> list[Action]:
-        """Takes nothing away. A heartbeat leaves at once, to attach the session elsewhere."""
+        """The stream broke. Keeps all terms, and sends a heartbeat at once to attach the session to
+        another node."""
         actions = self._expire(now)
-        self._beat_at = self._repeat_at = now
+        self._heartbeat_at = self._repeat_at = now
         return actions + self._due(now)
 
-    def hurry(self, now: int) -> list[Action]:
-        """The member has something to say that should not wait for the next heartbeat's turn."""
-        last = self._beat_at - self.heartbeat_ms
-        self._beat_at = min(self._beat_at, max(now, last + URGENT_MS))
+    def expedite_heartbeat(self, now: int) -> list[Action]:
+        """Sends the next heartbeat early, but at least URGENT_MS after the previous one."""
+        last = self._heartbeat_at - self.heartbeat_ms
+        self._heartbeat_at = min(self._heartbeat_at, max(now, last + URGENT_MS))
         return self.tick(now)
 
     def leave(self, now: int) -> list[Action]:
-        """Gives everything up, then says goodbye. Final."""
+        """Gives up all slots, then closes the session. The tracker cannot be used again."""
         actions = self._expire(now)
         self._leaving = True
         actions += self._give_up(now, list(self.authority.terms), "this member is leaving")
-        return actions + self._idle() + self._due(now)
+        return actions + self._after_work_stopped() + self._due(now)
 
-    # What follows from it.
+    # State transitions.
 
     def _expire(self, now: int) -> list[Action]:
-        """Before anything else is believed: what has the clock taken away meanwhile?"""
+        """Applies lease expiry (rule 3). Runs before each event is handled."""
         actions: list[Action] = []
         if self._expected_at is not None and now - self._expected_at > FROZEN_MS:
             late = now - self._expected_at
-            actions.append(Remark(f"this process stood still, or was kept busy, for {late} ms"))
+            actions.append(LogWarning(f"this process was paused or busy for {late} ms"))
         self._expected_at = None
         if self.authority.terms and now >= self.authority.until_ms:
             why = "the lease ran out: no heartbeat was acknowledged in time"
@@ -396,13 +413,13 @@ class LeaseTracker:
         return actions
 
     def _due(self, now: int) -> list[Action]:
-        """What can be done now that could not before."""
-        actions = self._take_up(now)
-        # Where work does not stop in time, the session is left to run out.
-        stuck = self._stopping.is_late(now)
-        self._beating = self.session is not None and not self._closing and not stuck
-        if self._beating:
-            if now >= self._beat_at:
+        """Returns the promotions, heartbeats and warnings that are due. Runs after each event."""
+        actions = self._promote(now)
+        # If work does not stop in time, heartbeats cease and the session expires.
+        stuck = self._stopping.is_overdue(now)
+        self._sending = self.session is not None and not self._closing and not stuck
+        if self._sending:
+            if now >= self._heartbeat_at:
                 actions += self._send_heartbeat(now)
             if self._hedge_at is not None and now >= self._hedge_at:
                 actions += self._send_heartbeat(now, hedge=True)
@@ -413,20 +430,20 @@ class LeaseTracker:
         self._expected_at = self.wake_at()
         return actions
 
-    def _take_up(self, now: int) -> list[Action]:
-        if not self._fresh or self._leaving or self._deadline is None or now >= self._deadline:
+    def _promote(self, now: int) -> list[Action]:
+        if not self._candidates or self._leaving or self._deadline is None or now >= self._deadline:
             return []
         taken: dict[int, int] = {}
-        while self._fresh and len(self._unconfirmed) + len(taken) < self._unconfirmed_max:
-            slot, _ = self._fresh.popitem(last=False)
-            if slot in self._told and slot not in self.stopping:
-                taken[slot] = self._told.pop(slot)
+        while self._candidates and len(self._unconfirmed) + len(taken) < self._unconfirmed_max:
+            slot, _ = self._candidates.popitem(last=False)
+            if slot in self._offered and slot not in self.stopping:
+                taken[slot] = self._offered.pop(slot)
         if taken:
             self._terms.update(taken)
             self.authority = Authority(self._deadline, self._terms)
             self._unconfirmed.update(taken)
-            # The confirmation leaves at once; where slots come one by one, the next ones gather.
-            self._beat_at = min(self._beat_at, max(now, self._confirmed_at + URGENT_MS))
+            # Confirm at once. Slots that arrive one by one within URGENT_MS are batched.
+            self._heartbeat_at = min(self._heartbeat_at, max(now, self._confirmed_at + URGENT_MS))
         return [Promote(slot, term) for slot, term in taken.items()]
 
     def _send_heartbeat(self, now: int, *, hedge: bool = False) -> list[Action]:
@@ -435,19 +452,19 @@ class LeaseTracker:
         taken = tuple(self._unconfirmed.items())
         if taken:
             self._confirmed_at = now
-        self._sent[self._sequence] = _Sent(now, taken)
-        if len(self._sent) > REMEMBERED_BEATS:
+        self._sent[self._sequence] = _SentHeartbeat(now, taken)
+        if len(self._sent) > REMEMBERED_HEARTBEATS:
             del self._sent[next(iter(self._sent))]
-        actions: list[Action] = [SendBeat(self.session, self._sequence, taken, hedge)]
+        actions: list[Action] = [SendHeartbeat(self.session, self._sequence, taken, hedge)]
         if hedge:
             self._hedge_at = now + self.heartbeat_ms
             return actions
-        self._beat_at = now + self.heartbeat_ms
+        self._heartbeat_at = now + self.heartbeat_ms
         if self._hedge_at is None:
             self._hedge_at = now + self.heartbeat_ms // 2
-        # A Released has no answer but the next roles: until then it is said again, each interval.
+        # Only the next Roles message confirms a Released, so resend it each interval until then.
         if now >= self._repeat_at:
-            self._repeat_at = self._beat_at
+            self._repeat_at = self._heartbeat_at
             limit = None if now < self.authority.until_ms else REPEATED_MAX
             for slot, (term, stepping_down) in islice(self._releases.items(), limit):
                 actions.append(SendReleased(self.session, slot, term, stepping_down))
@@ -463,24 +480,24 @@ class LeaseTracker:
         stepping_down: bool = False,
         timeout_ms: int = STOP_TIMEOUT_MS,
     ) -> list[Action]:
-        """Rule 4 begins here: authority ends before the work is told to stop."""
+        """Revokes the terms (rule 4) before the work is asked to stop."""
         actions: list[Action] = []
         for slot in slots:
             term = self._terms.pop(slot)
             self._given_up[slot] = term
             self._unconfirmed.pop(slot, None)
             stopping = Stopping(term, released, stepping_down)
-            self._stopping.begin(slot, stopping, by_ms=now + timeout_ms)
+            self._stopping.add(slot, stopping, by_ms=now + timeout_ms)
             actions.append(Demote(slot, term, why))
         self.authority = replace(self.authority)
         return actions
 
     def _release(self, slot: int, term: int, *, stepping_down: bool = False) -> list[Action]:
-        """Tells the coordinator that no work is or will be done under this term."""
+        """Reports to the coordinator that no work runs or will run under this term."""
         assert self.session is not None
         self._given_up[slot] = max(term, self._given_up.get(slot, 0))
-        if self._told.get(slot, term + 1) <= term:
-            del self._told[slot]
+        if self._offered.get(slot, term + 1) <= term:
+            del self._offered[slot]
         self._releases[slot] = (term, stepping_down)
         return [SendReleased(self.session, slot, term, stepping_down)]
 
@@ -492,22 +509,26 @@ class LeaseTracker:
         self.authority = replace(self.authority, terms=self._terms)
         self.session = self._deadline = self._hedge_at = None
         self._closing = False
-        self._told, self._sent, self._unconfirmed, self._releases = {}, {}, {}, {}
+        self._offered, self._sent, self._unconfirmed, self._releases = {}, {}, {}, {}
         return actions
 
-    def _idle(self) -> list[Action]:
-        """What had to wait until all work is stopped: goodbyes, and the next life."""
+    def _after_work_stopped(self) -> list[Action]:
+        """Closes or reopens the session, which has to wait until all work has stopped."""
         if self.stopping:
             return []
         actions: list[Action] = []
-        if self._farewell is not None:
-            actions.append(SendClose(self._farewell))
-            self._farewell = None
+        if self._refused_session is not None:
+            actions.append(SendClose(self._refused_session))
+            self._refused_session = None
         if self._leaving:
             if self.session is not None and not self._closing:
                 self._closing = True
                 actions.append(SendClose(self.session))
         elif self._reopen is not None:
             actions.append(Reopen(self._reopen))
+
             self._reopen = None
         return actions
+
+
+add_aliases(globals())

@@ -1,9 +1,9 @@
-"""Many members of one process, over one connection.
+"""Multiplexes the members of one process over one stream per node.
 
-A node's work is in messages, not in heartbeats: a hundred in one cost it about as much as one. So
-what members of a company have to say in the same moment travels together, and they are brought into
-step when they say it one by one. Each still has its own session, its own lease and its own choice
-of a node.
+A node's cost is per message, not per heartbeat: a message with a hundred heartbeats costs about as
+much as a message with one. So heartbeats that are due at about the same time are batched, and the
+members' schedules are realigned when they drift apart. Each member still has its own session, lease
+and choice of node.
 """
 
 import asyncio
@@ -14,35 +14,35 @@ from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.channel import Tls, endpoints_or_default
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
+from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch
 from coord.ports import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
 
 UNSENT_MAX: Final = 20_000
-"""Messages: all members may join, or let go of many slots, at once."""
-BEHIND_S: Final = 0.01
-"""At least, until it is looked again whether a slow connection has taken what it was given."""
-ANSWERING: Final = 3
-"""Gathering times: a node that answers nobody for so long is not just busy."""
-GATHER_SHARE: Final = 10
-"""Heartbeats wait for others for this part of the shortest interval between two. Their leases run
-from when they were due: that much of a lease is lost, and no more."""
+"""Maximum queued messages per stream. All members may join, or release many slots, at once."""
+BACKLOG_POLL_S: Final = 0.01
+"""Minimum delay before a backlogged stream is checked again."""
+RESPONSIVE_WINDOWS: Final = 3
+"""A node that acknowledges nothing for this many batch windows is not merely busy."""
+WINDOWS_PER_INTERVAL: Final = 10
+"""The batch window is the shortest heartbeat interval divided by this. A lease counts from when its
+heartbeat was due, so batching costs at most one window of it."""
+ALIGN_EVERY_WINDOWS: Final = 90
+"""Batch windows (nine heartbeat intervals) between checks that the members are aligned."""
+BATCHES_PER_INTERVAL_MAX: Final = 3
+"""More batches than this per stream and heartbeat interval trigger a realignment."""
 
 
-STEP_EVERY: Final = 90
-"""Gathering times, nine heartbeats, from one look at whether members are in step to the next."""
-SCATTERED: Final = 3
-"""So many messages for one heartbeat of all who share a connection are too many."""
+class SharedConnection(SharedConnectionAliases):
+    """Creates members that share their connections. They must all run in one event loop.
 
-
-class SharedConnection:
-    """Makes members that share a connection. They must live in one event loop.
-
-    company = coord.SharedConnection(endpoints=["10.0.0.1:7101", "10.0.0.2:7101"])
-    async with company.member("payments", "gateway-1"), company.member("orders", "worker-1"):
+    shared = coord.SharedConnection(endpoints=["10.0.0.1:7101", "10.0.0.2:7101"])
+    async with shared.member("payments", "gateway-1"), shared.member("orders", "worker-1"):
         ...
     """
 
+    @accept_old_keywords
     def __init__(
         self,
         *,
@@ -52,148 +52,164 @@ class SharedConnection:
         clock: Clock | None = None,
         rng: RandomSource | None = None,
     ) -> None:
-        """As for a `Member`."""
-        self._said: dict[str, Any] = {
+        """The arguments are those of `Member`."""
+        self._options: dict[str, Any] = {
             "tls": tls,
             "token": token,
             "clock": clock or SystemClock(),
             "rng": rng or SystemRandomSource(),
         }
         self._endpoints = endpoints_or_default(endpoints)
-        self._lines: dict[str, _Line] = {}
-        self.gather_s = 0.0
-        """How long heartbeats wait for others; 0: no session has told an interval yet."""
-        self.said = 0
-        """Messages with heartbeats, since it was looked last."""
-        self._look: asyncio.TimerHandle | None = None
-        self._together = True
-        self._nodes: ChannelPool | None = None
+        self._streams: dict[str, _MultiplexedStream] = {}
+        self.batch_window_s = 0.0
+        """How long a heartbeat waits for others; 0 until a session has reported its interval."""
+        self.batches_sent = 0
+        """Heartbeat batches sent since the last alignment check."""
+        self._align_timer: asyncio.TimerHandle | None = None
+        self._multiplex = True
+        self._pool: ChannelPool | None = None
         self._members: dict[Member, None] = {}
 
     def member(self, group: str, member: str, **options: Any) -> Member:
-        """A `Member` with the company's connections. `options` are all of a Member's others."""
-        made = Member(group, member, endpoints=self._endpoints, **self._said, **options)
-        made.pool_factory = lambda: self._join(made)
-        return made
+        """Creates a `Member` on these connections. `options` are its other keyword arguments."""
+        created = Member(group, member, endpoints=self._endpoints, **self._options, **options)
+        created.pool_factory = lambda: self._attach(created)
+        return created
 
-    def _join(self, member: Member) -> ChannelPool:
-        if self._nodes is None:
-            self._nodes = ChannelPool(self._endpoints, **self._said)
+    def _attach(self, member: Member) -> ChannelPool:
+        if self._pool is None:
+            self._pool = ChannelPool(self._endpoints, **self._options)
         self._members[member] = None
-        return _Shared(self, member, self._endpoints, **self._said)
+        return _MemberPool(self, member, self._endpoints, **self._options)
 
     async def leave(self, member: Member) -> None:
-        """It has closed its streams."""
+        """Detaches a member that has closed its streams. The last one closes the connections."""
         self._members.pop(member, None)
-        if not self._members and self._nodes is not None:
-            if self._look is not None:
-                self._look.cancel()
-                self._look = None
-            nodes, self._nodes = self._nodes, None
-            await nodes.close()
+        if not self._members and self._pool is not None:
+            if self._align_timer is not None:
+                self._align_timer.cancel()
+                self._align_timer = None
+            pool, self._pool = self._pool, None
+            await pool.close()
 
-    def gather(self, interval_s: float) -> None:
-        """A member has been told how often to send heartbeats."""
-        self.gather_s = min(self.gather_s or interval_s, interval_s / GATHER_SHARE)
-        if self._look is None and self._nodes is not None:
-            self._look_later()
+    def note_heartbeat_interval(self, interval_s: float) -> None:
+        """Fits the batch window to the heartbeat interval of a new session."""
+        self.batch_window_s = min(
+            self.batch_window_s or interval_s, interval_s / WINDOWS_PER_INTERVAL
+        )
+        if self._align_timer is None and self._pool is not None:
+            self._schedule_alignment()
 
-    def _look_later(self) -> None:
+    def _schedule_alignment(self) -> None:
         loop = asyncio.get_running_loop()
-        self._look = loop.call_later(STEP_EVERY * self.gather_s, self._keep_step)
+        self._align_timer = loop.call_later(
+            ALIGN_EVERY_WINDOWS * self.batch_window_s, self._align_heartbeats
+        )
 
-    def _keep_step(self) -> None:
-        said, self.said = self.said, 0
-        if said > SCATTERED * len(self._lines) * STEP_EVERY // GATHER_SHARE:
+    def _align_heartbeats(self) -> None:
+        batches, self.batches_sent = self.batches_sent, 0
+        if (
+            batches
+            > BATCHES_PER_INTERVAL_MAX
+            * len(self._streams)
+            * ALIGN_EVERY_WINDOWS
+            // WINDOWS_PER_INTERVAL
+        ):
             for member in self._members:
                 member.send_heartbeat()
-        self._look_later()
+        self._schedule_alignment()
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
-        assert self._nodes is not None
-        if not self._together:
-            return SessionStream(self._nodes, endpoint, on_message, on_end)
-        line = self._lines.get(endpoint)
-        if line is None:
-            line = self._lines[endpoint] = _Line(self, self._nodes, endpoint)
-        return _Seat(line, on_message, on_end)
+        assert self._pool is not None
+        if not self._multiplex:
+            return SessionStream(self._pool, endpoint, on_message, on_end)
+        shared = self._streams.get(endpoint)
+        if shared is None:
+            shared = self._streams[endpoint] = _MultiplexedStream(self, self._pool, endpoint)
+        return _MemberStream(shared, on_message, on_end)
 
-    def ended(self, line: "_Line", error: CoordError | None) -> None:
-        if self._lines.get(line.endpoint) is line:
-            del self._lines[line.endpoint]
+    @accept_old_keywords
+    def stream_ended(self, shared: "_MultiplexedStream", error: CoordError | None) -> None:
+        if self._streams.get(shared.endpoint) is shared:
+            del self._streams[shared.endpoint]
         if isinstance(error, Rejected) and not isinstance(error, TooMuch):
-            # One of them says what no node takes. It shall not cost the others their connection
-            # again and again. Whatever else ends a stream says nothing of what was on it.
-            self._together = False
+            # The node rejected one member's message. Give each member its own stream, so that this
+            # one cannot keep breaking the others'. Other errors are unrelated to the messages sent.
+            self._multiplex = False
 
 
-class _Shared(ChannelPool):
-    """The nodes as one member sees them: which are well is its own opinion."""
+class _MemberPool(ChannelPool):
+    """One member's view of the shared pool. It tracks the health of the nodes by itself."""
 
     def __init__(
-        self, company: SharedConnection, member: Member, endpoints: Sequence[str], **said: Any
+        self, connection: SharedConnection, member: Member, endpoints: Sequence[str], **options: Any
     ) -> None:
-        super().__init__(endpoints, **said)
-        self._company, self._member = company, member
+        super().__init__(endpoints, **options)
+        self._connection, self._member = connection, member
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
-        return self._company.stream(endpoint, on_message, on_end)
+        return self._connection.stream(endpoint, on_message, on_end)
 
     async def close(self) -> None:
-        await self._company.leave(self._member)
+        await self._connection.leave(self._member)
 
 
-class _Line:
-    """One stream to one node, and who sits at it."""
+class _MultiplexedStream:
+    """One stream to one node. Batches the members' heartbeats and routes replies to them."""
 
-    def __init__(self, company: SharedConnection, nodes: ChannelPool, endpoint: str) -> None:
+    def __init__(self, connection: SharedConnection, pool: ChannelPool, endpoint: str) -> None:
         self.endpoint = endpoint
-        self.seats: dict[_Seat, None] = {}
-        self._company = company
-        self._joining: dict[tuple[str, str], _Seat] = {}
-        self._wishes: dict[str, _Seat] = {}
-        """By their request ids, which only a refusal names."""
-        self._sessions: dict[bytes, _Seat] = {}
-        self._beats: dict[bytes, member_pb2.Beat] = {}
-        """Each session's newest. They wait here, not in the stream: where a connection is slow, old
-        heartbeats in front of new ones would have them all arrive too late."""
+        self.member_streams: dict[_MemberStream, None] = {}
+        self._connection = connection
+        self._by_member: dict[tuple[str, str], _MemberStream] = {}
+        self._by_request_id: dict[str, _MemberStream] = {}
+        """OpenFailed identifies its member only by the request id."""
+        self._by_session: dict[bytes, _MemberStream] = {}
+        self._heartbeats: dict[bytes, member_pb2.Beat] = {}
+        """The newest unsent heartbeat of each session. They wait here instead of in the stream's
+        queue: on a slow connection, old heartbeats ahead of new ones would make all of them
+        late."""
         self._timer: asyncio.TimerHandle | None = None
-        self._gather_s = 0.0
-        """At first: members that have lost another line come here in one go, and have waited."""
-        self.answered_s = 0.0
-        """When the last heartbeats were acknowledged, by the loop's clock."""
-        self.stream = SessionStream(nodes, endpoint, self._heard, self._ended, UNSENT_MAX)
+        self._window_s = 0.0
+        """0 for the first batch: members that lost another stream arrive together, and are already
+        late."""
+        self.last_ack_s = 0.0
+        """When the last acknowledgement arrived, on the event loop's clock."""
+        self.stream = SessionStream(
+            pool, endpoint, self._handle_response, self._handle_end, UNSENT_MAX
+        )
 
-    def put(self, seat: "_Seat", request: member_pb2.SessionRequest) -> None:
+    def put(self, member_stream: "_MemberStream", request: member_pb2.SessionRequest) -> None:
         kind = request.WhichOneof("kind")
         if kind == "beats":
             urgent = False
-            for beat in request.beats.beats:
-                self._sessions[beat.session_id] = seat
-                self._beats[beat.session_id] = beat
-                urgent = urgent or bool(beat.taken)
-            if urgent or not self._company.gather_s or len(self.seats) == 1:
-                self._flush_if_read()
+            for heartbeat in request.beats.beats:
+                self._by_session[heartbeat.session_id] = member_stream
+                self._heartbeats[heartbeat.session_id] = heartbeat
+                urgent = urgent or bool(heartbeat.taken)
+            if urgent or not self._connection.batch_window_s or len(self.member_streams) == 1:
+                self._flush_unless_backlogged()
             elif self._timer is None:
-                self._flush_in(self._gather_s)
-                self._gather_s = self._company.gather_s
+                self._schedule_flush(self._window_s)
+                self._window_s = self._connection.batch_window_s
             return
         if kind == "open":
-            wish = request.open
-            self._wishes.pop(seat.wish, None)
-            self._joining[wish.group, wish.member] = self._wishes[wish.request_id] = seat
-            seat.wish = wish.request_id
+            open_request = request.open
+            self._by_request_id.pop(member_stream.request_id, None)
+            self._by_member[open_request.group, open_request.member] = member_stream
+            self._by_request_id[open_request.request_id] = member_stream
+            member_stream.request_id = open_request.request_id
         self._flush()
         self.stream.put(request)
 
-    def _flush_in(self, wait_s: float) -> None:
+    def _schedule_flush(self, wait_s: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = asyncio.get_running_loop().call_later(wait_s, self._flush_if_read)
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._flush_unless_backlogged)
 
-    def _flush_if_read(self) -> None:
+    def _flush_unless_backlogged(self) -> None:
         if self.stream.backlogged:
-            self._flush_in(max(self._company.gather_s, BEHIND_S))
+            self._schedule_flush(max(self._connection.batch_window_s, BACKLOG_POLL_S))
         else:
             self._flush()
 
@@ -201,91 +217,101 @@ class _Line:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if self._beats:
-            self._company.said += 1
-            beats, self._beats = member_pb2.Beats(beats=self._beats.values()), {}
+        if self._heartbeats:
+            self._connection.batches_sent += 1
+            beats, self._heartbeats = member_pb2.Beats(beats=self._heartbeats.values()), {}
             self.stream.put(member_pb2.SessionRequest(beats=beats))
 
     def responsive_s(self) -> float:
-        supposed_s = self.answered_s + ANSWERING * self._company.gather_s
-        return max(0.0, supposed_s - asyncio.get_running_loop().time())
+        until_s = self.last_ack_s + RESPONSIVE_WINDOWS * self._connection.batch_window_s
+        return max(0.0, until_s - asyncio.get_running_loop().time())
 
-    def leave(self, seat: "_Seat") -> None:
+    def leave(self, member_stream: "_MemberStream") -> None:
         self._flush()
-        self.seats.pop(seat, None)
-        self._sessions = {one: who for one, who in self._sessions.items() if who is not seat}
-        self._joining = {one: who for one, who in self._joining.items() if who is not seat}
-        self._wishes = {one: who for one, who in self._wishes.items() if who is not seat}
-        if not self.seats:
+        self.member_streams.pop(member_stream, None)
+        self._by_session = {
+            key: owner for key, owner in self._by_session.items() if owner is not member_stream
+        }
+        self._by_member = {
+            key: owner for key, owner in self._by_member.items() if owner is not member_stream
+        }
+        self._by_request_id = {
+            key: owner for key, owner in self._by_request_id.items() if owner is not member_stream
+        }
+        if not self.member_streams:
             self.stream.close()
-            self._company.ended(self, None)
+            self._connection.stream_ended(self, None)
 
-    def _ended(self, stream: SessionStream, error: CoordError | None) -> None:
-        self._company.ended(self, error)
+    def _handle_end(self, stream: SessionStream, error: CoordError | None) -> None:
+        self._connection.stream_ended(self, error)
         if self._timer is not None:
             self._timer.cancel()
-        seats, self.seats = self.seats, {}
-        # Who was at fault cannot be told from here: each finds out by itself.
-        told = error if len(seats) == 1 else None
-        for seat in seats:
-            seat.on_end(seat, told)
+        member_streams, self.member_streams = self.member_streams, {}
+        # With several members, the one that caused the error is unknown. Each finds out on its next
+        # stream.
+        reported = error if len(member_streams) == 1 else None
+        for member_stream in member_streams:
+            member_stream.on_end(member_stream, reported)
 
-    def _heard(self, stream: SessionStream, response: member_pb2.SessionResponse) -> None:
+    def _handle_response(self, stream: SessionStream, response: member_pb2.SessionResponse) -> None:
         kind = response.WhichOneof("kind")
         match kind:
             case "acks":
-                self.answered_s = asyncio.get_running_loop().time()
-                told: dict[_Seat, list[member_pb2.Ack]] = {}
+                self.last_ack_s = asyncio.get_running_loop().time()
+                acks_by_member: dict[_MemberStream, list[member_pb2.Ack]] = {}
                 for ack in response.acks.acks:
-                    if (seat := self._sessions.get(ack.session_id)) is not None:
-                        told.setdefault(seat, []).append(ack)
-                for seat, acks in told.items():
+                    if (member_stream := self._by_session.get(ack.session_id)) is not None:
+                        acks_by_member.setdefault(member_stream, []).append(ack)
+                for member_stream, acks in acks_by_member.items():
                     own = member_pb2.SessionResponse(acks=member_pb2.Acks(acks=acks))
-                    seat.on_message(seat, own)
+                    member_stream.on_message(member_stream, own)
                 return
             case "redirect":
-                for seat in list(self.seats):
-                    seat.on_message(seat, response)
+                for member_stream in list(self.member_streams):
+                    member_stream.on_message(member_stream, response)
                 return
             case "open_failed":
-                found = self._wishes.get(response.open_failed.request_id)
+                target = self._by_request_id.get(response.open_failed.request_id)
             case "opened":
-                begun = response.opened
-                found = self._joining.get((begun.group, begun.member))
-                if found is not None:
-                    self._sessions[begun.session_id] = found
-                self._company.gather(begun.heartbeat.ToMilliseconds() / 1000)
+                opened = response.opened
+                target = self._by_member.get((opened.group, opened.member))
+                if target is not None:
+                    self._by_session[opened.session_id] = target
+                self._connection.note_heartbeat_interval(opened.heartbeat.ToMilliseconds() / 1000)
             case None:
                 return
             case _:
                 session = getattr(response, kind).session_id
-                found = self._sessions.get(session)
+                target = self._by_session.get(session)
                 if kind == "closed":
-                    self._sessions.pop(session, None)
-        if found is not None:
-            found.on_message(found, response)
+                    self._by_session.pop(session, None)
+        if target is not None:
+            target.on_message(target, response)
 
 
-class _Seat(SessionStream):
-    """What a member takes for a stream of its own."""
+class _MemberStream(SessionStream):
+    """One member's share of a multiplexed stream, with the interface of a stream of its own."""
 
-    def __init__(self, line: _Line, on_message: OnMessage, on_end: OnEnd) -> None:
-        self.endpoint = line.endpoint
+    def __init__(self, shared: _MultiplexedStream, on_message: OnMessage, on_end: OnEnd) -> None:
+        self.endpoint = shared.endpoint
         self.on_message, self.on_end = on_message, on_end
-        self.wish = ""
-        """The newest request id."""
-        self._line = line
-        line.seats[self] = None
+        self.request_id = ""
+        """The id of the member's latest Open request."""
+        self._shared = shared
+        shared.member_streams[self] = None
 
     def put(self, request: member_pb2.SessionRequest) -> None:
-        self._line.put(self, request)
+        self._shared.put(self, request)
 
     def responsive_s(self) -> float:
-        return self._line.responsive_s()
+        return self._shared.responsive_s()
 
     def close(self) -> None:
-        self._line.leave(self)
+        self._shared.leave(self)
 
     async def wait_closed(self) -> None:
-        if not self._line.seats:
-            await self._line.stream.wait_closed()
+        if not self._shared.member_streams:
+            await self._shared.stream.wait_closed()
+
+
+add_aliases(globals())

@@ -1,7 +1,7 @@
-"""A member's way to the coordinator: one stream, and a second one while the first is slow.
+"""A member's gRPC streams: a main one, and a spare one to another node while the main one is slow.
 
-A session is not bound to a stream: whichever node gets its heartbeat speaks for it from then on. So
-streams come and go here without the lease keeper noticing more than a heartbeat that left at once.
+A session is not bound to a stream. The node that receives its heartbeat serves it from then on. So
+streams can be replaced here, and the only effect on the lease tracker is an early heartbeat.
 """
 
 import asyncio
@@ -24,12 +24,12 @@ log = sdk_logger(__name__)
 TLS_RELOAD_S = 10.0
 """How often the TLS files are read again, for channels that are opened later."""
 UNSENT_MAX = 256
-"""Messages that wait for a node to read them. A member sends a few a second: with so many waiting
-the node is as good as gone, and another one is better."""
+"""Maximum messages queued for a node. A member sends a few per second, so a full queue means that
+the node is unusable and the stream is dropped."""
 SPARE_IDLE_MS = 10_000
-"""An unused second stream is closed after this time."""
+"""An unused spare stream is closed after this time."""
 READ_S = 0.01
-"""What has arrived is read within this time, unless this process is busy."""
+"""Time within which a reply that has arrived is read, unless this process is busy."""
 
 
 OnMessage: TypeAlias = "Callable[[SessionStream, member_pb2.SessionResponse], None]"
@@ -37,7 +37,7 @@ OnEnd: TypeAlias = "Callable[[SessionStream, CoordError | None], None]"
 
 
 class ChannelPool:
-    """Connections to the cluster's nodes, made when first needed."""
+    """One gRPC channel per node, opened on first use."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class ChannelPool:
         rng: RandomSource,
         options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
     ) -> None:
-        """`options`: gRPC's, for each connection."""
+        """`options` are the gRPC options of each channel."""
         self.endpoints = Endpoints(endpoints, rng)
         self.metadata = metadata_for(token)
         self.clock = clock
@@ -65,8 +65,8 @@ class ChannelPool:
         return self._channels[endpoint]
 
     def _dial(self, endpoint: str) -> grpc.aio.Channel:
-        """Only the first channel waits for the TLS files. Others are opened when the lease is at
-        risk, and a disk that hangs or fails must not delay the demotion."""
+        """Only the first channel waits for the TLS files. Later ones are opened when the lease is
+        at risk, and a hung or failing disk must not delay the demotion."""
         if self._tls is None:
             return dial(endpoint, None, self._options)
         if self._credentials is None:
@@ -94,11 +94,11 @@ class ChannelPool:
 
 
 class SessionStream:
-    """One call of MemberService.Session: a queue with one writer, and one reader."""
+    """One MemberService.Session call, with a send queue, a writer task and a reader task."""
 
     def __init__(
         self,
-        nodes: ChannelPool,
+        pool: ChannelPool,
         endpoint: str,
         on_message: OnMessage,
         on_end: OnEnd,
@@ -108,8 +108,8 @@ class SessionStream:
         self._on_message = on_message
         self._on_end = on_end
         self._unsent: asyncio.Queue[member_pb2.SessionRequest] = asyncio.Queue(unsent_max)
-        stub = member_pb2_grpc.MemberServiceStub(nodes.channel(endpoint))
-        self._call = stub.Session(metadata=nodes.metadata)
+        stub = member_pb2_grpc.MemberServiceStub(pool.channel(endpoint))
+        self._call = stub.Session(metadata=pool.metadata)
         self._writing = asyncio.create_task(self._write())
         self._reading = asyncio.create_task(self._read())
 
@@ -121,17 +121,17 @@ class SessionStream:
 
     @property
     def backlogged(self) -> bool:
-        """What was said before has not left yet."""
+        """Whether earlier messages are still waiting to be sent."""
         return not self._unsent.empty()
 
     def responsive_s(self) -> float:
-        """For how long yet it may be supposed that the node lives, because it has just answered
-        others on this connection."""
+        """How much longer the node counts as alive because it has just replied to other members on
+        this connection."""
         return 0.0
 
     def close(self) -> None:
-        """Without a word to `on_end`."""
-        self._on_end = _nothing
+        """Cancels the call without calling `on_end`."""
+        self._on_end = _ignore_end
         self._call.cancel()
         self._writing.cancel()
 
@@ -143,17 +143,17 @@ class SessionStream:
             while True:
                 await self._call.write(await self._unsent.get())
         except (grpc.aio.BaseError, asyncio.InvalidStateError):
-            return  # The reader learns why.
+            return  # The reader reports the error.
 
     async def _read(self) -> None:
         error: CoordError | None = None
         try:
             while (response := await self._call.read()) is not grpc.aio.EOF:
                 self._on_message(self, response)
-        except grpc.aio.AioRpcError as failure:
-            error = error_of(failure)
+        except grpc.aio.AioRpcError as rpc_error:
+            error = error_of(rpc_error)
         except asyncio.CancelledError:
-            pass  # How gRPC tells that the call was cancelled; nobody cancels this task.
+            pass  # gRPC's signal for a cancelled call; this task itself is never cancelled.
         except Exception:
             log.exception("a message from %s could not be handled", self.endpoint)
         finally:
@@ -161,81 +161,81 @@ class SessionStream:
             self._on_end(self, error)
 
 
-def _nothing(stream: SessionStream, error: CoordError | None) -> None:
+def _ignore_end(stream: SessionStream, error: CoordError | None) -> None:
     pass
 
 
-class Streams:
-    """Keeps a stream open to some node, whatever happens to nodes.
+class HedgedStreams:
+    """Keeps a stream open to some node, and hedges heartbeats to a second node when the first is
+    slow.
 
-    Which one is fast is found out by asking a second one when the first is slow. That doubles the
-    work, so it is not done where it would help nobody: while this process is itself late, and has
-    answers that it did not read yet; and while the node answers others and is merely busy. Only a
-    whole interval without an answer overrules both. Busy nodes that were asked twice for that
-    reason became so slow that thousands of members lost their leases.
+    Hedging doubles the nodes' load, so it is postponed where it would not help: while this process
+    is running late and may have unread replies, and while the node is busy but still replies to
+    other members. A whole heartbeat interval without a reply overrides both. Without these
+    exceptions, hedging slowed busy nodes so much that thousands of members lost their leases.
     """
 
     def __init__(
         self,
-        nodes: ChannelPool,
+        pool: ChannelPool,
         *,
         on_message: Callable[[member_pb2.SessionResponse], None],
-        on_fresh: Callable[[], None],
+        on_connected: Callable[[], None],
         on_error: Callable[[CoordError], None],
     ) -> None:
-        """`on_fresh`: a new stream knows nothing yet; say again what still matters."""
-        self._nodes = nodes
+        """`on_connected` is called for each new main stream, to resend unanswered requests."""
+        self._pool = pool
         self._on_message = on_message
-        self._on_fresh = on_fresh
+        self._on_connected = on_connected
         self._on_error = on_error
         self._main: SessionStream | None = None
         self._spare: SessionStream | None = None
         self._spare_used_ms = 0
         self._hedged = False
         self._hedge: asyncio.TimerHandle | None = None
-        """The second node will be asked, if there is no answer before."""
+        """Sends the pending hedge unless a reply arrives first."""
         self._roles_mark = 0
-        """Of what this session was told last: a new node need not repeat it."""
-        self._homing = False
-        """The spare stream is to the node that this member belongs to."""
+        """Identifies the last Roles message received, so that a new node need not resend it."""
+        self._returning = False
+        """Whether the spare stream leads to this member's preferred node."""
         self._retry: asyncio.TimerHandle | None = None
-        self._cut_until_ms = 0
+        self._partition_until_ms = 0
         self._closed = False
 
     def connect(self) -> None:
-        """Opens the main stream, now or as soon as a node is worth another try."""
+        """Opens the main stream, now or as soon as a node's backoff has ended."""
         self._retry = None
         if self._closed or self._main is not None:
             return
-        endpoint, wait_ms = self._nodes.endpoints.pick(self._now())
+        endpoint, wait_ms = self._pool.endpoints.pick(self._now())
         if wait_ms:
             self._retry = asyncio.get_running_loop().call_later(wait_ms / 1000, self.connect)
             return
         self._main = self._open(endpoint)
-        self._on_fresh()
+        self._on_connected()
 
     def send(self, request: member_pb2.SessionRequest, *, hedge: bool = False) -> None:
-        """Without a stream the request is dropped: `on_fresh` says it again when there is one."""
-        if self._now() < self._cut_until_ms:
+        """Drops the request if there is no stream; `on_connected` resends it later."""
+        if self._now() < self._partition_until_ms:
             return
         if self._main is None:
             return
-        for beat in request.beats.beats:
-            beat.roles_mark = self._roles_mark
+        for heartbeat in request.beats.beats:
+            heartbeat.roles_mark = self._roles_mark
         if hedge:
             if self._hedge is None:
-                self._hedge_in(READ_S, request)
+                self._schedule_hedge(READ_S, request)
             else:
-                self._ask_another(request)
+                self._send_hedge(request)
             return
         self._main.put(request)
         if self._spare is None and request.HasField("beats"):
-            home = self._nodes.endpoints.home_from(self._main.endpoint, self._now())
-            if home is not None:
-                self._homing = True
-                self._use_spare(self._open(home), request)
+            preferred = self._pool.endpoints.preferred_to_retry(self._main.endpoint, self._now())
+            if preferred is not None:
+                self._returning = True
+                self._use_spare(self._open(preferred), request)
 
-    def _hedge_in(self, wait_s: float, request: member_pb2.SessionRequest) -> None:
+    def _schedule_hedge(self, wait_s: float, request: member_pb2.SessionRequest) -> None:
         loop = asyncio.get_running_loop()
         self._hedge = loop.call_later(wait_s, self._hedge_due, loop.time() + wait_s, request)
 
@@ -243,15 +243,15 @@ class Streams:
         late_s = asyncio.get_running_loop().time() - due_s
         wait_s = max(self._main.responsive_s() if self._main else 0.0, late_s)
         if wait_s > READ_S:
-            self._hedge_in(wait_s, request)
+            self._schedule_hedge(wait_s, request)
         else:
-            self._ask_another(request)
+            self._send_hedge(request)
 
-    def _ask_another(self, request: member_pb2.SessionRequest) -> None:
-        self._settle_hedge()
+    def _send_hedge(self, request: member_pb2.SessionRequest) -> None:
+        self._cancel_hedge()
         if self._main is not None:
             self._hedged = True
-            spare = self._spare or self._other(self._main.endpoint)
+            spare = self._spare or self._open_other(self._main.endpoint)
             if spare is not None:
                 self._use_spare(spare, request)
             else:
@@ -261,32 +261,32 @@ class Streams:
         self._spare, self._spare_used_ms = spare, self._now()
         spare.put(request)
 
-    def _settle_hedge(self) -> None:
+    def _cancel_hedge(self) -> None:
         self._hedged = False
         if self._hedge is not None:
             self._hedge.cancel()
             self._hedge = None
 
-    def hop(self) -> None:
-        """The main stream's node does not do what it should: go on with another."""
+    def switch_node(self) -> None:
+        """Marks the main stream's node as failed and continues with another."""
         if self._main is not None:
             stream, self._main = self._main, None
-            self._nodes.endpoints.failed(stream.endpoint, self._now())
+            self._pool.endpoints.mark_failed(stream.endpoint, self._now())
             stream.close()
             self._replace_main()
 
-    def cut_off(self, for_ms: int) -> None:
-        """For drills: as if nothing got through in either direction for so long."""
-        self._cut_until_ms = self._now() + for_ms
-        asyncio.get_running_loop().call_later(for_ms / 1000, self._mend)
+    def simulate_partition(self, for_ms: int) -> None:
+        """For drills: drops all messages in both directions for `for_ms`."""
+        self._partition_until_ms = self._now() + for_ms
+        asyncio.get_running_loop().call_later(for_ms / 1000, self._end_partition)
 
-    def _mend(self) -> None:
+    def _end_partition(self) -> None:
         if self._main is not None:
-            self._on_fresh()
+            self._on_connected()
 
     async def close(self) -> None:
         self._closed = True
-        self._settle_hedge()
+        self._cancel_hedge()
         if self._retry is not None:
             self._retry.cancel()
         streams = [stream for stream in (self._main, self._spare) if stream is not None]
@@ -297,60 +297,61 @@ class Streams:
             await stream.wait_closed()
 
     def _now(self) -> int:
-        return self._nodes.clock.member_ms()
+        return self._pool.clock.member_ms()
 
     def _open(self, endpoint: str) -> SessionStream:
-        return self._nodes.stream(endpoint, self._heard, self._ended)
+        return self._pool.stream(endpoint, self._handle_response, self._handle_end)
 
-    def _other(self, endpoint: str) -> SessionStream | None:
-        other, wait_ms = self._nodes.endpoints.pick(self._now(), avoid=(endpoint,))
+    def _open_other(self, endpoint: str) -> SessionStream | None:
+        other, wait_ms = self._pool.endpoints.pick(self._now(), avoid=(endpoint,))
         return None if wait_ms or other == endpoint else self._open(other)
 
     def _replace_main(self) -> None:
         if self._spare is not None:
             self._main, self._spare = self._spare, None
-            self._on_fresh()
+            self._on_connected()
         else:
             self.connect()
 
-    def _heard(self, stream: SessionStream, response: member_pb2.SessionResponse) -> None:
-        if self._now() < self._cut_until_ms:
+    def _handle_response(self, stream: SessionStream, response: member_pb2.SessionResponse) -> None:
+        if self._now() < self._partition_until_ms:
             return
         kind = response.WhichOneof("kind")
         if kind == "redirect":
-            self._redirected(stream, response.redirect.endpoints)
+            self._handle_redirect(stream, response.redirect.endpoints)
             return
-        if kind != "open_failed":  # A node that keeps refusing is asked less and less often.
-            self._nodes.endpoints.worked(stream.endpoint)
+        if kind != "open_failed":  # A node that keeps refusing keeps its growing backoff.
+            self._pool.endpoints.mark_healthy(stream.endpoint)
         if kind == "acks":
-            if stream is self._spare and (self._hedged or self._homing):
-                # The second node was quicker, or is the right one: it is the first from now on.
+            if stream is self._spare and (self._hedged or self._returning):
+                # The spare's node replied first or is the preferred one: swap the streams.
                 self._main, self._spare = self._spare, self._main
-                self._homing = False
+                self._returning = False
             elif self._spare and self._now() - self._spare_used_ms > SPARE_IDLE_MS:
                 self._spare.close()
                 self._spare = None
-            self._settle_hedge()
+            self._cancel_hedge()
         elif kind in ("roles", "opened"):
             self._roles_mark = response.roles.mark
         self._on_message(response)
 
-    def _redirected(self, stream: SessionStream, endpoints: Sequence[str]) -> None:
-        """The node is leaving. Its stream stays as the spare one: acks may still come there."""
-        self._nodes.endpoints.redirected(stream.endpoint, endpoints, self._now())
+    def _handle_redirect(self, stream: SessionStream, endpoints: Sequence[str]) -> None:
+        """The node is shutting down. Its stream becomes the spare, because acks may still
+        arrive."""
+        self._pool.endpoints.mark_leaving(stream.endpoint, endpoints, self._now())
         if stream is self._main:
-            other = self._other(stream.endpoint)
+            other = self._open_other(stream.endpoint)
             if other is not None:
                 if self._spare is not None:
                     self._spare.close()
                 self._main, self._spare = other, stream
                 self._spare_used_ms = self._now()
-                self._on_fresh()
+                self._on_connected()
 
-    def _ended(self, stream: SessionStream, error: CoordError | None) -> None:
-        self._nodes.endpoints.failed(stream.endpoint, self._now())
+    def _handle_end(self, stream: SessionStream, error: CoordError | None) -> None:
+        self._pool.endpoints.mark_failed(stream.endpoint, self._now())
         if stream is self._spare:
-            self._spare, self._homing = None, False
+            self._spare, self._returning = None, False
         elif stream is self._main:
             self._main = None
             if error is not None:

@@ -1,7 +1,7 @@
-"""The blocking skin: the asyncio one, running in a thread of its own.
+"""The blocking API: the asyncio classes, run by an event loop in a background thread.
 
-Only what must not wait for that thread does not: `is_primary` reads the lease keeper's last word
-and the clock itself. Should the thread be stuck, the deadline passes and the answer is no.
+`is_primary` and `term` do not wait for that thread. They read the lease tracker's state and the
+clock directly, so if the thread is stuck, the deadline passes and the member stops being primary.
 """
 
 import asyncio
@@ -17,18 +17,19 @@ from coord.client import aio
 from coord.client.channel import Tls
 from coord.client.records import Change, Grant, MemberStatus, Primary
 from coord.client.session import LeaseTracker
+from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication
 from coord.errors import Unavailable
 from coord.ports import Clock, RandomSource
 
 Result = TypeVar("Result")
 
-REST_S = 0.5
+CANCEL_TIMEOUT_S = 0.5
 """How long tasks may take to end once they are cancelled."""
 
 
 class MemberOptions(TypedDict, total=False):
-    """As `coord.Member` takes them."""
+    """The keyword arguments of `coord.Member`."""
 
     endpoints: Sequence[str] | None
     address: str
@@ -51,7 +52,7 @@ class MemberOptions(TypedDict, total=False):
 
 
 class ClientOptions(TypedDict, total=False):
-    """As `coord.Client` takes them."""
+    """The keyword arguments of `coord.Client`."""
 
     timeout_ms: int
     tls: Tls | None
@@ -60,17 +61,16 @@ class ClientOptions(TypedDict, total=False):
     rng: RandomSource | None
 
 
-class Member:
+class Member(SyncMemberAliases):
     """`coord.Member` for programs without asyncio.
 
     >>> with coord.sync.Member("payments", "gateway-1") as member:
-    ...     tenure = member.until_primary()
-    ...     member.is_primary(), member.term() == tenure.term
+    ...     grant = member.until_primary()
+    ...     member.is_primary(), member.term() == grant.term
     (True, True)
 
-    The callbacks are plain functions. They run one at a time in a thread of their own, so they may
-    block; a demotion waits for an `on_promote` that still runs, while `is_primary` is false
-    already.
+    The callbacks are plain functions. They run one at a time in a separate thread, so they may
+    block. `on_demote` waits for a running `on_promote`, but `is_primary` turns false at once.
     """
 
     def __init__(
@@ -86,43 +86,45 @@ class Member:
         self._member = aio.Member(
             group,
             member,
-            on_promote=self._aside(on_promote),
-            on_demote=self._aside(on_demote),
-            on_at_risk=self._aside(on_at_risk),
+            on_promote=self._in_callback_thread(on_promote),
+            on_demote=self._in_callback_thread(on_demote),
+            on_at_risk=self._in_callback_thread(on_at_risk),
             **options,
         )
         self._thread: _LoopThread | None = None
         self._callbacks: ThreadPoolExecutor | None = None
 
     def is_primary(self, slot: int = 0) -> bool:
-        """Whether this process owns the slot at this instant. Reads the clock at every call, waits
-        for nobody, fails closed. Never true in a forked child."""
+        """Whether this process owns the slot right now. Reads the clock on every call, never
+        blocks, and fails closed. Always false in a forked child."""
         return self._member.is_primary(slot)
 
     def term(self, slot: int = 0) -> int | None:
-        """The fencing token under which the slot is owned; None without authority."""
+        """The slot's term (its fencing token), or None if this member is not its primary."""
         return self._member.term(slot)
 
     def terms(self) -> dict[int, int]:
-        """Every slot that is owned at this instant, with its term."""
+        """Slot -> term, for every slot that this member owns right now."""
         return self._member.terms()
 
     def primary(self, slot: int = 0) -> Primary | None:
-        """Who owns the slot, as this member was last told: a hint, possibly old."""
+        """The slot's owner as last reported to this member; may be stale."""
         return self._member.primary(slot)
 
     def until_primary(self, slot: int = 0, timeout_ms: int | None = None) -> Grant:
-        """Returns as soon as the slot is owned. Raises TimeoutError."""
+        """Waits until this member owns the slot. Raises TimeoutError after `timeout_ms`."""
         timeout_s = None if timeout_ms is None else timeout_ms / 1000
-        return self._running().run(asyncio.wait_for(self._member.until_primary(slot), timeout_s))
+        return self._require_thread().run(
+            asyncio.wait_for(self._member.until_primary(slot), timeout_s)
+        )
 
     def step_down(self, slot: int = 0) -> None:
-        """Gives a slot up in favour of another fit member. Not to be called from a callback."""
-        self._running().run(self._member.step_down(slot))
+        """Gives up a slot in favour of another eligible member. Do not call it from a callback."""
+        self._require_thread().run(self._member.step_down(slot))
 
     def register_child(self, pid: int) -> None:
         """See `coord.Member.register_child`."""
-        self._running().run(self._member.register_child(pid))
+        self._require_thread().run(self._member.register_child(pid))
 
     def report(
         self,
@@ -134,10 +136,10 @@ class Member:
     ) -> None:
         """See `coord.Member.report`."""
 
-        async def tell() -> None:
+        async def call() -> None:
             self._member.report(health, detail, progress, replication=replication)
 
-        self._running().run(tell())
+        self._require_thread().run(call())
 
     def __enter__(self) -> Self:
         self._callbacks = ThreadPoolExecutor(1, f"coord-{self._member.member}-callbacks")
@@ -155,9 +157,9 @@ class Member:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        thread = self._running()
+        thread = self._require_thread()
         if thread.inherited:
-            return  # A forked child leaves the block, too; the member is its parent's.
+            return  # A forked child also leaves the block, but the session is its parent's.
         try:
             thread.run(self._member.__aexit__(kind, error, traceback))
         finally:
@@ -170,23 +172,23 @@ class Member:
         if self._callbacks is not None:
             self._callbacks.shutdown(wait=False)
 
-    def _running(self) -> "_LoopThread":
+    def _require_thread(self) -> "_LoopThread":
         if self._thread is None:
-            raise Unavailable("the member is not in its group: use it inside `with`")
+            raise Unavailable("the member has not joined its group: use it inside `with`")
         return self._thread
 
-    def _aside(
+    def _in_callback_thread(
         self, callback: Callable[[Grant], object] | None
     ) -> Callable[[Grant], object] | None:
         if callback is None:
             return None
 
-        async def run(tenure: Grant) -> None:
-            work = asyncio.get_running_loop().run_in_executor(self._callbacks, callback, tenure)
+        async def run(grant: Grant) -> None:
+            work = asyncio.get_running_loop().run_in_executor(self._callbacks, callback, grant)
             try:
                 await asyncio.shield(work)
             except asyncio.CancelledError:
-                # A thread cannot be cut short: authority has ended, the work has not.
+                # A thread cannot be cancelled: wait until the callback has finished.
                 await asyncio.wait({work})
                 raise
 
@@ -219,15 +221,15 @@ class Client:
         return self._thread.run(self._client.check_term(group, term, slot))
 
     def watch(self, group: str | None = None) -> Iterator[Change]:
-        """Every group (or one) as it is, then each change."""
+        """Yields the current state of every group (or of one), then each change."""
         changes = self._client.watch(group)
 
-        async def following() -> Change:
+        async def next_change() -> Change:
             return await anext(changes)
 
         try:
             while True:
-                yield self._thread.run(following())
+                yield self._thread.run(next_change())
         finally:
             self._thread.run(changes.aclose())
 
@@ -249,7 +251,7 @@ class _LoopThread:
     """An event loop in a thread that does not keep the process alive."""
 
     def __init__(self, name: str) -> None:
-        self._process = os.getpid()
+        self._pid = os.getpid()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name=name, daemon=True)
         self._thread.start()
@@ -257,32 +259,33 @@ class _LoopThread:
     @property
     def inherited(self) -> bool:
         """True in a forked child: it has the object, but not the thread."""
-        return os.getpid() != self._process
+        return os.getpid() != self._pid
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Waits for `work`; calls it off if the waiting is interrupted."""
+        """Runs `work` in the loop and waits for it. Cancels it if the wait is interrupted."""
         if self.inherited:
             work.close()
-            raise Unavailable("this is a forked child: make a member or client of its own here")
-        running = asyncio.run_coroutine_threadsafe(work, self._loop)
+            raise Unavailable("a member or client cannot be used after fork: create a new one here")
+        future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
-            return running.result()
+            return future.result()
         except BaseException:
-            running.cancel()
+            future.cancel()
             raise
 
     def close(self) -> None:
-        self.run(_cancel_the_rest())
+        self.run(_cancel_other_tasks())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
 
 
-async def _cancel_the_rest() -> None:
-    """What still runs would be destroyed with the loop. Twice, for those that wait for a thread."""
+async def _cancel_other_tasks() -> None:
+    """Cancels the tasks that closing the loop would destroy. A task that waits for a callback
+    thread has to be cancelled twice."""
     for _ in range(2):
-        rest = asyncio.all_tasks() - {asyncio.current_task()}
-        for task in rest:
+        others = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in others:
             task.cancel()
-        if rest:
-            await asyncio.wait(rest, timeout=REST_S)
+        if others:
+            await asyncio.wait(others, timeout=CANCEL_TIMEOUT_S)

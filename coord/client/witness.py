@@ -1,11 +1,12 @@
-"""Asking the agent on this host to be the member's witness.
+"""Client of the local agent's control socket, used to register with its witness.
 
-A process that is killed cannot say goodbye, and nobody far away can tell its death from a cut
-cable: so its slots wait for the lease. The kernel under it knows at once. Whoever registers with
-the agent (`coord.agent`) is watched through the kernel, and the agent tells the coordinator.
+A killed process cannot close its session, and the nodes cannot tell its death from a network
+partition, so its slots would wait for the lease to expire. The local kernel knows at once. The
+witness, a part of `coord.agent`, watches registered processes through the kernel and reports their
+exit to the coordinator.
 
-One question a connection, each a line of JSON. Connections mean nothing and are not kept: the
-kernel's word alone counts.
+Each connection carries one request and one reply, each a line of JSON. A closed connection says
+nothing about a process: only the kernel's exit notification counts.
 """
 
 import asyncio
@@ -19,45 +20,51 @@ from coord.system import process_start_time
 log = sdk_logger("coord.client")
 
 VARIABLE = "COORD_WITNESS"
-"""The agent's socket, for members that do not name it themselves."""
+"""Names the agent's socket for members that do not pass `witness`."""
 TIMEOUT_S = 0.5
-"""A local question takes a millisecond. An agent that is stuck must not hold up a service."""
-ANSWER_MAX = 1 << 16
+"""A local request takes about a millisecond. A stuck agent must not block the service."""
+REPLY_BYTES_MAX = 1 << 16
 
 
 async def ask(socket: str, question: str, **facts: object) -> dict[str, Any]:
-    """The agent's answer. Raises what it refuses with; Unavailable if there is none."""
+    """Sends the request named `question`, with `facts` as its arguments, and returns the reply.
+
+    Raises the error that the agent returns, or Unavailable if it does not reply.
+    """
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            reader, writer = await asyncio.open_unix_connection(socket, limit=ANSWER_MAX)
+            reader, writer = await asyncio.open_unix_connection(socket, limit=REPLY_BYTES_MAX)
             try:
                 writer.write(json.dumps({"ask": question, **facts}).encode() + b"\n")
-                answer = json.loads(await reader.readline())
+                reply = json.loads(await reader.readline())
             finally:
                 writer.close()
     except (OSError, ValueError, TimeoutError) as error:
         why = str(error) or "no answer in time"
         raise Unavailable(f"no coord-agent answers at {socket}: {why}", socket=socket) from None
-    if not isinstance(answer, dict):
-        raise Unavailable(f"what answers at {socket} is no coord-agent", socket=socket)
-    if "error" in answer:
-        raise error_from_name(str(answer["error"]), str(answer.get("message", "")))
-    return answer
+    if not isinstance(reply, dict):
+        raise Unavailable(f"the program listening at {socket} is not a coord-agent", socket=socket)
+    if "error" in reply:
+        raise error_from_name(str(reply["error"]), str(reply.get("message", "")))
+    return reply
 
 
 async def register(socket: str, group: str, member: str) -> str:
-    """This process's witness, to be named when a session opens; nothing if there is no agent. That
-    costs speed after a crash, no safety."""
+    """Registers this process and returns the witness id to send when a session opens.
+
+    Returns "" if there is no agent. That makes failover after a crash slower, but not less safe.
+    """
     try:
-        answer = await ask(
+        reply = await ask(
             socket, "register", group=group, member=member, birth=process_start_time()
         )
-        return str(answer["witness"])
+        return str(reply["witness"])
     except (CoordError, KeyError) as error:
         log.warning("%s/%s has no witness: %s", group, member, error)
         return ""
 
 
 async def register_child(socket: str, witness: str, pid: int) -> None:
-    """From now on the witness waits for this process's end, too. Raises CoordError."""
+    """Makes the witness wait for process `pid` to exit as well. Raises CoordError."""
+    # Protocol names: "entrust" registers a child, `birth` is its start time.
     await ask(socket, "entrust", witness=witness, pid=pid, birth=process_start_time(pid))

@@ -1,16 +1,20 @@
-"""What a node is told when it starts: cluster.toml, read, checked, and proved to fit together.
+"""Loads and validates cluster.toml, a node's configuration.
 
-A wrong configuration is the likeliest cause of an outage, so it is refused at the door: every
-mistake at once, with its line and what to write instead, and no value is ever adjusted silently.
+A wrong configuration is the most likely cause of an outage, so it is rejected at startup. All
+errors are reported at once, each with its line and a fix. No value is adjusted silently.
 
-- `schema`: what can be said, each field with its unit.
-- `load`: the file -> the schema. `lines` knows where a key stands, `reading` what a value may be.
-- `timing`: the inequalities behind coord's promises, with this file's numbers put in.
-- `tls`, `certs`: how nodes and clients prove who they are.
+- `schema`, `access`: the dataclasses that the file becomes.
+- `load`, `load_access`: from the file to those dataclasses. `tables` reads typed values, and
+  `locations` finds each key's line.
+- `timing`: the constraints between timeouts that coord's guarantees depend on.
+- `tls`, `certs`: loading and issuing certificates.
 
-Read next: `cluster.toml` in the project's top folder, the sample that explains every key.
+Read the sample `cluster.toml` in the repository root first; it explains every key.
 """
 
+from typing import TYPE_CHECKING
+
+from coord.compat import add_aliases
 from coord.config.load import format_finding, load, parse
 from coord.config.schema import (
     Cluster,
@@ -23,18 +27,27 @@ from coord.config.schema import (
 )
 from coord.config.timing import TimingReport, analyze_timing, check
 
+add_aliases(globals())
+if TYPE_CHECKING:  # Type checkers cannot read `compat.NAMES`.
+    Certificate = TimingReport
+    certify = analyze_timing
+    sentence = format_finding
+
 __all__ = [
-    "TimingReport",
+    "Certificate",
     "Cluster",
     "Config",
     "NodeConfig",
     "Security",
     "Storage",
     "Timing",
+    "TimingReport",
     "analyze_timing",
+    "certify",
     "check",
     "config_digest",
+    "format_finding",
     "load",
     "parse",
-    "format_finding",
+    "sentence",
 ]

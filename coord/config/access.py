@@ -1,7 +1,7 @@
-"""Who may do what: one entry for each person, program or host that calls a node's API.
+"""Access rules: one entry for each person, program or host that calls a node's API.
 
-Entries stand in the configuration and not in the replicated state: so they count without a
-majority, nobody can lock himself out by a call, and a lost cluster's backup opens nothing.
+The rules are part of the configuration, not of the replicated state. So they apply without a
+majority, no API call can lock an administrator out, and a backup grants no access.
 """
 
 from dataclasses import dataclass
@@ -10,20 +10,20 @@ from hashlib import sha256
 from typing import Final
 
 WILDCARD: Final = "*"
-"""An entry of this name is for whoever has no entry of their own, known or not."""
+"""The entry with this name applies to callers without their own entry, even anonymous ones."""
 CLIENT_URI: Final = "coord:client:"
-"""What stands before a client's name in its certificate: it can never be taken for a node's."""
+"""Prefix of a client's name in its certificate, so that it cannot be taken for a node's."""
 TOKEN_BYTES: Final = 32
-"""Random, so a plain hash protects them: there is nothing to guess."""
+"""Tokens are random and too long to guess, so a plain hash is enough to protect them."""
 
 
 class Role(IntEnum):
-    """What an entry allows. An operator need not be a member, nor the other way round."""
+    """What an entry allows. OPERATOR does not include MEMBER, nor the reverse."""
 
     VIEWER = 0
-    """Read everything, but for backups."""
+    """Read everything except backups."""
     MEMBER = 1
-    """As a viewer; also take part in the named groups."""
+    """As a viewer; also join the listed groups."""
     OPERATOR = 2
     """As a viewer; also move primaries and change groups."""
     ADMIN = 3
@@ -33,13 +33,13 @@ class Role(IntEnum):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Access:
     name: str
-    """As a client certificate has it (`coordctl certs issue NAME --client`), or for the audit log
-    only, where a token is used."""
+    """The name in the client certificate (`coordctl certs issue NAME --client`). With a token, it
+    is used only in the audit log."""
     role: Role = Role.VIEWER
     groups: tuple[str, ...] = ()
-    """For members: which they may join. Empty: all."""
+    """The groups that a member may join. Empty: all."""
     token_sha256: str = ""
-    """Hex digest of the token that stands for this entry; empty: only a certificate does."""
+    """Hex digest of the entry's token. Empty: only a certificate is accepted."""
 
 
 def token_digest(token: str) -> str:

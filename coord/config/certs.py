@@ -1,12 +1,12 @@
-"""A small certificate authority, enough to get started: one folder, one authority, files in PEM.
+"""A minimal certificate authority (CA) that keeps its PEM files in one directory.
 
-What a certificate says about its holder:
+The names in a certificate:
 
-    node     DNS name n1, and the hosts of its addresses: the other nodes and clients check them
-    client   URI coord:client:NAME, and no DNS name: it can never pass for a node
+    node     DNS name n1, and the hosts of its addresses; peers and clients verify them
+    client   URI coord:client:NAME and no DNS name, so it cannot be used as a node's
 
-An authority of your own will do as well, as long as nobody but the nodes gets certificates with
-their names. `faults` tells whether one fits.
+Any other CA works too, as long as it issues certificates with the nodes' names only to the nodes.
+`find_problems` checks whether a certificate is usable.
 """
 
 import ipaddress
@@ -22,20 +22,23 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from coord.compat import add_aliases
 from coord.config.access import CLIENT_URI
 from coord.core.ids import NAME, NAME_RULE
 from coord.errors import ConfigError
 from coord.system import SystemClock
 
 AUTHORITY: Final = "ca"
-"""ca.crt goes to everybody; ca.key to nobody: who has it can make himself a node."""
+"""Base name of the CA's files. ca.crt is public. ca.key is secret: it can issue node
+certificates."""
 COMMON_NAME_MAX: Final = 64
-EARLY: Final = timedelta(hours=1)
-"""Certificates count from a little before they are made: clocks differ."""
+BACKDATE: Final = timedelta(hours=1)
+"""Certificates are valid from this long before they are issued, to allow for clock skew."""
 
 
 def create_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> Path:
-    """Makes ca.crt and ca.key; returns the former. ConfigError if there is an authority already."""
+    """Creates ca.crt and ca.key and returns the path of ca.crt. Raises ConfigError if they
+    exist."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _subject(f"{name} authority")
     usage = _usage(signs=False, certifies=True)
@@ -56,38 +59,38 @@ def issue(
     hosts: Iterable[str] = (),
     days: int = 825,
 ) -> tuple[Path, Path]:
-    """Makes NAME.crt and NAME.key by the folder's authority, and returns their paths.
+    """Creates NAME.crt and NAME.key, signed by the CA in `folder`, and returns their paths.
 
-    `hosts`: addresses or DNS names at which a node is reached. ConfigError if there is no
-    authority, the name means nothing, or the files exist.
+    `hosts` are the IP addresses or DNS names of a node. Raises ConfigError if there is no CA, the
+    name is invalid, or the files exist.
     """
     if not NAME.fullmatch(name) or name == AUTHORITY:
         raise ConfigError(f"'{name}' cannot name a certificate: {NAME_RULE}, and not '{AUTHORITY}'")
-    certificate, key = _issued(folder, name, kind, hosts, days)
+    certificate, key = _sign(folder, name, kind, hosts, days)
     return _write(folder, name, certificate, key)
 
 
 def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
-    """Replaces NAME.crt and NAME.key by new ones that say the same and last longer. Raises as
-    `issue`."""
+    """Replaces NAME.crt and NAME.key with a new key and a certificate for the same names. Raises
+    ConfigError like `issue`."""
     file = folder / f"{name}.crt"
     try:
         old = x509.load_pem_x509_certificate(file.read_bytes())
     except (OSError, ValueError):
         raise ConfigError(f"there is no certificate {file} to renew") from None
     hosts = _names(old)
-    certificate, key = _issued(folder, name, "node" if hosts else "client", hosts, days)
+    certificate, key = _sign(folder, name, "node" if hosts else "client", hosts, days)
     new = _write(folder, f"{name}.new", certificate, key)
-    # Whoever looks between the two finds a key that does not fit, and looks again.
-    for made, suffix in zip(reversed(new), ("key", "crt"), strict=True):
-        made.replace(folder / f"{name}.{suffix}")
+    # A reader between the two renames sees a mismatched key, and retries.
+    for path, suffix in zip(reversed(new), ("key", "crt"), strict=True):
+        path.replace(folder / f"{name}.{suffix}")
     return file, folder / f"{name}.key"
 
 
-def _issued(
+def _sign(
     folder: Path, name: str, kind: str, hosts: Iterable[str], days: int
 ) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    issuer, issuer_key = _authority(folder)
+    issuer, issuer_key = _load_authority(folder)
     key = ec.generate_private_key(ec.SECP256R1())
     purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]
     names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(CLIENT_URI + name)]
@@ -112,8 +115,8 @@ def _issued(
 def find_problems(
     ca: bytes, cert: bytes, key: bytes, *, names: Sequence[str], now: datetime | None = None
 ) -> list[str]:
-    """Why a node that must be known by `names` cannot use these files (their contents, PEM), in
-    sentences. Empty: it can."""
+    """Lists the reasons why a node with these `names` cannot use the files (PEM contents). Empty if
+    it can."""
     now = now or _now()
     try:
         authorities = x509.load_pem_x509_certificates(ca)
@@ -123,45 +126,47 @@ def find_problems(
         chain = x509.load_pem_x509_certificates(cert)
     except ValueError:
         return ["`cert` holds no certificate in PEM format"]
-    own = chain[0]
-    found = _key_faults(own, key)
-    for what, certificate in (("`ca`", authorities[0]), ("`cert`", own)):
+    leaf = chain[0]
+    found = _key_problems(leaf, key)
+    for label, certificate in (("`ca`", authorities[0]), ("`cert`", leaf)):
         if certificate.not_valid_after_utc < now:
-            found.append(f"{what} expired on {certificate.not_valid_after_utc:%Y-%m-%d}")
+            found.append(f"{label} expired on {certificate.not_valid_after_utc:%Y-%m-%d}")
         elif certificate.not_valid_before_utc > now:
-            found.append(f"{what} is not valid before {certificate.not_valid_before_utc:%F %T} UTC")
-    if not any(_signed(chain[-1], authority) for authority in authorities):
+            found.append(
+                f"{label} is not valid before {certificate.not_valid_before_utc:%F %T} UTC"
+            )
+    if not any(_is_signed_by(chain[-1], authority) for authority in authorities):
         found.append("`cert` was not issued by `ca`")
-    known = _names(own)
-    missing = [name for name in dict.fromkeys(names) if not _covered(name, known)]
+    cert_names = _names(leaf)
+    missing = [name for name in dict.fromkeys(names) if not _is_covered(name, cert_names)]
     if missing:
-        told = ", ".join(sorted(known)) or "nobody"
-        found.append(f"`cert` names {told}, but not {', '.join(missing)}")
-    purposes = _purposes(own)
+        listed = ", ".join(sorted(cert_names)) or "no host"
+        found.append(f"`cert` names {listed}, but not {', '.join(missing)}")
+    purposes = _purposes(leaf)
     if (
         purposes
         and not {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH} <= purposes
     ):
-        found.append("`cert` must serve for both sides of a connection (server and client)")
+        found.append("`cert` must allow both server and client authentication")
     return found
 
 
 def days_left(cert: bytes) -> int:
-    """Until a certificate that `faults` found no fault with expires."""
+    """Days until the certificate expires. It must have passed `find_problems`."""
     return (x509.load_pem_x509_certificate(cert).not_valid_after_utc - _now()).days
 
 
-def _key_faults(own: x509.Certificate, key: bytes) -> list[str]:
+def _key_problems(leaf: x509.Certificate, key: bytes) -> list[str]:
     try:
         private = serialization.load_pem_private_key(key, password=None)
     except TypeError:
         return ["`key` is encrypted, but a node must start unattended"]
     except ValueError:
         return ["`key` holds no private key in PEM format"]
-    return [] if private.public_key() == own.public_key() else ["`key` does not belong to `cert`"]
+    return [] if private.public_key() == leaf.public_key() else ["`key` does not belong to `cert`"]
 
 
-def _signed(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+def _is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature):
@@ -178,8 +183,8 @@ def _names(certificate: x509.Certificate) -> list[str]:
     return [*found.get_values_for_type(x509.DNSName), *map(str, addresses)]
 
 
-def _covered(name: str, known: Collection[str]) -> bool:
-    return name in known or f"*.{name.partition('.')[2]}" in known
+def _is_covered(name: str, cert_names: Collection[str]) -> bool:
+    return name in cert_names or f"*.{name.partition('.')[2]}" in cert_names
 
 
 def _purposes(certificate: x509.Certificate) -> set[x509.ObjectIdentifier]:
@@ -190,7 +195,7 @@ def _purposes(certificate: x509.Certificate) -> set[x509.ObjectIdentifier]:
     return set(found.value)
 
 
-def _authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     try:
         certificate = x509.load_pem_x509_certificate((folder / f"{AUTHORITY}.crt").read_bytes())
         key = serialization.load_pem_private_key(
@@ -198,12 +203,12 @@ def _authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateK
         )
     except (OSError, ValueError, TypeError) as error:
         raise ConfigError(
-            f"{folder} holds no authority that can issue certificates ({error}); make one with "
+            f"{folder} has no usable certificate authority ({error}); create one with "
             f"`coordctl certs init`"
         ) from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ConfigError(
-            f"the authority in {folder} was not made by coord; issue with its own tool"
+            f"the authority in {folder} was not created by coord; use its own tool to issue"
         )
     return certificate, key
 
@@ -218,7 +223,7 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - EARLY)
+        .not_valid_before(now - BACKDATE)
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
@@ -236,14 +241,14 @@ def _write(
     public = certificate.public_bytes(serialization.Encoding.PEM)
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        # The key first: who finds a certificate finds its key. Never readable by others, not even
-        # for an instant.
+        # Write the key first, so that a certificate never exists without it. Create it with its
+        # final mode, so that other users can never read it.
         for path, mode, data in ((paths[1], 0o600, secret), (paths[0], 0o644, public)):
             with os.fdopen(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode), "wb") as file:
                 file.write(data)
     except FileExistsError as error:
         raise ConfigError(
-            f"{error.filename} exists already; move it away first if it is to be replaced"
+            f"{error.filename} already exists; to replace it, move it away first"
         ) from None
     except OSError as error:
         raise ConfigError(f"cannot write {error.filename}: {error.strerror}") from None
@@ -277,3 +282,6 @@ def _usage(*, signs: bool, certifies: bool) -> x509.KeyUsage:
 
 def _now() -> datetime:
     return datetime.fromtimestamp(SystemClock().wall_ms() / 1000, UTC)
+
+
+add_aliases(globals())

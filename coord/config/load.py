@@ -1,4 +1,4 @@
-"""A configuration file -> `Config`: everything that is wrong with it, at once."""
+"""Reads cluster.toml into a `Config`, and reports all of its errors at once."""
 
 import re
 import tomllib
@@ -7,7 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from coord.config.load_access import accesses, client_of
+from coord.compat import add_aliases
+from coord.config.load_access import read_access_rules, read_client
 from coord.config.locations import locate
 from coord.config.schema import (
     Cluster,
@@ -19,7 +20,7 @@ from coord.config.schema import (
     Timing,
     WebAuth,
 )
-from coord.config.tables import Notes, Table, format_duration
+from coord.config.tables import Findings, Table, format_duration
 from coord.config.timing import analyze_timing, describe_violation
 from coord.core.fsm.admin import validate_spec
 from coord.core.ids import GroupName, NodeName
@@ -27,14 +28,15 @@ from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, GroupSpec, Setting, Se
 from coord.errors import ConfigError, Finding
 
 BYTES_MAX: Final = 1 << 20
-"""A thousand groups with every key take a fifth of it."""
+"""A thousand groups with every key set take a fifth of this."""
 NODES_MAX: Final = 15
 """Every change waits for a majority: more nodes make it slower, not safer."""
 LEASE_DEFAULT_MIN_MS = 100
-"""Less than a group may have of its own: that can be set at any time, without a certificate."""
+"""Lower than the minimum for a group's own lease, which can be set at run time without the timing
+checks."""
 DRIFT_MAX_PPM: Final = 100_000
-REALLY: Final = "really"
-"""`insecure = "really"`: also where others can listen."""
+INSECURE_ANYWHERE: Final = "really"
+"""`insecure = "really"` allows plain text on addresses other than loopback."""
 
 
 def load(path: str | Path) -> Config:
@@ -43,7 +45,7 @@ def load(path: str | Path) -> Config:
 
 
 def read_text(path: Path) -> str:
-    """Raises ConfigError if the file cannot be read, or is no text."""
+    """Raises ConfigError if the file is unreadable, too large or not UTF-8."""
     try:
         with path.open("rb") as file:
             data = file.read(BYTES_MAX + 1)
@@ -52,7 +54,7 @@ def read_text(path: Path) -> str:
         raise ConfigError(f"cannot read the configuration {path}: {why}", file=path) from None
     if len(data) > BYTES_MAX:
         raise ConfigError(
-            f"{path} is larger than {BYTES_MAX >> 20} MiB: this is no configuration of coord",
+            f"{path} is larger than {BYTES_MAX >> 20} MiB: it is not a coord configuration",
             file=path,
         )
     try:
@@ -64,26 +66,26 @@ def read_text(path: Path) -> str:
         ) from None
 
 
-def parse_tables(text: str, path: Path) -> tuple[Table, Notes]:
-    """The file's top, to be read key by key. Raises ConfigError if it is not TOML."""
+def parse_tables(text: str, path: Path) -> tuple[Table, Findings]:
+    """Returns the top-level table and its findings. Raises ConfigError if the text is not TOML."""
     try:
         values = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
-        raise config_error(path, [_syntax(error)]) from None
-    notes = Notes(locate(text.replace("\r\n", "\n")))
-    return Table(values, (), "", notes), notes
+        raise config_error(path, [_syntax_finding(error)]) from None
+    findings = Findings(locate(text.replace("\r\n", "\n")))
+    return Table(values, (), "", findings), findings
 
 
 def parse(text: str, path: Path) -> Config:
-    """As `load`, for text that was read already. Relative paths in it start at `path`'s folder."""
-    top, notes = parse_tables(text, path)
-    config = _config(top, path.absolute().parent, notes)
-    if config is None or notes.errors:
-        raise config_error(path, notes.errors)
+    """Like `load`, for text that was already read. Relative paths start at `path`'s directory."""
+    top, findings = parse_tables(text, path)
+    config = _read_config(top, path.absolute().parent, findings)
+    if config is None or findings.errors:
+        raise config_error(path, findings.errors)
     return config
 
 
-def _syntax(error: Exception) -> Finding:
+def _syntax_finding(error: Exception) -> Finding:
     message = str(error) or "nested too deeply"
     if isinstance(error, RecursionError):
         message = "nested too deeply"
@@ -93,15 +95,15 @@ def _syntax(error: Exception) -> Finding:
 
 
 def config_error(path: Path, findings: Iterable[Finding]) -> ConfigError:
-    """What a file with these findings is refused with: all of them, by line."""
-    found = sorted(findings, key=lambda finding: finding.line)
-    count = "1 error" if len(found) == 1 else f"{len(found)} errors"
-    lines = "".join(f"\n  {format_finding(finding)}" for finding in found)
-    return ConfigError(f"{path} has {count}:{lines}", findings=found, file=path)
+    """Builds the error that lists all findings, sorted by line."""
+    findings = sorted(findings, key=lambda finding: finding.line)
+    count = "1 error" if len(findings) == 1 else f"{len(findings)} errors"
+    lines = "".join(f"\n  {format_finding(finding)}" for finding in findings)
+    return ConfigError(f"{path} has {count}:{lines}", findings=findings, file=path)
 
 
 def format_finding(finding: Finding) -> str:
-    """A finding on one line, as people are shown it."""
+    """Formats a finding as one line of text."""
     where = f"line {finding.line}: " if finding.line else ""
     path = f"{finding.path}: " if finding.path else ""
     return f"{where}{path}{finding.message}" + (
@@ -109,21 +111,21 @@ def format_finding(finding: Finding) -> str:
     )
 
 
-def _config(top: Table, folder: Path, notes: Notes) -> Config | None:
-    """None if it is too wrong to be judged as a whole."""
-    cluster = _cluster(top.table("cluster"))
-    nodes = [(table, _node(table)) for table in top.tables("node")]
+def _read_config(top: Table, directory: Path, findings: Findings) -> Config | None:
+    """Returns None if errors in single keys prevent the checks across sections."""
+    cluster = _read_cluster(top.table("cluster"))
+    nodes = [(table, _read_node(table)) for table in top.tables("node")]
     timing_table = top.table("timing")
-    timing = _timing(timing_table)
-    storage = _storage(top.table("storage"), folder)
-    security = _security(top.table("security"), folder, [node for _, node in nodes])
-    groups = [(table, _group(table)) for table in top.tables("group")]
-    access = accesses(top.tables("access"), security)
-    client = client_of(top.table("client"), folder)
+    timing = _read_timing(timing_table)
+    storage = _read_storage(top.table("storage"), directory)
+    security = _read_security(top.table("security"), directory, [node for _, node in nodes])
+    groups = [(table, _read_group(table)) for table in top.tables("group")]
+    access = read_access_rules(top.tables("access"), security)
+    client = read_client(top.table("client"), directory)
     top.finish()
     _check_nodes(top, nodes)
     _check_names([(table, name) for table, (name, _) in groups])
-    if notes.errors:
+    if findings.errors:
         return None
     config = Config(
         cluster=cluster,
@@ -133,34 +135,34 @@ def _config(top: Table, folder: Path, notes: Notes) -> Config | None:
         security=replace(security, access=access),
         client=client,
         groups=tuple(group for _, group in groups),
-        warnings=tuple(notes.warnings),
+        warnings=tuple(findings.warnings),
     )
     for table, (_, spec) in groups:
         for problem in validate_spec(spec, config.settings):
-            words = re.findall(r"\w+", problem)
-            table.error(next((word for word in words if word in table), "name"), problem)
-    if not notes.errors:
+            tokens = re.findall(r"\w+", problem)
+            table.error(next((token for token in tokens if token in table), "name"), problem)
+    if not findings.errors:
         sections = {table.name: table for table, _ in groups} | {"timing": timing_table}
-        for line in analyze_timing(config, config.groups).violations:
-            section, _, key = line.path.rpartition(".")
-            sections[section].error(key, describe_violation(line))
+        for constraint in analyze_timing(config, config.groups).violations:
+            section, _, key = constraint.path.rpartition(".")
+            sections[section].error(key, describe_violation(constraint))
     return config
 
 
-def _cluster(table: Table) -> Cluster:
+def _read_cluster(table: Table) -> Cluster:
     name = table.identifier("name")
-    found = Cluster(name=name, id=table.identifier("id", name))
+    result = Cluster(name=name, id=table.identifier("id", name))
     table.finish()
-    return found
+    return result
 
 
-def _node(table: Table) -> NodeConfig:
+def _read_node(table: Table) -> NodeConfig:
     name = table.identifier("name")
     try:
         name.encode("idna")
     except UnicodeError:
-        table.error("name", "cannot stand in a certificate", "at most 63 letters between two dots")
-    found = NodeConfig(
+        table.error("name", "is not a valid DNS name", "use 1 to 63 characters between dots")
+    result = NodeConfig(
         name=NodeName(name),
         peer=table.address("peer"),
         api=table.address("api"),
@@ -170,13 +172,13 @@ def _node(table: Table) -> NodeConfig:
         region=table.text("region"),
     )
     table.finish()
-    return found
+    return result
 
 
-def _timing(table: Table) -> Timing:
-    default, usual = Timing(), Latencies()
+def _read_timing(table: Table) -> Timing:
+    default, assumed = Timing(), Latencies()
     lease_max_ms = table.duration("lease_max", default.lease_max_ms, least_ms=LEASE_MIN_MS)
-    found = Timing(
+    result = Timing(
         heartbeat_ms=table.duration("heartbeat", default.heartbeat_ms, least_ms=10),
         election_min_ms=table.duration("election_min", default.election_min_ms),
         election_max_ms=table.duration("election_max", default.election_max_ms),
@@ -186,56 +188,58 @@ def _timing(table: Table) -> Timing:
         lease_max_ms=lease_max_ms,
         max_clock_drift_ppm=table.ratio_ppm("max_clock_drift", default.max_clock_drift_ppm),
         assumed=Latencies(
-            round_trip_ms=table.duration("assume_round_trip", usual.round_trip_ms, least_ms=1),
-            fsync_ms=table.duration("assume_fsync", usual.fsync_ms, least_ms=1),
-            busy_ms=table.duration("assume_busy", usual.busy_ms, least_ms=1),
+            round_trip_ms=table.duration("assume_round_trip", assumed.round_trip_ms, least_ms=1),
+            fsync_ms=table.duration("assume_fsync", assumed.fsync_ms, least_ms=1),
+            busy_ms=table.duration("assume_busy", assumed.busy_ms, least_ms=1),
         ),
     )
-    if found.lease_default_ms > lease_max_ms:
+    if result.lease_default_ms > lease_max_ms:
         table.error("lease_default", f"is above lease_max, {format_duration(lease_max_ms)}")
-    if found.max_clock_drift_ppm > DRIFT_MAX_PPM:
-        table.error("max_clock_drift", "is above 10%: such a clock is broken, mend it")
+    if result.max_clock_drift_ppm > DRIFT_MAX_PPM:
+        table.error("max_clock_drift", "is above 10%: a clock that drifts this much needs repair")
     table.finish()
-    return found
+    return result
 
 
-def _storage(table: Table, folder: Path) -> Storage:
-    default = Storage(dir=folder / "data")
-    found = Storage(
-        dir=folder / table.text("dir", "data"),
+def _read_storage(table: Table, directory: Path) -> Storage:
+    default = Storage(dir=directory / "data")
+    result = Storage(
+        dir=directory / table.text("dir", "data"),
         snapshot_every=table.integer("snapshot_every", default.snapshot_every, least=100),
         fsync=table.flag("fsync", default.fsync),
     )
-    if not found.fsync:
-        table.warn("fsync", "is off: a power loss may bring a second primary")
+    if not result.fsync:
+        table.warn("fsync", "is off: a power loss can lead to two primaries")
     table.finish()
-    return found
+    return result
 
 
-def _security(table: Table, folder: Path, nodes: list[NodeConfig]) -> Security:
-    insecure = table.one_of("insecure", False, (True, False, REALLY))
+def _read_security(table: Table, directory: Path, nodes: list[NodeConfig]) -> Security:
+    insecure = table.one_of("insecure", False, (True, False, INSECURE_ANYWHERE))
     files = {key: table.text(key) for key in ("ca", "cert", "key")}
     missing = [key for key, file in files.items() if not file]
     if insecure and len(missing) < len(files):
-        table.error("insecure", "and certificates exclude each other", "take one of them out")
+        table.error("insecure", "cannot be combined with certificates", "remove one or the other")
     elif not insecure and missing:
         table.error(
             missing[0],
-            "is missing: nodes must be able to prove who they are",
-            "make certificates with `coordctl certs init`; if all nodes are on this machine, "
-            "insecure = true will do",
+            "is missing: nodes need certificates to authenticate",
+            "create them with `coordctl certs init`, or set insecure = true if all nodes are on "
+            "this machine",
         )
-    far = [address for node in nodes for address in _addresses(node) if not _loopback(address)]
-    if insecure is True and far:
+    remote = [
+        address for node in nodes for address in _addresses(node) if not _is_loopback(address)
+    ]
+    if insecure is True and remote:
         table.error(
             "insecure",
-            f"is for loopback only, and {far[0]} is not: whoever reaches it can move every primary",
-            f'use certificates; or, if the network is yours alone, write insecure = "{REALLY}"',
+            f"is for loopback only, but anyone who reaches {remote[0]} could move primaries",
+            f'use certificates, or on a private network set insecure = "{INSECURE_ANYWHERE}"',
         )
-    elif insecure and far:
-        table.warn("insecure", "whoever reaches a node can read all, and move every primary")
-    paths = {key: folder / file if file else None for key, file in files.items()}
-    found = Security(
+    elif insecure and remote:
+        table.warn("insecure", "anyone who reaches a node can read everything and move primaries")
+    paths = {key: directory / file if file else None for key, file in files.items()}
+    result = Security(
         insecure=bool(insecure),
         ca=paths["ca"],
         cert=paths["cert"],
@@ -244,17 +248,17 @@ def _security(table: Table, folder: Path, nodes: list[NodeConfig]) -> Security:
         pages=WebAuth(table.one_of("pages", "open", ("open", "token", "certificate"))),
     )
     table.finish()
-    return found
+    return result
 
 
-def _group(table: Table) -> tuple[GroupName, GroupSpec]:
+def _read_group(table: Table) -> tuple[GroupName, GroupSpec]:
     name = GroupName(table.identifier("name"))
-    spec = GroupSpec(**{one.attribute: _group_setting(table, one) for one in GROUP_SETTINGS})
+    spec = GroupSpec(**{one.attribute: _read_group_setting(table, one) for one in GROUP_SETTINGS})
     table.finish()
     return name, spec
 
 
-def _group_setting(table: Table, setting: Setting) -> Any:
+def _read_group_setting(table: Table, setting: Setting) -> Any:
     name, default = setting.name, setting.default
     match setting.kind:
         case SettingKind.INTEGER:
@@ -272,20 +276,22 @@ def _group_setting(table: Table, setting: Setting) -> Any:
 def _check_nodes(top: Table, nodes: list[tuple[Table, NodeConfig]]) -> None:
     count = len(nodes)
     _check_names([(table, node.name) for table, node in nodes])
-    taken: dict[str, str] = {}
+    used_by: dict[str, str] = {}
     for table, node in nodes:
         addresses = (*_addresses(node), node.dns)
         for key, address in zip(("peer", "api", "http", "dns"), addresses, strict=True):
-            place = address.replace("localhost:", "127.0.0.1:")
-            if address and place in taken:
-                table.error(key, f"{address} is taken by {taken[place]}")
-            taken.setdefault(place, f"{table.name}.{key}")
+            normalized = address.replace("localhost:", "127.0.0.1:")
+            if address and normalized in used_by:
+                table.error(key, f"{address} is already used by {used_by[normalized]}")
+            used_by.setdefault(normalized, f"{table.name}.{key}")
     if not nodes:
-        top.error("node", "is missing: write a [[node]] section for each node, best three")
+        top.error(
+            "node", "is missing: write a [[node]] section for each node; three are recommended"
+        )
     elif count > NODES_MAX:
         top.error("node", f"at most {NODES_MAX} nodes, not {count}: more are slower, not safer")
     elif count == 1:
-        top.warn("node", "only one: if it fails, nobody fails over", "add two more")
+        top.warn("node", "only one node: while it is down, no failover is possible", "add two more")
     elif count % 2 == 0:
         top.warn(
             "node",
@@ -294,11 +300,11 @@ def _check_nodes(top: Table, nodes: list[tuple[Table, NodeConfig]]) -> None:
         )
 
 
-def _check_names(named: list[tuple[Table, str]]) -> None:
+def _check_names(entries: list[tuple[Table, str]]) -> None:
     seen: set[str] = set()
-    for table, name in named:
+    for table, name in entries:
         if name and name in seen:
-            table.error("name", f"there are two named '{name}'")
+            table.error("name", f"duplicate name '{name}'")
         seen.add(name)
 
 
@@ -306,6 +312,9 @@ def _addresses(node: NodeConfig) -> tuple[str, str, str]:
     return node.peer, node.api, node.http
 
 
-def _loopback(address: str) -> bool:
+def _is_loopback(address: str) -> bool:
     host = address.rpartition(":")[0].strip("[]")
     return host in ("", "localhost", "::1") or re.fullmatch(r"127(\.\d+){3}", host) is not None
+
+
+add_aliases(globals())

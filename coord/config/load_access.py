@@ -1,4 +1,5 @@
-"""The [[access]] sections -> who may do what; [client] -> how coordctl proves who asks."""
+"""Reads the [[access]] sections (access rules) and the [client] section (coordctl's
+credentials)."""
 
 import re
 from pathlib import Path
@@ -12,55 +13,56 @@ from coord.core.ids import NAME, NAME_RULE
 DIGEST: Final = re.compile(r"sha256:([0-9a-f]{64})")
 
 
-def accesses(tables: list[Table], security: Security) -> tuple[Access, ...]:
-    """Notes everything that is wrong or can be of no use in its table."""
-    found: dict[str, Access] = {}
+def read_access_rules(tables: list[Table], security: Security) -> tuple[Access, ...]:
+    """Reads the rules. Reports invalid ones as errors, and ones that can never match as
+    warnings."""
+    rules: dict[str, Access] = {}
     for table in tables:
-        access = _access(table)
-        if access.name in found:
-            table.error("name", f"there are two named '{access.name}'")
-        known_by_certificate = security.insecure or security.require_client_cert
-        if not (known_by_certificate or access.token_sha256 or access.name == WILDCARD):
+        access = _read_rule(table)
+        if access.name in rules:
+            table.error("name", f"duplicate name '{access.name}'")
+        certificates_checked = security.insecure or security.require_client_cert
+        if not (certificates_checked or access.token_sha256 or access.name == WILDCARD):
             table.warn(
                 "name",
-                f"nobody can be '{access.name}': it has no token, and no certificate is looked at",
-                "make one with `coordctl token`, or take require_client_cert = false out",
+                f"'{access.name}' cannot authenticate: it has no token, and certificates are off",
+                "create a token with `coordctl token`, or remove require_client_cert = false",
             )
-        found[access.name] = access
-    return tuple(found.values())
+        rules[access.name] = access
+    return tuple(rules.values())
 
 
-def client_of(table: Table, folder: Path) -> Client:
+def read_client(table: Table, directory: Path) -> Client:
     cert, key, token = (table.text(name) for name in ("cert", "key", "token_file"))
     if bool(cert) != bool(key):
-        table.error("cert" if cert else "key", "is of no use alone: name both `cert` and `key`")
+        table.error("cert" if cert else "key", "cannot be used alone: set both `cert` and `key`")
     table.finish()
     return Client(
-        cert=folder / cert if cert else None,
-        key=folder / key if key else None,
-        token_file=folder / token if token else None,
+        cert=directory / cert if cert else None,
+        key=directory / key if key else None,
+        token_file=directory / token if token else None,
     )
 
 
-def _access(table: Table) -> Access:
+def _read_rule(table: Table) -> Access:
     name = table.text("name")
     role = table.choice("role", Role.VIEWER)
     groups = table.texts("groups")
     token = table.text("token")
     digest = DIGEST.fullmatch(token)
     if "name" not in table:
-        table.error("name", "is missing", f'"{WILDCARD}" stands for everybody else')
+        table.error("name", "is missing", f'"{WILDCARD}" matches all other callers')
     elif name != WILDCARD and not NAME.fullmatch(name):
-        table.error("name", f"is no name: {NAME_RULE}")
+        table.error("name", f"is not a valid name: {NAME_RULE}")
     if name == WILDCARD and (role is not Role.VIEWER or token):
-        table.error("role", "strangers can only be viewers, without a token")
+        table.error("role", 'the "*" entry must be a viewer and cannot have a token')
     if groups and role is not Role.MEMBER:
-        table.error("groups", "are for members only; a viewer or operator is one for all groups")
+        table.error("groups", "applies only to members; the other roles cover all groups")
     if token and digest is None:
         table.error(
             "token",
-            'must be "sha256:" and 64 digits: the token itself must not stand in this file',
-            "`coordctl token` makes both",
+            'must be "sha256:" and 64 hex digits; do not put the token itself in this file',
+            "`coordctl token` prints a token and its digest",
         )
     table.finish()
     return Access(name=name, role=role, groups=groups, token_sha256=digest[1] if digest else "")

@@ -1,4 +1,4 @@
-"""What a node is told when it starts. `load` makes these records from a file and checks them."""
+"""The dataclasses of a node's configuration. `load` builds them from cluster.toml."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -6,6 +6,7 @@ from enum import StrEnum
 from hashlib import sha256
 from pathlib import Path
 
+from coord.compat import accept_old_keywords, add_aliases
 from coord.config.access import Access
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import GroupSpec, Settings
@@ -15,23 +16,23 @@ from coord.errors import ConfigError, Finding
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
     name: str
-    """For people: shown in status, dashboard and metrics."""
+    """Display name, used in status output, the dashboard and metrics."""
     id: str
-    """What data directories and links are checked against. The name, unless the file has an id.
+    """Data directories and peer connections are checked against this id. Defaults to the name.
 
-    Not made from the nodes' names: a cluster stays itself when a node comes or goes. Two clusters
-    with one name would take each other's data, so give them different names, or ids. A restored
-    backup is a new cluster and needs a new id.
+    It does not depend on the node names, so it stays the same when nodes are added or removed. Two
+    clusters with the same id would accept each other's data, so give them different names or ids. A
+    restored backup is a new cluster and needs a new id.
     """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """Addresses are host:port, and others must be able to reach the node there."""
+    """One node. Addresses are host:port and must be reachable from other hosts."""
 
     name: NodeName
     peer: str
-    """For the other nodes."""
+    """Raft traffic between nodes."""
     api: str
     """gRPC: for members, clients, and coordctl."""
     http: str
@@ -44,52 +45,54 @@ class NodeConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Latencies:
-    """What is taken for granted of the machines. In ms."""
+    """Latencies that the timing constraints are checked against, in ms."""
 
     round_trip_ms: int = 5
     """Between two nodes: 1-2 within a data centre or between zones of a region."""
     fsync_ms: int = 10
-    """A slow moment of an SSD."""
+    """A slow fsync on an SSD."""
     busy_ms: int = 40
-    """How long a node may do something else before it speaks: applying the two thousand entries
-    that a follower catches up with at a time takes so long."""
+    """How long a node may be too busy to send messages. Applying one catch-up batch of two thousand
+    entries takes this long."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timing:
     heartbeat_ms: int = 0
-    """How often members tell that they live. 0: three times in each session's lease."""
+    """Interval between a member's heartbeats. 0: a third of the session's lease."""
     election_min_ms: int = 200
-    """A node that has heard no leader for this long may ask to become it."""
+    """Lower bound of the election timeout."""
     election_max_ms: int = 400
-    """Each node's patience is drawn between the two, so that rarely two ask at once."""
+    """Upper bound. Each node picks a random timeout in between, so split votes are rare."""
     lease_default_ms: int = 3000
-    """How long a primary may go unheard before another one takes over."""
+    """How long a primary may miss heartbeats before another member takes over."""
     lease_max_ms: int = 60_000
-    """No group's lease may be longer: a restored cluster grants nothing for this long."""
+    """The longest lease that a group may have. A restored cluster grants no slot for this long."""
     max_clock_drift_ppm: int = 10_000
-    """How far the RATES of two machines' clocks may differ, in parts per million (10_000 = 1 %).
-    Never how far their times differ: that does not matter."""
+    """Maximum difference between the RATES of two clocks, in parts per million (10_000 = 1 %).
+    Clock offsets do not matter."""
     assumed: Latencies = Latencies()
-    """What the other times are checked against. Wrong ones may cost roles, never safety."""
+    """Wrong assumptions can cause needless failovers, but never two primaries."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Storage:
     dir: Path
-    """Holds a folder for each node that this machine runs; see `Config.data_dir`."""
+    """Has one subdirectory for each node on this host; see `Config.data_dir`."""
     snapshot_every: int = 50_000
-    """Log entries between two snapshots. Fewer: quicker restarts, more writing."""
+    """Log entries between snapshots. A lower value gives faster restarts and more disk writes."""
     fsync: bool = True
-    """False: a power loss may cost what was promised. For tests and throw-away clusters."""
+    """If false, a power loss can lose committed entries. Only for tests and disposable clusters."""
 
 
 class WebAuth(StrEnum):
+    """How HTTP requests are authenticated."""
+
     OPEN = "open"
     TOKEN = "token"
-    """Whoever has a token."""
+    """Requests need a token."""
     CERTIFICATE = "certificate"
-    """Browsers are asked for a certificate, too; whoever has none needs a token."""
+    """Browsers are also asked for a client certificate; those without one need a token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,24 +100,25 @@ class Security:
     """Either `insecure`, or all three files (PEM). "{node}" in a path is the node's name."""
 
     insecure: bool = False
-    """Plain text: whoever reaches a port can read everything and move every primary."""
+    """No TLS or authentication: anyone who reaches a port can read everything and move
+    primaries."""
     ca: Path | None = None
-    """Who is trusted to name nodes and clients."""
+    """The CA that signs node and client certificates."""
     cert: Path | None = None
-    """Who this node is: names the node, and the hosts of its addresses."""
+    """This node's certificate. It must contain the node's name and the hosts of its addresses."""
     key: Path | None = None
     require_client_cert: bool = True
-    """gRPC clients must show a certificate of the same authority. False: only their tokens count,
-    and certificates are not even looked at. Nodes always must."""
+    """gRPC clients must present a certificate signed by `ca`. If false, only tokens are accepted
+    and client certificates are ignored. Nodes always need certificates."""
     pages: WebAuth = WebAuth.OPEN
-    """Who may look at dashboard, metrics and /v1; probes for load balancers are for all."""
+    """Authentication for the dashboard, metrics and /v1. Load balancer probes are always open."""
     access: tuple[Access, ...] = ()
-    """Who may do what over gRPC. Not heeded where `insecure`: there everybody may do everything."""
+    """Access rules for gRPC. Ignored if `insecure`, which allows every call."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Client:
-    """How coordctl proves who asks, when it is given this file. Nodes do not read these files."""
+    """The credentials that coordctl uses when it is given this file. Nodes do not read them."""
 
     cert: Path | None = None
     key: Path | None = None
@@ -130,9 +134,9 @@ class Config:
     security: Security
     client: Client = field(default_factory=Client)
     groups: tuple[tuple[GroupName, GroupSpec], ...] = ()
-    """Made when the cluster first sees them; from then on `coordctl group set` changes them."""
+    """Created if they do not exist yet. After that, only `coordctl group set` changes them."""
     warnings: tuple[Finding, ...] = ()
-    """What is allowed, and probably not meant."""
+    """Settings that are valid but probably unintended."""
 
     def node(self, name: str) -> NodeConfig:
         """Raises ConfigError if the file has no such node."""
@@ -143,12 +147,12 @@ class Config:
         raise ConfigError(f"the configuration has no node '{name}'; it has: {names}")
 
     def data_dir(self, name: str) -> Path:
-        """Where this node keeps its data: one file can configure several nodes of one machine."""
+        """The node's data directory. One file can configure several nodes on the same host."""
         return self.storage.dir / name
 
     @property
     def settings(self) -> Settings:
-        """What the cluster will agree on when it is founded."""
+        """The cluster-wide settings that are written to the log at bootstrap."""
         return Settings(
             cluster_id=self.cluster.id,
             cluster_name=self.cluster.name,
@@ -158,15 +162,19 @@ class Config:
         )
 
 
-def config_digest(config: Config, founders: Iterable[str] = ()) -> bytes:
-    """Of what makes nodes of one cluster dangerous to each other if they differ: whose majority it
-    is, and how long a lease is waited out. Nodes refuse a peer with another digest.
+@accept_old_keywords
+def config_digest(config: Config, initial_nodes: Iterable[str] = ()) -> bytes:
+    """A digest of the settings that are unsafe to differ between nodes: the cluster id, the voter
+    set and the drift margin on leases. Nodes refuse a peer with another digest.
 
-    Nothing else is in it, so that all else (addresses, leases, elections) can be changed one node
-    after the other while the cluster works. `founders`: the nodes that the cluster began with, if
-    the file names others by now. Once the cluster has changed them, the log says whose majority it
-    is, and nobody compares files.
+    All other settings (addresses, leases, election timeouts) are left out, so that they can be
+    changed by a rolling restart. `initial_nodes` are the nodes that the cluster was bootstrapped
+    with, if the file now lists others. After the first membership change the log defines the voter
+    set, and the files' node lists are no longer compared.
     """
-    names = sorted(founders or (node.name for node in config.nodes))
-    facts = (config.cluster.id, str(config.timing.max_clock_drift_ppm), *names)
-    return sha256("\n".join(facts).encode()).digest()
+    names = sorted(initial_nodes or (node.name for node in config.nodes))
+    parts = (config.cluster.id, str(config.timing.max_clock_drift_ppm), *names)
+    return sha256("\n".join(parts).encode()).digest()
+
+
+add_aliases(globals())

@@ -1,4 +1,4 @@
-"""Who this node is, from its files: contexts for links and pages."""
+"""Loads and checks a node's certificate files, and builds SSL contexts for peers and HTTP."""
 
 import ssl
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from coord.errors import ConfigError
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Three files in PEM, checked; and their contents, which tell when they have changed."""
+    """A node's validated PEM files. Their contents are kept to detect changes."""
 
     ca_file: Path
     cert_file: Path
@@ -20,19 +20,22 @@ class Identity:
     key: bytes
 
     def peer_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        """For being called by other nodes, and for calling them. Both sides show certificates; the
-        caller's context checks the name that it expects (`server_hostname`), the called one must
-        look at the caller's itself."""
-        called = self._context(ssl.PROTOCOL_TLS_SERVER)
-        calling = self._context(ssl.PROTOCOL_TLS_CLIENT)
-        for context in (called, calling):
+        """The (server, client) contexts for connections between nodes, with mutual TLS.
+
+        The client context verifies the peer's name (`server_hostname`). The server's code has to
+        check the name in the client's certificate itself.
+        """
+        server = self._context(ssl.PROTOCOL_TLS_SERVER)
+        client = self._context(ssl.PROTOCOL_TLS_CLIENT)
+        for context in (server, client):
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.load_verify_locations(self.ca_file)
             context.verify_mode = ssl.CERT_REQUIRED
-        return called, calling
+        return server, client
 
     def http_context(self, *, request_cert: bool = False) -> ssl.SSLContext:
-        """For HTTP: load balancers show no certificate, and browsers only where they are asked."""
+        """The HTTP server's context. A client certificate is at most optional, because load
+        balancers present none."""
         context = self._context(ssl.PROTOCOL_TLS_SERVER)
         if request_cert:
             context.load_verify_locations(self.ca_file)
@@ -46,15 +49,15 @@ class Identity:
 
 
 def load_identity(config: Config, name: str) -> Identity | None:
-    """The node's identity; None if the configuration is `insecure`.
+    """Loads the node's identity; None if the configuration is `insecure`.
 
-    Raises ConfigError if files are missing or unreadable, expired, made for another node, or do not
-    fit together: every fault at once.
+    Raises ConfigError, listing every problem, if the files are missing, unreadable, expired, issued
+    to another node, or do not match each other.
     """
     security = config.security
     if security.insecure or not (security.ca and security.cert and security.key):
         return None
-    # Only here: it takes 15 MB of memory, which nodes without certificates need not pay.
+    # Imported late: `cryptography` takes 15 MB of memory, which nodes without TLS do not need.
     from coord.config.certs import find_problems
 
     node = config.node(name)
@@ -65,12 +68,12 @@ def load_identity(config: Config, name: str) -> Identity | None:
     ca, cert, key = _read(ca_file), _read(cert_file), _read(key_file)
     addresses = (node.api, node.http)
     hosts = dict.fromkeys(address.rpartition(":")[0].strip("[]") for address in addresses)
-    found = find_problems(ca, cert, key, names=[name, *hosts])
-    if found:
-        asked = " ".join(f"--host {host}" for host in hosts)
+    problems = find_problems(ca, cert, key, names=[name, *hosts])
+    if problems:
+        host_options = " ".join(f"--host {host}" for host in hosts)
         raise ConfigError(
-            f"node {name} cannot use its certificate {cert_file}: {'; '.join(found)}. A new one is "
-            f"made with: coordctl certs issue {name} {asked}",
+            f"node {name} cannot use its certificate {cert_file}: {'; '.join(problems)}. "
+            f"Issue a new one with: coordctl certs issue {name} {host_options}",
             file=cert_file,
         )
     return Identity(ca_file, cert_file, key_file, ca, cert, key)
@@ -81,7 +84,7 @@ def _read(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         raise ConfigError(
-            f"cannot read {path}, which [security] names: {error.strerror}. Certificates are made "
-            f"with `coordctl certs init` and `coordctl certs issue`",
+            f"cannot read {path}, which is set in [security]: {error.strerror}. Create "
+            f"certificates with `coordctl certs init` and `coordctl certs issue`",
             file=path,
         ) from None

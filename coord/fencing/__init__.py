@@ -1,20 +1,17 @@
-"""Guards for what the primary writes to: terms are checked where the write happens.
+"""Fencing guards: they check the primary's term at the resource that it writes to.
 
-The problem: a lease bounds how long a member believes that it is primary, as long as clocks run and
-processes do not stand still between looking at them and acting. A virtual machine that is paused,
-or a process that is stopped, in just that moment wakes up with a write on its way and no belief
-left to check. No lease can help there, in any system.
+A lease limits how long a member considers itself primary, but it cannot stop a write that is
+already past the check. A process or virtual machine that is paused between `is_primary()` and the
+write resumes after its lease has ended, and writes anyway. No lease can prevent this, in any
+system. Asking the coordinator just before the write leaves the same gap.
 
-The rule: every write carries its term, the resource remembers the highest it has seen, and refuses
-older ones with `StaleTerm`, in the same atomic step as the write. Terms of a slot only grow, so a
-new primary shuts the old one out by its first write. A new primary that builds on what is there
-must shut out first and read then: call the guard's `advance(term)` in `on_promote`, before reading.
+So every write carries its term. The resource stores the highest term it has seen and rejects lower
+ones with `StaleTerm`, atomically with the write. A slot's terms only increase, so a new primary's
+first write fences off the old primary. A new primary that builds on existing data must fence first
+and read afterwards: call the guard's `advance(term)` in `on_promote`, before reading.
 
-Why not ask `is_primary()` just before writing, or the coordinator? Because the answer is old when
-it arrives; the moment between the answer and the write is the whole problem.
-
-One guard protects one resource: what one slot's primary writes to ("payments/0"). Read next the
-module of your resource: `sqlite`, `postgres`, `redis`, `files` (files and object stores), `web`
-(ASGI, WSGI) and `rpc` (gRPC) for services that are the resource themselves. `terms` holds the rule
-itself.
+One guard protects one resource, which is what the primary of one slot writes to ("payments/0").
+Read the module for your resource: `sqlite`, `postgres`, `redis` or `files` (files and object
+stores). For a service that is itself the resource, read `web` (ASGI, WSGI) or `rpc` (gRPC); both
+build on `terms`.
 """

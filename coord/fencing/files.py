@@ -1,8 +1,8 @@
-"""Files, and objects in stores that write conditionally.
+"""Guards for files, and for objects in stores that support conditional writes.
 
-A file is replaced by renaming a finished new one over it, so the lock that makes check and
-replacement one step is held for an instant, whatever the size. The highest term seen is in the name
-of an empty file beside it: names change atomically, where content can be torn by a crash.
+A file is replaced by renaming a finished temporary file over it, so the lock that makes the check
+and the replacement atomic is held only briefly, whatever the size. The highest term seen is stored
+in the name of an empty file next to it: a name changes atomically, but a crash can tear content.
 """
 
 import errno
@@ -16,17 +16,17 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from coord.errors import CoordError, InvalidArgument, Unavailable
-from coord.fencing.shared import sync_directory
-from coord.fencing.terms import TERM_DIGITS, require_term, stale
+from coord.fencing.term_file import sync_directory
+from coord.fencing.terms import TERM_DIGITS, require_term, stale_term_error
 from coord.system import SystemRandomSource
 
 CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-TRIES_MAX: Final = 100
-"""Conditional writes that lose against others in a row before the guard gives up."""
+ATTEMPTS_MAX: Final = 100
+"""Consecutive lost races after which `ObjectGuard` gives up."""
 
 
 class FileGuard:
-    """One file, replaced as a whole.
+    """Guards one file, which is replaced as a whole.
 
         guard = FileGuard("/srv/share/ledger.json")
         guard.write(7, b"{}")
@@ -45,8 +45,8 @@ class FileGuard:
         exists = target.exists()
         if exists and not (target.is_file() or target.is_dir()):
             raise InvalidArgument(f"{target} is a device, pipe or socket; name a regular file")
-        fresh = _beside(target, f"new-{term}-{int.from_bytes(SystemRandomSource().token(6))}")
-        descriptor = os.open(fresh, CREATE, 0o600 if exists else 0o666)
+        temporary = _sibling(target, f"new-{term}-{int.from_bytes(SystemRandomSource().token(6))}")
+        descriptor = os.open(temporary, CREATE, 0o600 if exists else 0o666)
         try:
             with open(descriptor, "wb") as file:
                 file.write(data)
@@ -54,13 +54,13 @@ class FileGuard:
                 _copy_metadata(target, descriptor)
                 os.fsync(descriptor)
             with self._checked(target, term):
-                fresh.replace(target)
+                temporary.replace(target)
                 sync_directory(target.parent)
         finally:
-            fresh.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
 
     def advance(self, term: int | None) -> None:
-        """Shuts older terms out without writing anything else. Raises StaleTerm."""
+        """Fences off older terms without writing anything else. Raises StaleTerm."""
         with self._checked(self.path.resolve(), require_term(str(self.path), term)):
             pass
 
@@ -76,13 +76,13 @@ class FileGuard:
             yield
 
 
-def _beside(path: Path, suffix: str) -> Path:
+def _sibling(path: Path, suffix: str) -> Path:
     return path.with_name(f".{path.name}.{suffix}")
 
 
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    lock, created = _beside(path, "lock"), False
+    lock, created = _sibling(path, "lock"), False
     try:
         descriptor, created = os.open(lock, CREATE, 0o666), True
     except FileExistsError:
@@ -103,14 +103,14 @@ def _locked(path: Path) -> Iterator[None]:
 def _record_term(path: Path, term: int, resource: str) -> None:
     """Raises StaleTerm. A newer term removes the marks and unfinished files of older ones."""
     pattern = re.compile(rf"\.{re.escape(path.name)}\.(?:term-(\d+)|new-(\d+)-\d+)")
-    found = [match for one in path.parent.iterdir() if (match := pattern.fullmatch(one.name))]
-    newest = max((int(match[1]) for match in found if match[1]), default=0)
+    matches = [match for one in path.parent.iterdir() if (match := pattern.fullmatch(one.name))]
+    newest = max((int(match[1]) for match in matches if match[1]), default=0)
     if term < newest:
-        raise stale(resource, term, newest)
+        raise stale_term_error(resource, term, newest)
     if term > newest:
-        _beside(path, f"term-{term:0{TERM_DIGITS}d}").touch()
+        _sibling(path, f"term-{term:0{TERM_DIGITS}d}").touch()
         sync_directory(path.parent)  # The new mark must be there before the old one goes.
-        for match in found:
+        for match in matches:
             if int(match[1] or match[2]) < term:
                 with suppress(FileNotFoundError, PermissionError):
                     path.with_name(match[0]).unlink()
@@ -142,27 +142,27 @@ def _if_permitted() -> Iterator[None]:
 
 
 class ConditionalStore(Protocol):
-    """An object store that can write on a condition: S3 and its like with If-Match and
+    """An object store with conditional writes: S3 and compatible stores with If-Match and
     If-None-Match, Google Cloud Storage with generations.
 
     The version must change when the term does. An ETag that is a hash of the content does not
     cover metadata: with such a store, keep the term in the content."""
 
     def look(self, name: str) -> tuple[str, int] | None:
-        """The object's version (ETag, generation) and the term it was written under; None if there
-        is no such object."""
+        """Returns the object's version (ETag, generation) and the term it was written under, or
+        None if it does not exist. The equivalent of a HEAD request."""
         ...
 
     def put(self, name: str, data: bytes, term: int, expected: str | None) -> bool:
-        """Writes if the object's version still is `expected` (None: it must not exist). False: it
-        is not, and nothing was written."""
+        """Writes if the object's version is still `expected` (None: it must not exist). Otherwise
+        writes nothing and returns False."""
         ...
 
 
 class ObjectGuard:
-    """One object. The object itself carries the newest term, so there is nothing beside it to keep.
+    """Guards one object. The object itself carries the newest term, so no other state is needed.
 
-    A new primary that builds on what is there calls `advance` first.
+    A new primary that builds on the existing content calls `advance` first.
     """
 
     def __init__(self, store: ConditionalStore, name: str) -> None:
@@ -174,22 +174,22 @@ class ObjectGuard:
         self.advance(term, lambda: data)
 
     def advance(self, term: int | None, read: Callable[[], bytes]) -> bytes:
-        """Shuts older terms out by writing the content back under `term`, and returns it. `read`
-        fetches the content, and is called again if the old primary wrote meanwhile."""
+        """Fences off older terms by writing the content back under `term`, and returns the content.
+        `read` fetches it, and is called again if the old primary wrote in between."""
         term = require_term(self.name, term)
-        for _ in range(TRIES_MAX):
-            known = self._store.look(self.name)
-            version, newest = known or (None, 0)
+        for _ in range(ATTEMPTS_MAX):
+            existing = self._store.look(self.name)
+            version, newest = existing or (None, 0)
             if term < newest:
-                raise stale(self.name, term, newest)
+                raise stale_term_error(self.name, term, newest)
             data = read()
             if not self._store.put(self.name, data, term, version):
                 continue
-            if known and term > newest:
-                self._require_new_version(known[0])
+            if existing and term > newest:
+                self._require_new_version(existing[0])
             return data
         raise Unavailable(
-            f"{self.name} was changed by others {TRIES_MAX} times in a row; try again later"
+            f"{self.name} was changed by others {ATTEMPTS_MAX} times in a row; try again later"
         )
 
     def _require_new_version(self, previous: str) -> None:

@@ -1,4 +1,4 @@
-"""PostgreSQL: a function and a table; one call at the start of each transaction.
+"""PostgreSQL: each transaction starts by calling a function that checks its term against a table.
 
 Transactions of one term share an advisory lock, and the first of a newer term takes it exclusively.
 Advisory locks queue, so the new primary waits only for transactions that have already begun. Shared
@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any, Final, Protocol, TypeVar
 
 from coord.errors import InvalidArgument, OutcomeUnknown
-from coord.fencing.terms import SQL_TERM_MAX, require_term, stale
+from coord.fencing.terms import SQL_TERM_MAX, require_term, stale_term_error
 
 IDLE_MS: Final = 5_000
 """A transaction under a term may wait this long for its client's next statement."""
@@ -53,17 +53,17 @@ BEGIN
             INSERT INTO coord_fence AS fence VALUES (wanted, presented)
                 ON CONFLICT (resource) DO UPDATE SET term = presented WHERE fence.term < presented;
         END IF;
-        -- The lock is held now, unless somebody raised the fence while it was waited for.
+        -- The lock is held now, unless the term rose while this transaction waited for it.
         EXIT WHEN FOUND;
     END LOOP;
 END $$;
 """
-"""For your migrations. May be run again. From any language: `SELECT coord_check_term('payments/0',
-17)` as the first statement of a transaction."""
+"""The SQL that installs the guard, for use in migrations. Idempotent. From any language, run
+`SELECT coord_check_term('payments/0', 17)` as the first statement of a transaction."""
 
 
 class Connection(Protocol):
-    """What is used of a `psycopg.Connection` (psycopg 3)."""
+    """The part of `psycopg.Connection` (psycopg 3) that the guard uses."""
 
     def execute(self, query: Any, params: Any = None) -> Any: ...
 
@@ -74,7 +74,7 @@ AnyConnection = TypeVar("AnyConnection", bound=Connection)
 
 
 class PostgresGuard:
-    """Transactions under a term.
+    """Runs transactions that are fenced by a term.
 
     guard = PostgresGuard("payments/0")
     guard.install(connection)                     # once, or with your migrations
@@ -115,7 +115,7 @@ class PostgresGuard:
             yield connection
 
     def advance(self, connection: Connection, term: int | None) -> None:
-        """Shuts older terms out without writing anything else. Raises StaleTerm."""
+        """Fences off older terms without writing anything else. Raises StaleTerm."""
         with self.writing(connection, term):
             pass
 
@@ -132,7 +132,7 @@ class PostgresGuard:
                 state = getattr(error, "sqlstate", None)
                 if state == STALE:
                     newest = int(error.diag.message_detail)  # type: ignore[attr-defined]
-                    raise stale(self.resource, term, newest) from None
+                    raise stale_term_error(self.resource, term, newest) from None
                 # If the term rose after the snapshot was taken, a new transaction sees it.
                 if state != SERIALIZATION_FAILURE or _in_transaction(connection):
                     raise

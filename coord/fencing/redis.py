@@ -1,15 +1,15 @@
-"""Redis: a script checks the term and runs the commands, in one step.
+"""Redis: a Lua script checks the term and runs the commands atomically.
 
-Redis' numbers are floating point beyond 2^53, and terms are larger: they are compared as text of
-equal length. A fence is as durable as the Redis it lives in: one that loses its last seconds in a
-failover may forget it, together with what was written.
+Lua's numbers are exact only up to 2^53 and terms can be larger, so terms are compared as
+zero-padded strings. The fence is only as durable as Redis: if a Redis failover loses the last
+seconds of writes, it may lose the newest term with them.
 """
 
 from collections.abc import Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
 from coord.errors import InvalidArgument, TooMuch
-from coord.fencing.terms import TERM_DIGITS, require_term, stale
+from coord.fencing.terms import TERM_DIGITS, require_term, stale_term_error
 
 Argument: TypeAlias = str | bytes | int
 
@@ -46,17 +46,17 @@ end
 return {1, results, as_text}
 """
 """KEYS: the fence, then all keys that are written. ARGV: the term with leading zeros, then each
-command as its number of words and the words."""
+command as its number of arguments followed by the arguments."""
 
 
 class Redis(Protocol):
-    """What is used of a `redis.Redis`."""
+    """The part of `redis.Redis` that the guard uses."""
 
     def eval(self, script: str, numkeys: int, *keys_and_args: Any) -> Any: ...
 
 
 class RedisGuard:
-    """Commands under a term.
+    """Runs commands that are fenced by a term.
 
     guard = RedisGuard(redis.Redis(), "payments/0")
     guard.write(7, ("SET", "balance:17", 250), ("INCR", "payments"))
@@ -65,16 +65,16 @@ class RedisGuard:
     def __init__(self, client: Redis, resource: str) -> None:
         self.resource = resource
         self._client = client
-        # In a Redis Cluster, keys with the same {tag} live together: use it in yours.
+        # Redis Cluster stores keys with the same {tag} together: use this tag in your keys.
         self._key = f"coord:fence:{{{resource}}}"
 
     def write(
         self, term: int | None, *commands: Sequence[Argument], keys: Sequence[str] = ()
     ) -> list[Any]:
-        """Runs all commands, or none if the term is stale (StaleTerm); returns their results.
+        """Runs all commands and returns their results. Runs none if the term is stale (StaleTerm).
 
-        Redis undoes nothing: if a command fails, those before it have happened. `keys` need be
-        named only in a Redis Cluster.
+        Redis does not roll back: if a command fails, the earlier ones have taken effect. `keys` is
+        needed only with Redis Cluster.
         """
         term = require_term(self.resource, term)
         arguments: list[Argument] = [f"{term:0{TERM_DIGITS}d}"]
@@ -83,14 +83,14 @@ class RedisGuard:
             arguments += [len(command), *command]
         reply = self._client.eval(SCRIPT, 1 + len(keys), self._key, *keys, *arguments)
         if not reply[0]:
-            raise stale(self.resource, term, int(reply[1]))
+            raise stale_term_error(self.resource, term, int(reply[1]))
         results = list(reply[1])
         for index in reply[2]:
             results[index] = int(results[index])
         return results
 
     def advance(self, term: int | None) -> None:
-        """Shuts older terms out without writing anything else. Raises StaleTerm."""
+        """Fences off older terms without writing anything else. Raises StaleTerm."""
         self.write(term)
 
 

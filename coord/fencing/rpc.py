@@ -1,11 +1,11 @@
-"""Interceptors for gRPC services that are the protected resource: calls present their term.
+"""Interceptors that check terms in a gRPC service that is itself the protected resource.
 
     fences = Fences("payments")
     grpc.aio.server(interceptors=[TermInterceptor(fences, reading=["/shop.Ledger/Get"])])
     grpc.server(pool, interceptors=[ThreadTermInterceptor(fences)])
 
-The primary sends `coord.fencing.terms.headers(term)` as metadata. Errors are told as coord's own
-nodes tell theirs: FAILED_PRECONDITION for a stale term, with google.rpc.ErrorInfo (reason
+The primary sends `coord.fencing.terms.headers(term)` as metadata. Errors have the same form as
+those of coord's nodes: a stale term gives FAILED_PRECONDITION with google.rpc.ErrorInfo (reason
 STALE_TERM). Each message of a request stream is checked, so a busy stream cannot keep a newer
 primary waiting.
 """
@@ -20,7 +20,7 @@ import grpc.aio
 from google.rpc import error_details_pb2, status_pb2
 
 from coord.errors import CoordError
-from coord.fencing.terms import Fences, presented
+from coord.fencing.terms import Fences, parse_headers
 
 if TYPE_CHECKING:
     Handler: TypeAlias = grpc.RpcMethodHandler[Any, Any]
@@ -44,24 +44,24 @@ class TermInterceptor(grpc.aio.ServerInterceptor):
         handler = await continuation(handler_call_details)
         if handler is None or handler_call_details.method in self._reading:
             return handler
-        kind, serve = _served(handler)
+        kind, serve = _unwrap_handler(handler)
         if not (inspect.iscoroutinefunction(serve) or inspect.isasyncgenfunction(serve)):
             return _guard_threaded(handler, self._fences)  # The server runs it in its thread pool.
 
         async def guarded(request: Any, context: Any) -> Any:
             try:
-                slot, term = presented(_metadata(context))
+                slot, term = parse_headers(_metadata(context))
                 async with self._fences.admitted_task(slot, term):
                     if handler.request_streaming:
                         request = _checked_async(request, self._fences, slot, term)
-                    answer = serve(request, context)
-                    if not inspect.isasyncgen(answer):
-                        return await answer
-                    await _write_all(answer, context)
+                    response = serve(request, context)
+                    if not inspect.isasyncgen(response):
+                        return await response
+                    await _write_all(response, context)
             except CoordError as error:
                 await context.abort(*_status(error))
 
-        return _like(handler, kind, guarded)
+        return _wrap_handler(handler, kind, guarded)
 
 
 class ThreadTermInterceptor(grpc.ServerInterceptor):
@@ -84,11 +84,11 @@ class ThreadTermInterceptor(grpc.ServerInterceptor):
 
 
 def _guard_threaded(handler: Handler, fences: Fences) -> Handler:
-    kind, serve = _served(handler)
+    kind, serve = _unwrap_handler(handler)
 
     @contextmanager
     def admitted(request: Any, context: Any) -> Iterator[Any]:
-        slot, term = presented(_metadata(context))
+        slot, term = parse_headers(_metadata(context))
         with fences.admitted(slot, term):
             yield _checked(request, fences, slot, term) if handler.request_streaming else request
 
@@ -107,7 +107,7 @@ def _guard_threaded(handler: Handler, fences: Fences) -> Handler:
         except CoordError as error:
             _set_status(context, error)
 
-    return _like(handler, kind, guarded_stream if handler.response_streaming else guarded)
+    return _wrap_handler(handler, kind, guarded_stream if handler.response_streaming else guarded)
 
 
 def _set_status(context: Any, error: CoordError) -> None:
@@ -131,7 +131,7 @@ async def _checked_async(
         yield request
 
 
-def _served(handler: Handler) -> tuple[str, Callable[[Any, Any], Any]]:
+def _unwrap_handler(handler: Handler) -> tuple[str, Callable[[Any, Any], Any]]:
     kind = "_".join(
         "stream" if streaming else "unary"
         for streaming in (handler.request_streaming, handler.response_streaming)
@@ -139,25 +139,25 @@ def _served(handler: Handler) -> tuple[str, Callable[[Any, Any], Any]]:
     return kind, getattr(handler, kind)
 
 
-def _like(handler: Handler, kind: str, serve: Callable[[Any, Any], Any]) -> Handler:
+def _wrap_handler(handler: Handler, kind: str, serve: Callable[[Any, Any], Any]) -> Handler:
     build = getattr(grpc, f"{kind}_rpc_method_handler")
-    made: Handler = build(
+    wrapped: Handler = build(
         serve,
         request_deserializer=handler.request_deserializer,
         response_serializer=handler.response_serializer,
     )
-    return made
+    return wrapped
 
 
 def _metadata(context: Any) -> dict[str, str]:
     return {name: value for name, value in context.invocation_metadata() if isinstance(value, str)}
 
 
-async def _write_all(answers: AsyncGenerator[Any, Any], context: Any) -> None:
+async def _write_all(responses: AsyncGenerator[Any, Any], context: Any) -> None:
     # The handler's cleanup may write too, so it must run before a newer term is admitted.
-    async with aclosing(answers):
-        async for answer in answers:
-            await context.write(answer)
+    async with aclosing(responses):
+        async for response in responses:
+            await context.write(response)
 
 
 def _status(error: CoordError) -> tuple[grpc.StatusCode, str, tuple[tuple[str, bytes], ...]]:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from coord.errors import InvalidArgument
-from coord.fencing.terms import POLL_S, SQL_TERM_MAX, require_term, stale
+from coord.fencing.terms import POLL_S, SQL_TERM_MAX, require_term, stale_term_error
 from coord.system import monotonic_s, sleep
 
 BURST_S: Final = 0.1
@@ -41,7 +41,7 @@ class _Connection(sqlite3.Connection):
 
 
 class SQLiteGuard:
-    """Transactions under a term.
+    """Runs transactions that are fenced by a term.
 
     >>> guard = SQLiteGuard(":memory:", "payments/0")
     >>> with guard.writing(term=7) as connection:
@@ -52,15 +52,15 @@ class SQLiteGuard:
         ...
     coord.errors.StaleTerm: payments/0 refuses term 6: it has seen term 7, ...
 
-    May be shared by threads: they take turns, as SQLite's writers must anyway. A process that is
-    stopped amid a transaction keeps the database locked until it goes on or is killed.
+    Threads may share a guard; their transactions run one at a time, as SQLite requires anyway. A
+    process that is paused in a transaction keeps the database locked until it resumes or is killed.
     """
 
     def __init__(
         self, database: str | Path, resource: str = "primary", *, timeout_ms: int = 5_000
     ) -> None:
-        """`resource`: what the terms are of, if the database holds several. `timeout_ms`: how long
-        to wait for another process's transaction; then sqlite3.OperationalError."""
+        """`resource` names the fence, so that one database can hold several. `timeout_ms` is how
+        long to wait for another process's transaction before raising sqlite3.OperationalError."""
         self.resource = resource
         # Without an isolation level Python begins no transactions by itself.
         self.connection = sqlite3.connect(
@@ -73,7 +73,7 @@ class SQLiteGuard:
         )
         self.connection.set_authorizer(None)
         self._lock = threading.RLock()
-        self._presented: list[int] = []  # Terms of the threads that hold or await the lock.
+        self._pending_terms: list[int] = []  # Terms of the threads that hold or await the lock.
         self._burst_began = self._last_ended = 0.0
         self._execute_polling(
             "CREATE TABLE IF NOT EXISTS coord_fence "
@@ -86,17 +86,17 @@ class SQLiteGuard:
         StaleTerm before the block is entered; InvalidArgument if the block tries to end the
         transaction itself."""
         term = require_term(self.resource, term, SQL_TERM_MAX)
-        self._presented.append(term)
+        self._pending_terms.append(term)
         try:
             with self._lock, self._transaction():
                 self._check(term)
                 with self._guarded():
                     yield self.connection
         finally:
-            self._presented.remove(term)
+            self._pending_terms.remove(term)
 
     def advance(self, term: int | None) -> None:
-        """Shuts older terms out without writing anything else. Raises StaleTerm."""
+        """Fences off older terms without writing anything else. Raises StaleTerm."""
         with self.writing(term):
             pass
 
@@ -114,7 +114,7 @@ class SQLiteGuard:
             sleep(max(0, self._last_ended + PAUSE_S - now))
             self._burst_began = now
         try:
-            # Takes the write lock at once: nobody can raise the fence between check and commit.
+            # Takes the write lock at once, so the term cannot change between check and commit.
             self._execute_polling("BEGIN IMMEDIATE")
             yield
             self.connection.execute("COMMIT")
@@ -168,8 +168,8 @@ class SQLiteGuard:
     def _check(self, term: int) -> None:
         query = "SELECT term FROM coord_fence WHERE resource = ?"
         newest = self._select_number(query, self.resource)
-        if term < (highest := max(newest, *self._presented)):
-            raise stale(self.resource, term, highest)
+        if term < (highest := max(newest, *self._pending_terms)):
+            raise stale_term_error(self.resource, term, highest)
         if term > newest:
             self.connection.execute(
                 "INSERT OR REPLACE INTO coord_fence (resource, term) VALUES (?, ?)",

@@ -1,7 +1,8 @@
-"""The rule of fencing, and its form for a process that is the protected resource itself.
+"""Term checks shared by all guards, and `Fences` for a service that is itself the resource.
 
-Checking a request's term when it comes in is not enough: it may still write after a newer primary's
-request has been served. So a newer term waits until the older ones' requests under way have ended.
+Checking the term when a request arrives is not enough, because the request may still write after a
+newer primary's request has been served. So a request with a newer term waits until all running
+requests with older terms have finished.
 """
 
 import asyncio
@@ -12,13 +13,14 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final
 
+from coord.compat import accept_old_keywords, add_aliases
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
-from coord.fencing.shared import MUTEX, open_terms
+from coord.fencing.term_file import MUTEX, open_terms
 from coord.system import monotonic_s, sleep
 
 TERM_HEADER: Final = "x-coord-term"
 SLOT_HEADER: Final = "x-coord-slot"
-"""Which slot the term is of; left out: 0."""
+"""The slot that the term belongs to; 0 if the header is absent."""
 TERM_DIGITS: Final = 20
 """Decimal digits of the highest term, 2^64 - 1."""
 TERM_MAX: Final = 2**64 - 1
@@ -26,12 +28,12 @@ SQL_TERM_MAX: Final = 2**63 - 1
 POLL_S: Final = 0.001
 POLL_MAX_S: Final = 0.02
 TIMEOUT_MS: Final = 10_000
-"""How long a newer term waits for an older one's requests. They may hang; then an operator must
-look, because nobody can say whether they will still write."""
+"""How long a newer term waits for requests with older terms. If they hang, an operator has to
+intervene, because they may still write."""
 
 
 def headers(term: int | None, slot: int = 0) -> dict[str, str]:
-    """What a primary sends along with its requests, as HTTP headers or gRPC metadata.
+    """The HTTP headers or gRPC metadata that a primary sends with each request.
 
     >>> headers(17)
     {'x-coord-term': '17', 'x-coord-slot': '0'}
@@ -55,10 +57,10 @@ def require_term(resource: str, term: int | None, maximum: int = TERM_MAX) -> in
     return term
 
 
-def stale(resource: str, term: int, newest: int) -> StaleTerm:
+def stale_term_error(resource: str, term: int, newest: int) -> StaleTerm:
     return StaleTerm(
         f"{resource} refuses term {term}: it has seen term {newest}, so there is a newer primary. "
-        f"Stop writing; this process may have stood still for longer than its lease",
+        f"Stop writing; this process may have been paused for longer than its lease",
         resource=resource,
         term=term,
         newest=newest,
@@ -66,32 +68,32 @@ def stale(resource: str, term: int, newest: int) -> StaleTerm:
 
 
 class Fence:
-    """The newest term that one resource has seen, and the requests under way in this process."""
+    """The newest term that one resource has seen, and this process's requests in flight."""
 
     def __init__(self, resource: str) -> None:
         self.resource = resource
         self.newest = 0
-        self._under_way: Counter[int] = Counter()
+        self._in_flight: Counter[int] = Counter()
 
     def enter(self, term: int | None) -> None:
         """Raises StaleTerm."""
         term = require_term(self.resource, term)
         with MUTEX:
             if term < self.newest:
-                raise stale(self.resource, term, self.newest)
+                raise stale_term_error(self.resource, term, self.newest)
             self.newest = term
-            self._under_way[term] += 1
+            self._in_flight[term] += 1
 
     def leave(self, term: int) -> None:
         with MUTEX:
-            self._under_way[term] -= 1
-            if not self._under_way[term]:
-                del self._under_way[term]
+            self._in_flight[term] -= 1
+            if not self._in_flight[term]:
+                del self._in_flight[term]
 
     def is_clear(self, term: int) -> bool:
-        """No request of an older term is under way."""
+        """Whether no request with an older term is in flight."""
         with MUTEX:
-            return all(other >= term for other in self._under_way)
+            return all(other >= term for other in self._in_flight)
 
 
 class Fences:
@@ -101,6 +103,7 @@ class Fences:
     restarts. Without it, the workers of one server share them until that server restarts.
     """
 
+    @accept_old_keywords
     def __init__(
         self,
         group: str,
@@ -115,8 +118,8 @@ class Fences:
 
     @contextmanager
     def admitted(self, slot: int, term: int | None) -> Iterator[None]:
-        """Runs a request under this term, in a thread. Raises StaleTerm; Unavailable if an older
-        request does not end."""
+        """Admits a request under this term, blocking the thread while it waits. Raises StaleTerm,
+        or Unavailable if a request with an older term does not finish in time."""
         for delay in self._enter(slot, term):
             sleep(delay)
         try:
@@ -126,7 +129,7 @@ class Fences:
 
     @asynccontextmanager
     async def admitted_task(self, slot: int, term: int | None) -> AsyncIterator[None]:
-        """The same for an event loop."""
+        """Like `admitted`, for an event loop."""
         for delay in self._enter(slot, term):
             await asyncio.sleep(delay)
         try:
@@ -138,10 +141,11 @@ class Fences:
         """Raises StaleTerm if a newer term has arrived. Lets a long request end early."""
         resource = self._fence(slot).resource
         if require_term(resource, term) < (newest := self._file.newest(slot)):
-            raise stale(resource, term, newest)
+            raise stale_term_error(resource, term, newest)
 
     def require_shared(self) -> None:
-        """For a process that is known to be one of several workers. Raises Unavailable."""
+        """Raises Unavailable unless the terms are shared. Call it in a process that is known to be
+        one of several workers."""
         if self._file.private_to == os.getpid():
             raise Unavailable(
                 "this server's worker processes may not share their terms; "
@@ -158,7 +162,7 @@ class Fences:
             while not self._file.try_enter(slot, term):
                 self.check(slot, term)
                 if monotonic_s() >= deadline:
-                    raise _hangs(fence, term)
+                    raise _blocked_error(fence, term)
                 yield delay
                 delay = min(2 * delay, POLL_MAX_S)
         finally:
@@ -166,25 +170,27 @@ class Fences:
 
     def _fence(self, slot: int) -> Fence:
         if not 0 <= slot < len(self._fences):
-            raise InvalidArgument(f"there is no slot {slot}, only {len(self._fences)} of them")
+            raise InvalidArgument(f"there is no slot {slot}: Fences has slots={len(self._fences)}")
         return self._fences[slot]
 
 
-def _hangs(fence: Fence, term: int) -> Unavailable:
+def _blocked_error(fence: Fence, term: int) -> Unavailable:
     return Unavailable(
-        f"{fence.resource}: a request of an older primary is still under way, so term {term} must "
+        f"{fence.resource}: a request of an older primary is still running, so term {term} must "
         f"wait; try again, or end that request"
     )
 
 
-def presented(told: Mapping[str, str]) -> tuple[int, int]:
-    """(slot, term) from a request's headers, whose names are in lower case. Raises
-    InvalidArgument."""
-    term, slot = told.get(TERM_HEADER, ""), told.get(SLOT_HEADER, "0")
+def parse_headers(request_headers: Mapping[str, str]) -> tuple[int, int]:
+    """Returns (slot, term) from headers with lower-case names. Raises InvalidArgument."""
+    term, slot = request_headers.get(TERM_HEADER, ""), request_headers.get(SLOT_HEADER, "0")
     if not (term.isdecimal() and term.isascii() and len(term) <= TERM_DIGITS):
         raise InvalidArgument(
-            f"a primary must say under which term it writes: send {TERM_HEADER} with a number"
+            f"the request has no valid term: send the primary's term in {TERM_HEADER}"
         )
     if not (slot.isdecimal() and slot.isascii() and len(slot) <= TERM_DIGITS):
         raise InvalidArgument(f"{SLOT_HEADER} must be a number")
     return int(slot), int(term)
+
+
+add_aliases(globals())

@@ -1,12 +1,12 @@
-"""Middleware for HTTP services that are the protected resource: requests present their term.
+"""Middleware that checks terms in an HTTP service that is itself the protected resource.
 
     app = TermMiddleware(app, Fences("payments"))                       # ASGI
     application = WsgiTermMiddleware(application, Fences("payments"))   # WSGI
 
-The primary sends `coord.fencing.terms.headers(term)` with each request. Requests that only read
-(GET, HEAD, OPTIONS) need none; WebSockets are not checked. Answers of its own: 409 for a stale
-term, 400 without a proper one, 503 while an older primary's request does not end; each as JSON with
-the error's reason, message and facts.
+The primary sends `coord.fencing.terms.headers(term)` with each request. Reads (GET, HEAD, OPTIONS)
+need no term, and WebSockets are not checked. The middleware returns 409 for a stale term, 400 for a
+missing or malformed one, and 503 if a request of an older primary does not finish in time. The body
+is JSON with the error's `reason`, `message` and `facts`.
 """
 
 import json
@@ -15,9 +15,9 @@ from contextlib import AsyncExitStack, ExitStack
 from typing import Any, Final, TypeAlias
 
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
-from coord.fencing.terms import SLOT_HEADER, TERM_HEADER, Fences, presented
+from coord.fencing.terms import SLOT_HEADER, TERM_HEADER, Fences, parse_headers
 
-READING: Final = frozenset({"GET", "HEAD", "OPTIONS"})
+READ_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
 STATUS: Final = {
     InvalidArgument: "400 Bad Request",
     StaleTerm: "409 Conflict",
@@ -39,17 +39,17 @@ class TermMiddleware:
         self._fences = fences
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
-        async with AsyncExitStack() as under_way:
-            if scope["type"] == "http" and scope["method"] not in READING:
-                told = {
+        async with AsyncExitStack() as in_flight:
+            if scope["type"] == "http" and scope["method"] not in READ_METHODS:
+                request_headers = {
                     name.decode("latin-1").lower(): value.decode("latin-1")
                     for name, value in scope["headers"]
                 }
                 try:
-                    slot, term = presented(told)
-                    await under_way.enter_async_context(self._fences.admitted_task(slot, term))
+                    slot, term = parse_headers(request_headers)
+                    await in_flight.enter_async_context(self._fences.admitted_task(slot, term))
                 except (InvalidArgument, StaleTerm, Unavailable) as error:
-                    await _refuse(error, send)
+                    await _send_error(error, send)
                     return
             await self._app(scope, receive, send)
 
@@ -64,51 +64,51 @@ class WsgiTermMiddleware:
     def __call__(
         self, environ: dict[str, Any], start_response: Callable[..., Any]
     ) -> Iterable[bytes]:
-        if environ["REQUEST_METHOD"] in READING:
+        if environ["REQUEST_METHOD"] in READ_METHODS:
             return self._app(environ, start_response)
-        told = {
+        request_headers = {
             name: environ[variable]
             for name in (TERM_HEADER, SLOT_HEADER)
             if (variable := "HTTP_" + name.upper().replace("-", "_")) in environ
         }
-        with ExitStack() as under_way:
+        with ExitStack() as in_flight:
             try:
-                slot, term = presented(told)
+                slot, term = parse_headers(request_headers)
                 if environ.get("wsgi.multiprocess"):
                     self._fences.require_shared()
-                under_way.enter_context(self._fences.admitted(slot, term))
+                in_flight.enter_context(self._fences.admitted(slot, term))
             except (InvalidArgument, StaleTerm, Unavailable) as error:
-                body = _body(error)
+                body = _error_body(error)
                 headers = [
                     ("Content-Type", "application/json"),
                     ("Content-Length", str(len(body))),
                 ]
                 start_response(STATUS[type(error)], headers)
                 return [body]
-            answer = self._app(environ, start_response)
-            return _Answer(answer, under_way.pop_all())
+            response = self._app(environ, start_response)
+            return _FencedResponse(response, in_flight.pop_all())
 
 
-class _Answer:
-    """The application may still work while its answer is being sent."""
+class _FencedResponse:
+    """Keeps the request in flight until the response is sent: the application may still write."""
 
-    def __init__(self, answer: Iterable[bytes], under_way: ExitStack) -> None:
-        self._answer = answer
-        self._under_way = under_way
+    def __init__(self, response: Iterable[bytes], in_flight: ExitStack) -> None:
+        self._response = response
+        self._in_flight = in_flight
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._answer)
+        return iter(self._response)
 
     def close(self) -> None:
         """Called by the server in every case."""
-        with self._under_way:
-            close = getattr(self._answer, "close", None)
+        with self._in_flight:
+            close = getattr(self._response, "close", None)
             if close is not None:
                 close()
 
 
-async def _refuse(error: InvalidArgument | StaleTerm | Unavailable, send: Send) -> None:
-    body = _body(error)
+async def _send_error(error: InvalidArgument | StaleTerm | Unavailable, send: Send) -> None:
+    body = _error_body(error)
     headers = [
         (b"content-type", b"application/json"),
         (b"content-length", str(len(body)).encode()),
@@ -118,6 +118,6 @@ async def _refuse(error: InvalidArgument | StaleTerm | Unavailable, send: Send) 
     await send({"type": "http.response.body", "body": body})
 
 
-def _body(error: InvalidArgument | StaleTerm | Unavailable) -> bytes:
-    told = {"reason": error.reason, "message": error.message, "facts": error.facts}
-    return json.dumps(told).encode()
+def _error_body(error: InvalidArgument | StaleTerm | Unavailable) -> bytes:
+    body = {"reason": error.reason, "message": error.message, "facts": error.facts}
+    return json.dumps(body).encode()

@@ -9,7 +9,7 @@ from typing import TypeVar
 from coord.client.session import (
     Action,
     LeaseTracker,
-    SendBeat,
+    SendHeartbeat,
 )
 
 S1, S2 = b"session-1", b"session-2"
@@ -26,7 +26,7 @@ def only(kind: type[Kind], actions: Sequence[Action]) -> list[Kind]:
 
 def sequence(actions: Sequence[Action]) -> int:
     """The first heartbeat's among these actions."""
-    return only(SendBeat, actions)[0].sequence
+    return only(SendHeartbeat, actions)[0].sequence
 
 
 def standby(now: int = 0) -> LeaseTracker:

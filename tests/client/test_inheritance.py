@@ -3,7 +3,7 @@
 import json
 
 from coord.client.handoff import HandoffTracker, SessionHandoff
-from coord.client.session import Demote, LeaseTracker, Promote, SendBeat, SendReleased
+from coord.client.session import Demote, LeaseTracker, Promote, SendHeartbeat, SendReleased
 from tests.client.keepers import S1, only, open_session, sequence
 
 
@@ -74,4 +74,4 @@ def test_without_an_inheritance_it_is_a_lease_keeper_like_any_other() -> None:
     tracker: LeaseTracker = HandoffTracker(left.append)
     assert isinstance(tracker, HandoffTracker)
     assert tracker.inherit(0) == []
-    assert only(SendBeat, open_session(tracker, 0))
+    assert only(SendHeartbeat, open_session(tracker, 0))

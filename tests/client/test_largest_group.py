@@ -4,7 +4,7 @@ import pytest
 
 import coord
 from coord.api.v1 import member_pb2
-from coord.client.session import UNCONFIRMED_MAX, LeaseTracker, Promote, SendBeat, SendReleased
+from coord.client.session import UNCONFIRMED_MAX, LeaseTracker, Promote, SendHeartbeat, SendReleased
 from coord.core.spec import SLOTS_MAX
 from tests.client.cluster import Cluster
 
@@ -20,7 +20,10 @@ def grant_all(tracker, promote_ms):
     while confirmed != OWNED:
         assert now < 60_000
         now += 10 + promote_ms * sum(isinstance(one, Promote) for one in actions)
-        beats, actions = [one for one in actions if isinstance(one, SendBeat)], tracker.tick(now)
+        beats, actions = (
+            [one for one in actions if isinstance(one, SendHeartbeat)],
+            tracker.tick(now),
+        )
         for beat in beats:
             taken = [{"slot": slot, "term": term} for slot, term in beat.taken]
             assert member_pb2.Beat(taken=taken).ByteSize() < MESSAGE_MAX
@@ -46,7 +49,7 @@ def test_most_releases_are_repeated_only_once_a_node_answers():
         tracker.stopped(now, slot, term)
     actions = tracker.tick(now + 1000)
     assert 0 < releases(actions) <= SLOTS_MAX // 10
-    beat = next(one for one in actions if isinstance(one, SendBeat))
+    beat = next(one for one in actions if isinstance(one, SendHeartbeat))
     tracker.acked(now + 1000, b"s", beat.sequence)
     assert releases(tracker.tick(now + 2000)) == SLOTS_MAX
 

@@ -4,7 +4,7 @@ import time
 
 import coord
 from coord.client.driver import GATHER_MS, RELEASED_MAX
-from coord.client.session import Action, Promote, SendBeat, SendReleased
+from coord.client.session import Action, Promote, SendHeartbeat, SendReleased
 from tests.client.cluster import Cluster
 from tests.client.keepers import S1, only, standby
 
@@ -22,7 +22,7 @@ def test_slots_that_move_one_by_one_are_not_all_told_of_each_time() -> None:
     for slot in range(SLOTS):
         actions += tracker.stopped(3 + slot // 5, slot, 1)
     assert [taken.slot for taken in only(Promote, actions)] == list(range(SLOTS))
-    beats = only(SendBeat, actions)
+    beats = only(SendHeartbeat, actions)
     assert len(beats) <= 2 * 1000 // 50
     # Until they are acknowledged, all are told of again, but only so often.
     tracker.acked(1010, S1, beats[-1].sequence)

@@ -24,8 +24,8 @@ from coord.client.session import (
     Demote,
     Promote,
     Reopen,
-    SendBeat,
     SendClose,
+    SendHeartbeat,
     SendReleased,
 )
 from coord.core.leases import expiry_wait_ms
@@ -164,7 +164,7 @@ class Member:
     def carry_out(self, action: Action) -> None:
         coordinator, send = self.world.coordinator, self.world.send
         match action:
-            case SendBeat(session=session_id, sequence=sequence):
+            case SendHeartbeat(session=session_id, sequence=sequence):
                 send(lambda: coordinator.beat(session_id, sequence))
             case SendReleased(session=session_id, term=term):
                 send(lambda: coordinator.released(session_id, term))

@@ -4,12 +4,12 @@ A lease of 3000 ms, 1 % drift: it runs 2970 ms from when an acknowledged heartbe
 """
 
 from coord.client.session import (
-    REMEMBERED_BEATS,
+    REMEMBERED_HEARTBEATS,
     Demote,
     LeaseTracker,
+    LogWarning,
     Promote,
-    Remark,
-    SendBeat,
+    SendHeartbeat,
     SendReleased,
     WarnAtRisk,
 )
@@ -64,19 +64,19 @@ def test_an_ack_counts_for_its_own_session_only() -> None:
 def test_sequences_never_repeat() -> None:
     tracker, seen = standby(0), []
     for now in range(1, 20_000, 250):
-        seen += [beat.sequence for beat in only(SendBeat, tracker.tick(now))]
+        seen += [beat.sequence for beat in only(SendHeartbeat, tracker.tick(now))]
         if now % 1000 == 1:
-            seen += [beat.sequence for beat in only(SendBeat, tracker.stream_lost(now))]
+            seen += [beat.sequence for beat in only(SendHeartbeat, tracker.stream_lost(now))]
     tracker.closed(20_000, S1, "expired", "")
-    seen += [beat.sequence for beat in only(SendBeat, open_session(tracker, 20_001, S2))]
+    seen += [beat.sequence for beat in only(SendHeartbeat, open_session(tracker, 20_001, S2))]
     assert seen == sorted(set(seen))
 
 
 def test_send_times_are_remembered_for_a_bounded_number_of_heartbeats() -> None:
     tracker = standby(0)
-    beats = [sequence(tracker.stream_lost(now)) for now in range(REMEMBERED_BEATS + 1)]
+    beats = [sequence(tracker.stream_lost(now)) for now in range(REMEMBERED_HEARTBEATS + 1)]
     tracker.acked(100, S1, beats[0])
-    assert len(tracker._sent) == REMEMBERED_BEATS
+    assert len(tracker._sent) == REMEMBERED_HEARTBEATS
 
 
 # ---- running out ----
@@ -117,8 +117,8 @@ def test_being_asked_is_enough_to_notice_the_deadline() -> None:
 def test_standing_still_is_remarked_and_a_heartbeat_leaves_at_once() -> None:
     tracker = primary(0)
     actions = tracker.tick(2500)
-    assert "stood still" in only(Remark, actions)[0].text
-    assert only(SendBeat, actions)
+    assert "was paused" in only(LogWarning, actions)[0].text
+    assert only(SendHeartbeat, actions)
 
 
 def test_a_warning_comes_once_when_a_third_of_the_lease_is_left() -> None:
@@ -145,8 +145,8 @@ def test_a_standby_is_never_at_risk() -> None:
 def test_heartbeats_leave_at_their_interval() -> None:
     tracker = standby(0)
     assert tracker.wake_at() == 1000
-    assert not only(SendBeat, tracker.tick(999))
-    beat = only(SendBeat, tracker.tick(1000))
+    assert not only(SendHeartbeat, tracker.tick(999))
+    beat = only(SendHeartbeat, tracker.tick(1000))
     assert [one.hedge for one in beat] == [False]
 
 
@@ -154,10 +154,10 @@ def test_a_heartbeat_without_an_ack_after_half_an_interval_is_hedged() -> None:
     tracker = standby(0)
     tracker.tick(1000)
     assert tracker.wake_at() == 1500
-    hedge = only(SendBeat, tracker.tick(1500))
+    hedge = only(SendHeartbeat, tracker.tick(1500))
     assert [one.hedge for one in hedge] == [True]
-    assert only(SendBeat, tracker.tick(2000))[0].hedge is False
-    assert only(SendBeat, tracker.tick(2500))[0].hedge is True
+    assert only(SendHeartbeat, tracker.tick(2000))[0].hedge is False
+    assert only(SendHeartbeat, tracker.tick(2500))[0].hedge is True
 
 
 def test_an_acknowledged_heartbeat_is_not_hedged() -> None:
@@ -168,11 +168,11 @@ def test_an_acknowledged_heartbeat_is_not_hedged() -> None:
 
 def test_a_taken_term_is_told_at_once_and_until_it_is_acknowledged() -> None:
     tracker = standby(0)
-    first = only(SendBeat, tracker.roles(10, S1, 10, {0: 7}))[0]
-    second = only(SendBeat, tracker.tick(1010))[0]
+    first = only(SendHeartbeat, tracker.roles(10, S1, 10, {0: 7}))[0]
+    second = only(SendHeartbeat, tracker.tick(1010))[0]
     assert first.taken == second.taken == ((0, 7),)
     tracker.acked(1020, S1, second.sequence)
-    assert only(SendBeat, tracker.tick(2010))[0].taken == ()
+    assert only(SendHeartbeat, tracker.tick(2010))[0].taken == ()
 
 
 # ---- what a broken connection means ----
@@ -181,7 +181,7 @@ def test_a_taken_term_is_told_at_once_and_until_it_is_acknowledged() -> None:
 def test_a_lost_stream_takes_nothing_away_and_a_heartbeat_leaves_at_once() -> None:
     tracker = primary(0)
     actions = tracker.stream_lost(100)
-    assert only(SendBeat, actions)
+    assert only(SendHeartbeat, actions)
     assert not only(Demote, actions)
     assert tracker.is_primary(0, 100)
 
@@ -214,7 +214,7 @@ def test_a_term_below_the_highest_seen_is_ignored_and_remarked() -> None:
     tracker = primary(0, term=7)
     actions = tracker.roles(1, S1, 11, {0: 6})
     assert not only(Promote, actions)
-    assert "term 7 was seen before" in only(Remark, actions)[0].text
+    assert "term 7 was seen before" in only(LogWarning, actions)[0].text
     assert tracker.authority.term(0, 1) == 7
 
 

@@ -6,8 +6,8 @@ from coord.client.session import (
     LeaseTracker,
     Promote,
     Reopen,
-    SendBeat,
     SendClose,
+    SendHeartbeat,
     SendReleased,
 )
 from tests.client.keepers import S1, S2, only, open_session, primary, sequence, standby
@@ -87,10 +87,10 @@ def test_work_that_does_not_stop_costs_the_session() -> None:
     """Else the slot would stay with somebody who neither works nor lets go."""
     tracker = primary(0)
     tracker.release_requested(10, S1, 0, 7, 5000, "")
-    assert only(SendBeat, tracker.tick(5009))
-    assert not only(SendBeat, tracker.tick(5010) + tracker.tick(9000))
+    assert only(SendHeartbeat, tracker.tick(5009))
+    assert not only(SendHeartbeat, tracker.tick(5010) + tracker.tick(9000))
     assert tracker.wake_at() is None
-    assert only(SendBeat, tracker.stopped(9100, 0, 7))
+    assert only(SendHeartbeat, tracker.stopped(9100, 0, 7))
 
 
 # ---- the end of a session, and the next one ----
@@ -177,5 +177,5 @@ def test_a_session_that_opens_while_leaving_is_closed() -> None:
 def test_work_may_take_as_long_to_stop_as_releases_may() -> None:
     tracker = primary(0)
     tracker.step_down(0, 0)
-    assert only(SendBeat, tracker.tick(STOP_TIMEOUT_MS - 1))
-    assert not only(SendBeat, tracker.tick(STOP_TIMEOUT_MS + 1000))
+    assert only(SendHeartbeat, tracker.tick(STOP_TIMEOUT_MS - 1))
+    assert not only(SendHeartbeat, tracker.tick(STOP_TIMEOUT_MS + 1000))

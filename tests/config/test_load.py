@@ -141,9 +141,11 @@ def test_all_mistakes_are_told_at_once_in_order(loaded: Loader) -> None:
         "line 11: node[n2].api: '127.0.0.1' is not host:port; such as \"10.0.0.1:7001\"",
         'line 21: timing.heartbeat: must be a duration in quotes, such as "3s", not 3',
         "line 22: timing.heartbeet: unknown key; did you mean 'heartbeat'?",
-        "line 24: group[#1].name: 'a b' is no name: 1 to 128 letters, digits or . _ : @ -, the "
+        "line 24: group[#1].name: 'a b' is not a valid name: "
+        "1 to 128 letters, digits or . _ : @ -, the "
         "first a letter or digit",
-        "line 25: group[#1].failback: 'newer' is none of: never, when_healthy; did you mean "
+        "line 25: group[#1].failback: 'newer' is not one of: never, when_healthy; "
+        "did you mean "
         "'never'?",
     ]
 
@@ -153,25 +155,33 @@ def test_all_mistakes_are_told_at_once_in_order(loaded: Loader) -> None:
     [
         ('name = "test"', "", "line 1: cluster.name: is missing"),
         ("[cluster]", "[clustre]", "line 1: clustre: unknown key; did you mean 'cluster'?"),
-        ('name = "n2"', 'name = "n1"', "line 9: node[n1].name: there are two named 'n1'"),
-        ('name = "n2"', f'name = "{"n" * 64}"', "cannot stand in a certificate"),
-        ("127.0.0.1:4", "127.0.0.1:1", "node[n2].peer: 127.0.0.1:1 is taken by node[n1].peer"),
-        ("127.0.0.1:4", "localhost:2", "node[n2].peer: localhost:2 is taken by node[n1].api"),
+        ('name = "n2"', 'name = "n1"', "line 9: node[n1].name: duplicate name 'n1'"),
+        ('name = "n2"', f'name = "{"n" * 64}"', "is not a valid DNS name"),
+        (
+            "127.0.0.1:4",
+            "127.0.0.1:1",
+            "node[n2].peer: 127.0.0.1:1 is already used by node[n1].peer",
+        ),
+        (
+            "127.0.0.1:4",
+            "localhost:2",
+            "node[n2].peer: localhost:2 is already used by node[n1].api",
+        ),
         (
             'http = "127.0.0.1:3"',
             'http = "127.0.0.1:3"\ndns = "127.0.0.1:3"',
-            "node[n1].dns: 127.0.0.1:3 is taken by node[n1].http",
+            "node[n1].dns: 127.0.0.1:3 is already used by node[n1].http",
         ),
-        ("127.0.0.1:4", "127.0.0.1:0", "'0' is no port: 1 to 65535"),
+        ("127.0.0.1:4", "127.0.0.1:0", "'0' is not a port: use 1 to 65535"),
         ("127.0.0.1:4", "127.0.0.1:٤", "is not host:port"),
         ("127.0.0.1:4", "http://a:4", "is not host:port"),
-        ("127.0.0.1:4", "0.0.0.0:4", "nobody can connect to 0.0.0.0"),
+        ("127.0.0.1:4", "0.0.0.0:4", "other hosts cannot connect to 0.0.0.0"),
         ('"127.0.0.1:4"', "4", "must be an address in quotes"),
         ('peer = "127.0.0.1:4"', "", "line 8: node[n2].peer: is missing"),
         ("127.0.0.1:4", "10.0.0.1:4", "line 19: security.insecure: is for loopback only, and 10.0"),
         ("insecure = true", "", "line 18: security.ca: is missing: nodes must be able to prove"),
-        ("insecure = true", 'insecure = "yes"', "'yes' is none of: true, false, 'really'"),
-        ("insecure = true", 'insecure = true\nca = "a"', "certificates exclude each other"),
+        ("insecure = true", 'insecure = "yes"', "'yes' is not one of: true, false, 'really'"),
+        ("insecure = true", 'insecure = true\nca = "a"', "cannot be combined with certificates"),
     ],
 )
 def test_a_wrong_cluster_is_refused(loaded: Loader, old: str, new: str, message: str) -> None:
@@ -181,15 +191,15 @@ def test_a_wrong_cluster_is_refused(loaded: Loader, old: str, new: str, message:
 @pytest.mark.parametrize(
     ("more", "message"),
     [
-        ('[timing]\nlease_default = "3 s"', "'3 s' is no duration; write for example"),
-        ('[timing]\nlease_default = ""', "'' is no duration"),
-        ('[timing]\nlease_default = "0.0001s"', "is no duration"),
+        ('[timing]\nlease_default = "3 s"', "'3 s' is not a duration; write for example"),
+        ('[timing]\nlease_default = ""', "'' is not a duration"),
+        ('[timing]\nlease_default = "0.0001s"', "is not a duration"),
         ('[timing]\nlease_default = "99999d"', "must be between 100ms and ten years"),
         (
             '[timing]\nlease_default = "2m"',
             "line 21: timing.lease_default: is above lease_max, 60s",
         ),
-        ('[timing]\nmax_clock_drift = "1"', "'1' is no share"),
+        ('[timing]\nmax_clock_drift = "1"', "'1' is not a ratio"),
         ('[timing]\nmax_clock_drift = "11%"', "is above 10%"),
         ('[timing]\nmax_clock_drift = "0%"', "line 21: timing.max_clock_drift: 1000 ppm must be"),
         ("[storage]\nfsync = 1", "storage.fsync: must be true or false, not 1"),
@@ -233,7 +243,7 @@ def test_plain_text_beyond_loopback_must_be_said_twice(loaded: Loader) -> None:
     far = ("127.0.0.1:4", "node-2.example:4", "insecure = true", 'insecure = "really"')
     config = loaded("", *far)
     assert config.security.insecure
-    assert "whoever reaches a node" in config.warnings[0].message
+    assert "anyone who reaches a node" in config.warnings[0].message
 
 
 def test_certificates_are_looked_for_beside_the_file(loaded: Loader, tmp_path: Path) -> None:
@@ -327,16 +337,16 @@ def test_callers_are_read_with_every_mistake_told(loaded: Loader) -> None:
         '[[access]]\nname = "a"\n[client]\ncert = "a.crt"\n',
     )
     assert [line.partition(": ")[2].partition(";")[0] for line in found] == [
-        "access[#1].role: strangers can only be viewers, without a token",
-        "access[a].groups: are for members only",
+        'access[#1].role: the "*" entry must be a viewer and cannot have a token',
+        "access[a].groups: applies only to members",
         'access[a].token: must be "sha256:" and 64 digits: the token itself must not stand in '
         "this file",
-        "access[a].name: there are two named 'a'",
-        "client.cert: is of no use alone: name both `cert` and `key`",
+        "access[a].name: duplicate name 'a'",
+        "client.cert: cannot be used alone: set both `cert` and `key`",
     ]
 
 
 def test_an_entry_that_nobody_can_use_is_told(loaded: Loader) -> None:
     files = 'ca = "a"\ncert = "b"\nkey = "c"\nrequire_client_cert = false'
     config = loaded('[[access]]\nname = "anna"\n', "insecure = true", files)
-    assert "nobody can be 'anna'" in config.warnings[0].message
+    assert "'anna' cannot authenticate" in config.warnings[0].message

@@ -46,9 +46,9 @@ def test_the_sample_s_numbers() -> None:
     found = check(SAMPLE, SAMPLE.groups)
     primary = named("one primary", found.lines)
     assert (primary.left, primary.relation, primary.right) == (
-        "a member believes for 2970 ms",
+        "the primary steps down after 2970 ms",
         "<=",
-        "a node waits 3030 ms",
+        "failover starts after 3030 ms",
     )
     dies = named("coordinator dies", found.lines)
     assert dies.left == "election 450 + heartbeat 1000 + ack 95 = 1545 ms"

@@ -143,9 +143,9 @@ def test_a_certificate_has_its_time(folder: Path) -> None:
 
 
 def test_nothing_is_overwritten(folder: Path) -> None:
-    with pytest.raises(ConfigError, match=r"ca\.key exists already"):
+    with pytest.raises(ConfigError, match=r"ca\.key already exists"):
         create_authority(folder)
-    with pytest.raises(ConfigError, match=r"n1\.key exists already"):
+    with pytest.raises(ConfigError, match=r"n1\.key already exists"):
         issue(folder, "n1")
 
 

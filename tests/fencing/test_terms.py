@@ -12,7 +12,7 @@ from coord.fencing.files import FileGuard, ObjectGuard
 from coord.fencing.postgres import PostgresGuard
 from coord.fencing.redis import RedisGuard
 from coord.fencing.sqlite import SQLiteGuard
-from coord.fencing.terms import Fences, presented
+from coord.fencing.terms import Fences, parse_headers
 
 TIMEOUT_S = 60
 
@@ -77,7 +77,7 @@ def test_the_same_between_threads() -> None:
 async def test_an_older_request_that_hangs_is_told_of() -> None:
     fences = Fences("payments", timeout_ms=30)
     async with fences.admitted_task(0, 7):
-        with pytest.raises(Unavailable, match="older primary is still under way"):
+        with pytest.raises(Unavailable, match="older primary is still running"):
             await fences.admitted_task(0, 8).__aenter__()
     async with fences.admitted_task(0, 8):
         pass
@@ -86,11 +86,11 @@ async def test_an_older_request_that_hangs_is_told_of() -> None:
 @pytest.mark.parametrize("term", ["", "seven", "-1", "7.0", "٧", "1" * 21])
 def test_a_term_is_a_number(term: str) -> None:
     with pytest.raises(InvalidArgument, match="x-coord-term"):
-        presented({"x-coord-term": term})
+        parse_headers({"x-coord-term": term})
 
 
 def test_what_a_primary_sends_is_understood() -> None:
-    assert presented(terms.headers(17, slot=3)) == (3, 17)
+    assert parse_headers(terms.headers(17, slot=3)) == (3, 17)
 
 
 def test_the_examples_are_true() -> None:

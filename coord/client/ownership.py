@@ -1,4 +1,4 @@
-"""Answering "am I primary?" from any thread, at once, truthfully."""
+"""Answers "is this member primary?" from any thread, without blocking."""
 
 import os
 
@@ -6,40 +6,41 @@ from coord.client.session import LeaseTracker
 from coord.ports import Clock
 
 
-class Claim:
-    """Reads what the lease keeper last allowed, and the clock, anew for every answer.
+class Ownership:
+    """Reads the tracker's current `Authority` and the clock on every call.
 
-    Takes no lock of the event loop's and needs none of its steps: where the loop is stuck, the
-    deadline passes and the answer becomes no.
+    It takes no lock and does not depend on the event loop. If the loop is stuck, the deadline
+    passes and the member stops being primary.
     """
 
     def __init__(self, tracker: LeaseTracker, clock: Clock) -> None:
         self._tracker = tracker
         self._clock = clock
-        self._process = os.getpid()
+        self._pid = os.getpid()
 
     @property
     def lease_ms(self) -> int:
-        """The session's whole lease; 0 before there is one."""
+        """The session's lease duration; 0 before there is a session."""
         return self._tracker.lease_ms
 
     def left_ms(self) -> int:
-        """Until the lease ends if no further heartbeat is acknowledged; 0 when it has."""
+        """Time until the lease ends if no further heartbeat is acknowledged; 0 once it has
+        ended."""
         return max(0, self._tracker.authority.until_ms - self._clock.member_ms())
 
     def terms(self) -> dict[int, int]:
-        """Slot -> term, for all that this process owns at this instant."""
-        if os.getpid() != self._process:
-            return {}  # A forked child has the parent's memory, but not its authority.
+        """Slot -> term, for every slot that this process owns right now."""
+        if os.getpid() != self._pid:
+            return {}  # A forked child inherits the parent's memory, but is never primary.
         while True:
             authority = self._tracker.authority
             now = self._clock.member_ms()
-            # Unchanged since before the clock was read: then it was true at that reading.
+            # If it is unchanged, it was current when the clock was read.
             if authority is self._tracker.authority:
                 return dict(authority.terms) if now < authority.until_ms else {}
 
     def term(self, slot: int) -> int | None:
-        if os.getpid() != self._process:
+        if os.getpid() != self._pid:
             return None
         while True:
             authority = self._tracker.authority
