@@ -27,6 +27,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import ClassVar, NamedTuple
 
+from coord.compat import add_aliases
+
 
 class CoordError(Exception):
     """Root of the tree. `facts` travel to clients as metadata of google.rpc.ErrorInfo."""
@@ -189,3 +191,6 @@ def correct_legacy_error(error: CoordError) -> CoordError:
             f"{cause_text(error)}; the request may still take effect", **error.facts
         )
     return error
+
+
+add_aliases(globals())

@@ -103,8 +103,8 @@ on_promoted = "true"
         )
     told = str(refused.value)
     for line, finding in (
-        (2, "'pay ments' is no name"),
-        (4, "'sometimes' is none of: always, primary"),
+        (2, "'pay ments' is not a valid name"),
+        (4, "'sometimes' is not one of: always, primary"),
         (5, "'PLEASE' is no signal"),
         (8, "must be a duration in quotes"),
         (10, "'/no/such/hook' is not there"),

@@ -28,7 +28,7 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
             before, driver = agent.status(), agent._member._driver
             # As a node of the previous release does in a switchover.
             keeper, owned = driver._tracker, {0: before["term"], 1: 99}
-            driver._do(keeper.roles(clock.member_ms(), keeper.session, 1 << 40, owned))
+            driver._run_actions(keeper.roles(clock.member_ms(), keeper.session, 1 << 40, owned))
             assert agent.status()["role"] == "primary"
             await until(lambda: 1 in keeper._releases)
             after = agent.status()

@@ -188,9 +188,9 @@ class SyncState:
                     if not in_doubt or settles_request(error) or isinstance(error, Conflict):
                         raise error from None
                     break
-                nodes.endpoints.failed(endpoint, self._clock.member_ms())
+                nodes.endpoints.mark_failed(endpoint, self._clock.member_ms())
                 continue
-            nodes.endpoints.worked(endpoint)
+            nodes.endpoints.mark_healthy(endpoint)
             return self._record_from_proto(response)
         if in_doubt:
             raise OutcomeUnknown(
