@@ -20,7 +20,7 @@ async def test_a_node_starts_fails_over_and_stops_with_a_blocked_log(tmp_path):
             async with coord.Member("payments", "a", endpoints=cluster.endpoints) as a:
                 await a.until_primary()
                 async with coord.Member("payments", "b", endpoints=cluster.endpoints) as b:
-                    a.cut_off(60_000)
+                    a.simulate_partition(60_000)
                     await b.until_primary()
             await cluster.stop("n1")
             assert cluster.nodes["n1"].process.returncode == 0

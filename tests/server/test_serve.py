@@ -3,8 +3,11 @@
 import gc
 from typing import Any
 
+import grpc
 import pytest
+from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from coord.api.v1 import discovery_pb2
 from coord.errors import ConfigError
 from coord.server.member.outbox import Outbox
 
@@ -36,3 +39,31 @@ async def test_nothing_is_left_of_a_stream_that_has_ended(serving: Any, eventual
             await eventually(lambda: not left())
         finally:
             gc.enable()
+
+
+async def test_a_graceful_stop_ends_streams_with_unavailable_and_no_goaway_error(
+    serving: Any, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """grpcio clients print a line to stderr for each GOAWAY frame with an error code."""
+    async with serving() as world:
+        world.node.create("payments")
+        member = world.connect()
+        await member.join("payments", "gateway-1")
+        health = health_pb2_grpc.HealthStub(world.channel)
+        streams = [
+            member.call,
+            world.discovery.Watch(discovery_pb2.WatchRequest()),
+            health.Watch(health_pb2.HealthCheckRequest()),
+        ]
+        for stream in streams:
+            await stream.read()
+        capfd.readouterr()
+
+        await world.server.stop(grace_s=5)
+
+        for stream in streams:
+            with pytest.raises(grpc.aio.AioRpcError, match="node n1 is stopping") as ended:  # noqa: PT012
+                while True:
+                    await stream.read()
+            assert ended.value.code() is grpc.StatusCode.UNAVAILABLE
+        assert "goaway" not in capfd.readouterr().err
