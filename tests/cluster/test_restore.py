@@ -86,7 +86,7 @@ async def test_nodes_that_begin_unlike_each_other_never_take_part(tmp_path: Path
         for name in cluster.nodes:
             await cluster.start(name)
         async with asyncio.timeout(TIMEOUT_S):
-            while "did not begin with the same state" not in logs(tmp_path):  # noqa: ASYNC110
+            while "its initial state differs" not in logs(tmp_path):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         with pytest.raises(Unavailable):
             await cluster.ready(timeout_s=1)

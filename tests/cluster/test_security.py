@@ -99,7 +99,7 @@ async def test_a_cluster_with_certificates_serves_whom_it_should_and_nobody_else
                         await client.primary("payments")
             code, told = await coordctl(cluster, "backup", "save", str(tmp_path / "no.backup"))
             assert code == 3, told
-            assert "'otto' is operator here, and may not call Backup" in told
+            assert "'otto' has the role operator and may not call Backup" in told
             assert " otto " in (await coordctl(cluster, "audit"))[1]
 
             api = cluster.nodes["n1"].api

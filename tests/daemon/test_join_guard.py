@@ -19,7 +19,7 @@ def hello(incarnation: bytes = b"first") -> peer_pb2.Hello:
     return peer_pb2.Hello(incarnation=incarnation)
 
 
-def test_a_new_node_takes_part_once_it_has_met_all_others():
+def test_a_new_node_joins_after_all_peers_have_connected():
     guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
     assert guard.missing == OTHERS
     guard.peer_connected(OTHERS[0])
@@ -28,7 +28,7 @@ def test_a_new_node_takes_part_once_it_has_met_all_others():
     assert guard.admitted.is_set()
 
 
-def test_later_it_starts_alone():
+def test_a_restarted_node_waits_for_no_peer():
     disk = MemoryDisk()
     first = JoinGuard(disk, OTHERS, first_start=False)
     for peer in OTHERS:
@@ -36,7 +36,7 @@ def test_later_it_starts_alone():
     assert JoinGuard(disk, OTHERS, first_start=False).admitted.is_set()
 
 
-def test_an_operator_can_vouch_for_it_and_a_single_node_needs_nobody():
+def test_first_start_and_a_single_node_wait_for_no_peer():
     assert JoinGuard(MemoryDisk(), OTHERS, first_start=True).admitted.is_set()
     assert JoinGuard(MemoryDisk(), [], first_start=False).admitted.is_set()
 
@@ -70,7 +70,7 @@ def test_one_flipped_bit_is_noticed_wherever_it_is():
             assert again.check_peer(OTHERS[0], hello(b"second")) is not None
 
 
-def test_a_peer_that_cannot_be_noted_is_refused_until_it_can():
+def test_a_peer_is_refused_while_its_incarnation_cannot_be_stored():
     disk = MemoryDisk()
     guard = JoinGuard(disk, OTHERS, first_start=True)
     disk.failing = {"append"}
@@ -84,7 +84,7 @@ def test_a_peer_that_cannot_be_noted_is_refused_until_it_can():
     )
 
 
-def test_who_founded_the_cluster_is_remembered_whatever_the_file_says_later():
+def test_the_initial_nodes_are_kept_when_the_configuration_changes():
     disk = MemoryDisk()
     first = JoinGuard(disk, OTHERS, first_start=False)
     for peer in OTHERS:
@@ -92,7 +92,7 @@ def test_who_founded_the_cluster_is_remembered_whatever_the_file_says_later():
     assert JoinGuard(disk, [NodeName("n9")], first_start=False).others == set(OTHERS)
 
 
-def test_a_node_that_joins_waits_for_nobody_founds_nothing_and_stays_so():
+def test_a_joining_node_does_not_bootstrap_even_after_a_restart():
     disk = MemoryDisk()
     assert JoinGuard(disk, OTHERS, first_start=False, joins=True).admitted.is_set()
     again = JoinGuard(disk, OTHERS, first_start=False)
@@ -111,21 +111,21 @@ def test_a_replaced_node_is_known_by_its_new_directory_only():
     assert guard.check_peer(name, hello(b"second")) is not None
 
 
-def test_whoever_has_a_newer_list_of_nodes_knows_better_who_belongs_to_it():
+def test_a_peer_with_a_newer_configuration_is_accepted():
     guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
     assert guard.check_peer(OTHERS[0], hello()) is None
     newer = peer_pb2.Hello(incarnation=b"second", epoch=3)
     assert guard.check_peer(OTHERS[0], newer) is None
 
 
-def test_a_new_node_that_meets_a_cluster_which_has_changed_its_nodes_joins_it():
+def test_a_new_node_joins_a_cluster_whose_membership_has_changed():
     guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
     assert guard.check_peer(OTHERS[0], peer_pb2.Hello(incarnation=b"first", epoch=1)) is None
     assert guard.admitted.is_set()
     assert guard.joins
 
 
-def test_a_peer_that_is_too_old_for_the_cluster_is_told_to_be_upgraded():
+def test_a_peer_below_the_feature_level_is_refused():
     guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
     guard.roster = replace(initial_roster(OTHERS), epoch=1, level=2)
     assert "upgrade it" in (guard.check_peer(OTHERS[0], hello()) or "")

@@ -43,7 +43,7 @@ main(prog_name="coordd")
 
 
 @pytest.mark.parametrize("refused", ["told", "silently"])
-def test_a_node_that_can_start_no_threads_says_so_and_ends(tmp_path: Path, refused: str) -> None:
+def test_a_node_that_cannot_start_threads_exits_with_an_error(tmp_path: Path, refused: str) -> None:
     places = LocalCluster(tmp_path, nodes=1)
     soon = "import coord.system; coord.system.THREAD_S = 1\n"
     command = (sys.executable, "-c", soon + WITHOUT_THREADS, refused)
@@ -59,7 +59,7 @@ def test_a_node_that_can_start_no_threads_says_so_and_ends(tmp_path: Path, refus
     asyncio.run(places.close())
 
 
-def test_a_node_needs_no_new_thread_to_work_and_to_end(tmp_path: Path) -> None:
+def test_a_running_node_needs_no_new_thread_to_work_or_stop(tmp_path: Path) -> None:
     places = LocalCluster(tmp_path, nodes=1)
     command = (sys.executable, "-c", WITHOUT_THREADS, "later")
     with subprocess.Popen(
@@ -76,7 +76,7 @@ def test_a_node_needs_no_new_thread_to_work_and_to_end(tmp_path: Path) -> None:
     asyncio.run(places.close())
 
 
-def test_a_node_tells_systemd_that_it_is_ready_that_it_lives_and_that_it_goes(
+def test_a_node_sends_ready_watchdog_and_stopping_to_systemd(
     tmp_path: Path,
 ) -> None:
     places = LocalCluster(tmp_path, nodes=1)

@@ -27,12 +27,12 @@ def nothing_set(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
 
 
-def test_a_node_that_sends_no_spans_does_not_even_load_what_makes_them() -> None:
+def test_opentelemetry_is_not_imported_without_tracing() -> None:
     loaded = "import sys, coord.daemon.main; sys.exit('opentelemetry' in sys.modules)"
     subprocess.run([sys.executable, "-c", loaded], check=True)
 
 
-async def test_spans_are_sent_where_the_environment_says(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_spans_are_sent_to_the_configured_endpoint(monkeypatch: pytest.MonkeyPatch) -> None:
     received: list[bytes] = []
 
     async def collect(request: web.BaseRequest) -> web.Response:
@@ -53,7 +53,7 @@ async def test_spans_are_sent_where_the_environment_says(monkeypatch: pytest.Mon
         assert b"payments" in b"".join(received), "the last ones leave before the node does"
 
 
-async def test_without_a_wish_or_with_one_that_cannot_be_met_the_node_goes_on(
+async def test_tracing_that_is_disabled_or_misconfigured_does_not_stop_the_node(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with AsyncExitStack() as stack:

@@ -88,7 +88,7 @@ async def test_what_an_older_node_cannot_follow_waits_for_it_and_later_refuses_i
     cluster.nodes["n3"].place = running(former)
     async with cluster:
         told = await coordctl(cluster, *add, fails=True)
-        assert "n3 cannot follow such a change: upgrade every node first" in told
+        assert "n3 cannot apply membership changes: upgrade every node first" in told
 
         await restarted(cluster, "n3", Place())
         await coordctl(cluster, *add)

@@ -11,8 +11,8 @@ import pytest
 
 from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
 from coord.server.serve import Server, start_server
+from tests.server.member_stream import TIMEOUT_S, Service
 from tests.server.one_node import OneNode, RandomSource
-from tests.server.service import TIMEOUT_S, Service
 
 
 @asynccontextmanager

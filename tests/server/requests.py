@@ -16,8 +16,8 @@ from coord.core.commands import Open, PutAppointment
 from coord.core.schedule import Appointment
 from coord.core.state import LINEAGE_LEVEL, Opening
 from coord.server.rpc.auth import Authorizer
+from tests.server.member_stream import TIMEOUT_S
 from tests.server.one_node import OneNode
-from tests.server.service import TIMEOUT_S
 
 METHODS = {
     method.name: method

@@ -14,7 +14,7 @@ from coord.errors import InvalidArgument, NotFound, OutcomeUnknown, Unavailable
 from coord.server.rpc.dispatch import Call
 from coord.system import SystemClock
 from tests.node.loops import running, until
-from tests.server.willing import join, part
+from tests.server.helpers import join, part
 
 DELETE = DeleteGroup(request_id="r", name="g")
 ADD_NODE = admin_pb2.AddNodeRequest(
@@ -119,7 +119,7 @@ async def test_an_old_leaders_claim_that_nothing_changed_is_not_passed_on():
         assert "nothing was changed" not in error.message
 
 
-async def test_an_uncommitted_change_of_nodes_is_unknown():
+async def test_an_uncommitted_membership_change_is_unknown():
     async with running() as cluster:
         cluster.partition()
         with pytest.raises(OutcomeUnknown):

@@ -12,14 +12,16 @@ from coord.errors import ConfigError
 from coord.server.member.outbox import Outbox
 
 
-async def test_a_port_that_is_taken_is_an_error_that_says_so(serving: Any) -> None:
+async def test_a_port_in_use_is_a_configuration_error(serving: Any) -> None:
     async with serving() as world:
         with pytest.raises(ConfigError, match=f"127.0.0.1:{world.server.port}: the port is in use"):
             async with serving(address=f"127.0.0.1:{world.server.port}"):
                 pass
 
 
-async def test_nothing_is_left_of_a_stream_that_has_ended(serving: Any, eventually: Any) -> None:
+async def test_an_ended_stream_is_freed_without_the_garbage_collector(
+    serving: Any, eventually: Any
+) -> None:
     """Nodes run for years, and their garbage collector hardly ever looks at what is old."""
 
     def left() -> list[object]:

@@ -52,7 +52,7 @@ async def test_of_many_acks_and_roles_the_newest_are_kept(node: Any, outbox: Out
     assert outbox.take() is None
 
 
-async def test_roles_are_told_before_a_release_is_asked_for(node: Any, outbox: Outbox) -> None:
+async def test_roles_are_written_before_a_release_request(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
     outbox.release_requested(session, 0, 1, 1000, "")  # type: ignore[arg-type]
     outbox.queue_opened(session)
@@ -67,7 +67,7 @@ async def test_acknowledgements_go_first(node: Any, outbox: Outbox) -> None:
     assert kinds(outbox) == ["acks", "roles"]
 
 
-async def test_a_heartbeat_is_acknowledged_by_the_node_that_heard_it(
+async def test_a_heartbeat_is_acknowledged_only_by_the_node_that_received_it(
     node: Any, outbox: Outbox
 ) -> None:
     session = member(node, "m1")
@@ -109,7 +109,7 @@ async def test_messages_are_written_one_at_a_time_until_the_end(node: Any, outbo
     assert (len(written), outbox.waiting) == (2, False)
 
 
-async def test_what_cannot_be_merged_is_bounded(node: Any, outbox: Outbox) -> None:
+async def test_the_message_queue_is_bounded(node: Any, outbox: Outbox) -> None:
     session = member(node, "m1")
     for _ in range(4):
         outbox.queue_opened(session)

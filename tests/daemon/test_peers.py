@@ -34,20 +34,20 @@ def make_peers(**options: bool) -> Peers:
     return found
 
 
-def test_before_any_change_the_nodes_are_those_of_the_file() -> None:
+def test_the_initial_nodes_come_from_the_configuration_file() -> None:
     peers = make_peers()
     assert [node.name for node in peers.initial_roster().nodes] == [N1, N2, N3]
     assert peers.initial_roster().nodes[0].incarnation == b"one"
     assert peers.hello.config_digest == config_digest(CONFIG)
 
 
-def test_a_node_that_joins_knows_no_list_and_compares_no_file() -> None:
+def test_a_joining_node_has_no_initial_nodes_and_no_config_digest() -> None:
     peers = make_peers(joins=True)
     assert peers.initial_roster().nodes == ()
     assert peers.hello.config_digest == b""
 
 
-def test_from_the_first_change_on_nobody_compares_files() -> None:
+def test_the_config_digest_is_dropped_after_the_first_membership_change() -> None:
     peers, state = make_peers(), State()
     state.roster = peers.initial_roster().with_node(Node(name=N4, peer="h4:1"))
     peers.update_roster(state)
@@ -55,7 +55,7 @@ def test_from_the_first_change_on_nobody_compares_files() -> None:
     assert peers.links.addresses[N4] == "h4:1"  # type: ignore[attr-defined]
 
 
-def test_nodes_that_all_lost_power_know_each_other_by_their_logs() -> None:
+def test_after_a_full_restart_peers_are_checked_against_the_roster_in_the_log() -> None:
     """Found by the simulator: their states come to the newest list only once there is a leader, and
     by the oldest one they refused whoever had been replaced."""
     peers, state = make_peers(), State()
@@ -70,7 +70,7 @@ def test_nodes_that_all_lost_power_know_each_other_by_their_logs() -> None:
     assert peers.links.addresses[N2]  # type: ignore[attr-defined]
 
 
-def test_a_list_that_was_never_committed_counts_no_more_once_the_state_is_past_it() -> None:
+def test_an_uncommitted_roster_is_dropped_once_the_state_passes_its_index() -> None:
     peers, state = make_peers(), State()
     peers.set_roster_from_log(peers.initial_roster().without_node(N2), LogIndex(7))
     assert N2 not in peers.links.addresses  # type: ignore[attr-defined]
@@ -80,13 +80,13 @@ def test_a_list_that_was_never_committed_counts_no_more_once_the_state_is_past_i
     assert N2 in peers.links.addresses  # type: ignore[attr-defined]
 
 
-def test_where_list_and_file_differ_each_address_is_tried() -> None:
+def test_both_addresses_are_tried_if_roster_and_file_differ() -> None:
     roster = make_peers().initial_roster()
     found = Addresses(roster, {N2: "elsewhere:1"})
     assert {found[N2] for _ in range(4)} == {"elsewhere:1", CONFIG.node(N2).peer}
 
 
-def test_a_node_that_is_too_old_for_the_cluster_says_so() -> None:
+def test_a_node_below_the_feature_level_fails_with_an_error() -> None:
     peers, state = make_peers(), State()
     new = peers.initial_roster().with_node(Node(name=N4))
     state.roster = type(new)(epoch=1, level=FEATURE_LEVEL + 1, nodes=new.nodes)

@@ -50,7 +50,7 @@ def node(tmp_path: Path) -> RunningNode:
     return RunningNode(tmp_path)
 
 
-def test_a_renewed_certificate_is_taken_up_once(node: RunningNode) -> None:
+def test_a_renewed_certificate_is_loaded_once(node: RunningNode) -> None:
     node.credentials.reload_certificates()
     assert node.peer_contexts == []
     renew(node.folder, "n1")
@@ -59,7 +59,7 @@ def test_a_renewed_certificate_is_taken_up_once(node: RunningNode) -> None:
     assert len(node.peer_contexts) == 1
 
 
-def test_files_that_do_not_fit_leave_the_old_ones_in_force(
+def test_invalid_certificate_files_leave_the_old_ones_in_use(
     node: RunningNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     (node.folder / "n1.key").write_bytes((node.folder / "ca.key").read_bytes())
@@ -69,7 +69,7 @@ def test_files_that_do_not_fit_leave_the_old_ones_in_force(
     assert "`key` does not belong to `cert`" in str(vars(caplog.records[0])["why"])
 
 
-def test_callers_change_with_the_file_unless_it_is_wrong(node: RunningNode) -> None:
+def test_access_rules_are_reloaded_unless_the_file_is_invalid(node: RunningNode) -> None:
     before = node.authorizer._callers
     node.file.write_text(TEXT + ANNA)
     node.credentials.reload()

@@ -7,7 +7,7 @@ from coord.errors import TooMuch
 from coord.server.watch import WAITING_MAX, Watcher
 
 
-async def test_a_watcher_that_falls_behind_is_told_to_come_back() -> None:
+async def test_a_watcher_that_falls_behind_must_reconnect() -> None:
     watcher = Watcher(GroupName(""), 0)
     for index in range(1, WAITING_MAX + 1):
         watcher.push(index, b"change")
@@ -18,7 +18,7 @@ async def test_a_watcher_that_falls_behind_is_told_to_come_back() -> None:
         await watcher.next()
 
 
-async def test_a_watcher_is_never_told_what_its_first_message_said() -> None:
+async def test_a_watcher_gets_no_change_that_its_first_message_covered() -> None:
     watcher = Watcher(GroupName(""), 7)
     watcher.push(7, b"known")
     watcher.push(8, b"new")

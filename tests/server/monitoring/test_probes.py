@@ -46,7 +46,7 @@ def address_of(server: asyncio.Server) -> str:
         ("http:/", b"SSH-2.0", (False, "http {}/: the response is not http")),
     ],
 )
-async def test_what_answers_is_told_as_it_answers(
+async def test_a_probe_describes_the_response(
     spec: str, status: bytes, expected: tuple[bool, str]
 ) -> None:
     async with await http_server(status) as server:
@@ -55,14 +55,14 @@ async def test_what_answers_is_told_as_it_answers(
         assert (healthy, result) == (expected[0], expected[1].format(address))
 
 
-async def test_a_port_where_nobody_listens_refuses() -> None:
+async def test_a_closed_port_is_reported_as_refused() -> None:
     async with await http_server(b"") as server:
         gone = address_of(server)
     assert await probe_address(gone, "tcp", TIMEOUT_MS) == (False, f"tcp {gone} refused")
     assert await probe_address(gone, "grpc", TIMEOUT_MS) == (False, f"grpc {gone} refused")
 
 
-async def test_a_grpc_service_says_how_it_is() -> None:
+async def test_a_grpc_probe_reports_the_serving_status() -> None:
     server, servicer = grpc.aio.server(), health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
@@ -80,11 +80,11 @@ async def test_a_grpc_service_says_how_it_is() -> None:
 
 
 @pytest.mark.parametrize("address", ["", "gateway-1", "host:0", "host:99999", "-f:80"])
-async def test_an_address_that_is_none_is_told_and_raises_nothing(address: str) -> None:
+async def test_an_invalid_address_fails_the_probe_without_raising(address: str) -> None:
     assert not (await probe_address(address, "ping", TIMEOUT_MS))[0]
 
 
-async def test_silence_is_told_with_the_time_that_was_waited() -> None:
+async def test_a_probe_timeout_is_reported() -> None:
     async def mute(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()
         writer.close()
@@ -95,7 +95,7 @@ async def test_silence_is_told_with_the_time_that_was_waited() -> None:
         assert result == f"http {address}/ does not answer within 50 ms"
 
 
-async def test_only_groups_that_ask_for_it_are_looked_at(serving: Any, eventually: Wait) -> None:
+async def test_only_groups_that_enable_probes_are_probed(serving: Any, eventually: Wait) -> None:
     async with serving() as world, await http_server(b"") as server:
         world.node.create("payments", probe="tcp")
         world.node.create("orders")
@@ -107,7 +107,7 @@ async def test_only_groups_that_ask_for_it_are_looked_at(serving: Any, eventuall
         assert world.node.facts(session).probe == f"tcp {address_of(server)} answers"
 
 
-def test_a_look_from_before_the_silence_is_not_told_as_its_cause() -> None:
+def test_a_late_heartbeat_invalidates_earlier_probes() -> None:
     assert probe_interval_ms(silent_ms=400, lease_ms=1000) == INTERVAL_MS
     # It was looked at 100 ms after its last heartbeat, and was killed 50 ms later.
     assert probe_interval_ms(silent_ms=450, lease_ms=1000) < 350
@@ -116,7 +116,7 @@ def test_a_look_from_before_the_silence_is_not_told_as_its_cause() -> None:
     assert probe_interval_ms(silent_ms=6000, lease_ms=10_000) == SILENT_INTERVAL_MS
 
 
-async def test_a_node_that_does_not_lead_looks_at_nobody(one_node: Any) -> None:
+async def test_a_follower_starts_no_probes(one_node: Any) -> None:
     node = one_node()
     node.create("payments", probe="tcp")
     node.leading = False

@@ -19,8 +19,8 @@ from coord.config.tls import Identity
 from coord.errors import TooMuch
 from coord.server.rpc.auth import CALLS_BURST, RPC_PERMISSIONS, Authorizer
 from coord.server.rpc.transport import server_credentials
+from tests.server.member_stream import Service
 from tests.server.one_node import OneNode
-from tests.server.service import Service
 
 ENTRIES = [
     Access(name=name, role=role, groups=groups, token_sha256=token_digest(name))
@@ -59,7 +59,7 @@ class AuthenticatedMember(Service):
         self.call = members.Session(**token(name))
 
 
-def test_every_rpc_says_who_may_call_it() -> None:
+def test_every_rpc_has_a_permission() -> None:
     services = [
         service
         for file in (admin_pb2, discovery_pb2, member_pb2)
@@ -69,7 +69,7 @@ def test_every_rpc_says_who_may_call_it() -> None:
     assert rpcs == set(RPC_PERMISSIONS)
 
 
-async def test_each_role_may_do_its_own(serving: Any, one_node: Any) -> None:
+async def test_each_role_has_only_its_permissions(serving: Any, one_node: Any) -> None:
     node = one_node()
     async with serving(node, authorizer=make_authorizer(node)) as world:
         allowed = {
@@ -92,7 +92,7 @@ async def test_each_role_may_do_its_own(serving: Any, one_node: Any) -> None:
     }
 
 
-async def test_without_a_token_that_is_known_nobody_gets_in(serving: Any, one_node: Any) -> None:
+async def test_calls_without_a_known_token_are_unauthenticated(serving: Any, one_node: Any) -> None:
     node = one_node()
     async with serving(node, authorizer=make_authorizer(node)) as world:
         get_status = world.admin.GetStatus
@@ -113,7 +113,7 @@ async def test_a_member_joins_its_own_groups_only(serving: Any, one_node: Any) -
         assert [session.identity for session in node.state.sessions.values()] == ["gateway"]
 
 
-async def test_nobody_speaks_for_another_one_s_session(serving: Any, one_node: Any) -> None:
+async def test_a_session_cannot_be_used_by_another_identity(serving: Any, one_node: Any) -> None:
     node = one_node()
     node.create("payments")
     async with serving(node, authorizer=make_authorizer(node)) as world:
@@ -127,7 +127,7 @@ async def test_nobody_speaks_for_another_one_s_session(serving: Any, one_node: A
         assert len(node.state.sessions) == 1
 
 
-async def test_a_certificate_tells_nodes_from_clients(
+async def test_certificates_distinguish_nodes_from_clients(
     serving: Any, one_node: Any, tmp_path: Path
 ) -> None:
     ca_file = create_authority(tmp_path)
@@ -156,13 +156,13 @@ async def test_a_certificate_tells_nodes_from_clients(
     assert [entry.actor for entry in node.state.audit] == ["n1", "ada"]
 
 
-async def test_a_request_that_is_too_long_is_not_even_read(serving: Any) -> None:
+async def test_an_oversized_request_is_refused(serving: Any) -> None:
     async with serving() as world:
         request = admin_pb2.PauseRequest(group="payments", reason="x" * 300_000)
         assert await code(world.admin.Pause(request)) is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-def test_whoever_asks_too_often_has_to_wait(one_node: Any) -> None:
+def test_calls_are_rate_limited_per_identity(one_node: Any) -> None:
     node = one_node()
     authorizer = make_authorizer(node)
     otto, vera = (
@@ -188,7 +188,7 @@ def test_reads_do_not_keep_an_identitys_members_from_connecting(one_node: Any) -
     authorizer.authorize("/coord.api.v1.MemberService/Session", gateway)
 
 
-def test_entries_are_exchanged_while_the_node_runs(one_node: Any) -> None:
+def test_access_entries_can_be_replaced_at_runtime(one_node: Any) -> None:
     authorizer = make_authorizer(one_node())
     authorizer.set_access([Access(name="new", token_sha256=token_digest("new"))])
     assert authorizer.authenticate_bearer("Bearer new").identity == "new"

@@ -7,12 +7,12 @@ import pytest
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.keys import slot_for
-from tests.server.service import TIMEOUT_S
+from tests.server.member_stream import TIMEOUT_S
 
 LOCAL = discovery_pb2.CONSISTENCY_LOCAL
 
 
-async def test_a_read_is_confirmed_with_a_majority_unless_told_otherwise(serving: Any) -> None:
+async def test_reads_are_linearizable_by_default(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         await world.connect().join("payments", "gateway-1", address="10.0.0.1:9001")
@@ -41,7 +41,7 @@ async def test_the_owner_of_a_key_is_found_by_the_hash_that_clients_use(serving:
             assert answer.slot.index == slot_for(key, 64)
 
 
-async def test_a_slot_that_is_not_there_is_refused(serving: Any) -> None:
+async def test_a_slot_out_of_range_is_refused(serving: Any) -> None:
     async with serving() as world:
         world.node.create("workers", slots=4)
         with pytest.raises(grpc.aio.AioRpcError, match="slots 0 to 3, not 4"):
@@ -66,7 +66,7 @@ async def test_a_term_is_current_until_a_newer_one_or_its_owners_end(serving: An
         assert not await current(1)
 
 
-async def test_members_are_listed_with_what_the_leader_knows(serving: Any) -> None:
+async def test_members_are_listed_with_health_and_lease(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments", lease_ms=1000)
         service = world.connect()
@@ -103,7 +103,7 @@ class Watching:
         return await self.call.read()
 
 
-async def test_a_watcher_is_told_how_things_are_and_then_what_changes(serving: Any) -> None:
+async def test_a_watcher_gets_the_full_state_and_then_changes(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         world.node.create("orders")
@@ -123,7 +123,7 @@ async def test_a_watcher_is_told_how_things_are_and_then_what_changes(serving: A
             assert [move.new_owner for move in change.transitions[-1].moves] == ["gateway-1"]
 
 
-async def test_a_watcher_that_comes_back_hears_what_it_missed_and_no_more(serving: Any) -> None:
+async def test_a_resumed_watch_gets_only_the_missed_changes(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         world.node.create("orders")
@@ -137,7 +137,7 @@ async def test_a_watcher_that_comes_back_hears_what_it_missed_and_no_more(servin
         assert [transition.group for transition in missed.transitions] == ["payments"]
 
 
-async def test_a_watcher_from_before_what_is_remembered_is_told_everything(
+async def test_a_watch_resumed_before_the_history_gets_the_full_state(
     serving: Any, one_node: Any
 ) -> None:
     node = one_node()
@@ -149,7 +149,7 @@ async def test_a_watcher_from_before_what_is_remembered_is_told_everything(
         assert len(told.groups) == 2
 
 
-async def test_a_watcher_from_a_node_that_was_ahead_is_not_told_the_past(serving: Any) -> None:
+async def test_a_watch_resumed_ahead_of_this_node_waits_for_a_read_barrier(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         ahead = world.node.state.applied + 1
@@ -157,7 +157,7 @@ async def test_a_watcher_from_a_node_that_was_ahead_is_not_told_the_past(serving
         assert world.node.confirmed == 1
 
 
-async def test_a_group_that_is_deleted_while_watched_is_said_to_be_gone(serving: Any) -> None:
+async def test_a_watcher_is_notified_of_a_deleted_group(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         watching = Watching(world, "payments")
@@ -166,7 +166,7 @@ async def test_a_group_that_is_deleted_while_watched_is_said_to_be_gone(serving:
         assert list((await watching.next()).deleted_groups) == ["payments"]
 
 
-async def test_a_group_is_not_denied_by_a_node_that_may_only_not_know_it_yet(serving: Any) -> None:
+async def test_a_node_without_a_majority_does_not_report_a_group_as_missing(serving: Any) -> None:
     async with serving() as world:
         world.node.quorum = False
         with pytest.raises(grpc.aio.AioRpcError) as refused:
@@ -174,7 +174,7 @@ async def test_a_group_is_not_denied_by_a_node_that_may_only_not_know_it_yet(ser
         assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-async def test_whoever_watches_a_misspelt_group_hears_the_right_names(serving: Any) -> None:
+async def test_watching_an_unknown_group_lists_the_existing_ones(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         with pytest.raises(grpc.aio.AioRpcError, match="groups: payments"):

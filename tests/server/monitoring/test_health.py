@@ -11,7 +11,7 @@ SERVING = health_pb2.HealthCheckResponse.SERVING
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 
 
-async def test_each_health_follows_what_the_node_can_do_now(serving: Any) -> None:
+async def test_health_statuses_follow_the_node_state(serving: Any) -> None:
     async with serving() as world:
         health = health_pb2_grpc.HealthStub(world.channel)
 
@@ -30,7 +30,7 @@ async def test_each_health_follows_what_the_node_can_do_now(serving: Any) -> Non
             await check("coord.qourum")
 
 
-async def test_a_lost_majority_is_told_to_whoever_watches(serving: Any) -> None:
+async def test_a_health_watch_reports_a_lost_majority(serving: Any) -> None:
     async with serving() as world:
         watching = health_pb2_grpc.HealthStub(world.channel).Watch(
             health_pb2.HealthCheckRequest(service="coord.quorum")
@@ -40,7 +40,7 @@ async def test_a_lost_majority_is_told_to_whoever_watches(serving: Any) -> None:
         assert (await watching.read()).status == NOT_SERVING
 
 
-async def test_tools_can_ask_which_services_there_are(serving: Any) -> None:
+async def test_reflection_lists_the_services(serving: Any) -> None:
     async with serving() as world:
         reflection = reflection_pb2_grpc.ServerReflectionStub(world.channel)
         call = reflection.ServerReflectionInfo()

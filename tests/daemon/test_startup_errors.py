@@ -22,7 +22,7 @@ def refused(folder: Path, config: str, node: str = "n1") -> tuple[int, str]:
     return ended.returncode, ended.stderr
 
 
-def test_every_mistake_in_the_file_is_told_at_once_with_its_line(tmp_path: Path) -> None:
+def test_all_configuration_errors_are_reported_together(tmp_path: Path) -> None:
     wrong = SAMPLE.replace("[cluster]", "[cluster]\ncolour = 1", 1).replace(
         'http = "', 'htp = "', 1
     )
@@ -33,7 +33,7 @@ def test_every_mistake_in_the_file_is_told_at_once_with_its_line(tmp_path: Path)
     assert "did you mean 'http'?" in said
 
 
-def test_a_node_that_the_file_does_not_know_is_told_which_it_has(tmp_path: Path) -> None:
+def test_an_unknown_node_name_lists_the_configured_ones(tmp_path: Path) -> None:
     code, said = refused(tmp_path, SAMPLE, node="n9")
     assert code == 2
     assert "it has: n1, n2, n3" in said

@@ -36,14 +36,14 @@ def node(one_node: Any) -> Any:
     return one_node()
 
 
-def test_a_group_with_a_primary_and_a_fit_standby_elsewhere_is_fine(node: Any) -> None:
+def test_a_primary_with_an_eligible_standby_in_another_zone_has_no_warning(node: Any) -> None:
     node.create("g")
     join(node, "a", zone="z1")
     join(node, "b", zone="z2")
     assert warnings(node) == []
 
 
-def test_a_group_in_one_zone_goes_down_with_it(node: Any) -> None:
+def test_a_group_in_one_zone_has_a_warning(node: Any) -> None:
     node.create("g")
     join(node, "a", zone="z1")
     join(node, "b", zone="z1")
@@ -67,7 +67,7 @@ def test_a_standby_that_cannot_take_over_does_not_count(node: Any) -> None:
     ]
 
 
-def test_a_manual_group_that_lost_its_primary_says_what_to_type(node: Any) -> None:
+def test_a_manual_group_without_a_primary_names_the_command(node: Any) -> None:
     node.create("g", failover=FailoverMode.MANUAL, lease_ms=1000)
     join(node, "a")
     node.pass_ms(500)
@@ -79,7 +79,7 @@ def test_a_manual_group_that_lost_its_primary_says_what_to_type(node: Any) -> No
     ]
 
 
-def test_a_pause_is_not_forgotten(node: Any) -> None:
+def test_a_paused_group_has_a_warning(node: Any) -> None:
     node.create("g")
     join(node, "a")
     join(node, "b")
@@ -89,7 +89,7 @@ def test_a_pause_is_not_forgotten(node: Any) -> None:
     ]
 
 
-def test_a_group_that_flaps_or_misses_its_objective_says_so(node: Any) -> None:
+def test_flapping_and_a_missed_objective_have_warnings(node: Any) -> None:
     node.create("g", lease_ms=1000, objective_ms=1000, max_failovers=1)
     join(node, "a")
     node.pass_ms(500)
@@ -121,7 +121,7 @@ def test_a_drill_is_overdue_until_one_has_passed(node: Any) -> None:
     assert warnings(node) == []
 
 
-def test_the_clusters_own_troubles_are_told() -> None:
+def test_node_problems_have_warnings() -> None:
     calm = types_pb2.Node(name="n1", role="leader", free_bytes=1 << 40)
     behind = types_pb2.Node(name="n2", role="follower", lag=5000, free_bytes=1 << 20, stalls=2)
     behind.worst_stall.FromMilliseconds(4000)
@@ -135,7 +135,7 @@ def test_the_clusters_own_troubles_are_told() -> None:
     ]
 
 
-def test_a_node_that_was_heard_is_told_from_one_that_never_was() -> None:
+def test_a_silent_node_is_distinguished_from_one_that_never_reported() -> None:
     gone, new = (types_pb2.Node(name=name, role="unreachable") for name in ("n1", "n2"))
     gone.silent_for.FromMilliseconds(7000)
     assert cluster_warnings([gone, new, types_pb2.Node()], quorum=True) == [
@@ -144,7 +144,7 @@ def test_a_node_that_was_heard_is_told_from_one_that_never_was() -> None:
     ]
 
 
-def test_after_a_restore_it_is_told_what_is_waited_for(node: Any) -> None:
+def test_the_wait_after_a_restore_is_explained(node: Any) -> None:
     node.create("g")
     node.state.quiet_ms = 60_600
     assert "restored from a backup" in warnings(node)[0]

@@ -15,7 +15,7 @@ from coord.server import serve
 from coord.server.rpc import context, interceptor
 from coord.server.rpc.admission import Admission
 from tests.server.one_node import Clock
-from tests.server.test_access import code
+from tests.server.rpc.test_auth import code
 
 EXHAUSTED = grpc.StatusCode.RESOURCE_EXHAUSTED
 

@@ -27,7 +27,7 @@ from tests.server.one_node import OneNode, RandomSource
 
 SAMPLE = (Path(__file__).parent.parent / "cluster.toml").read_text()
 EXAMPLES = int(os.environ.get("NONSENSE", "50"))
-"""For each test. To look for longer: NONSENSE=10000 scripts/test tests/test_nonsense.py"""
+"""For each test. To look for longer: NONSENSE=10000 scripts/test tests/test_fuzz.py"""
 few = settings(
     max_examples=EXAMPLES, deadline=None, suppress_health_check=[*HealthCheck], database=None
 )
@@ -119,7 +119,9 @@ ENVELOPES = messages(peer_pb2.Envelope.DESCRIPTOR).map(lambda one: framed(one.Se
 
 @few
 @given(st.lists(st.binary(max_size=50) | ENVELOPES, max_size=5), st.integers(1, 9))
-def test_a_stranger_s_bytes_reach_nobody_and_fill_no_memory(said: list[bytes], part: int) -> None:
+def test_bytes_before_a_handshake_are_not_delivered_and_are_bounded(
+    said: list[bytes], part: int
+) -> None:
     async def say() -> None:
         node = Node(N1, book(N1, N2))
         link, wire = Link(node.links), Wire()
@@ -194,7 +196,7 @@ REQUESTS = st.sampled_from(RPCS).flatmap(
 )
 
 
-def test_whatever_is_asked_no_node_makes_a_mistake(
+def test_no_request_causes_an_internal_error(
     asker: Asker, caplog: pytest.LogCaptureFixture
 ) -> None:
     @few

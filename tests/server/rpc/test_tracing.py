@@ -14,7 +14,7 @@ from coord.core.ids import GroupName, LogIndex, MemberId, SlotIndex, Term, WallM
 from coord.core.state import Cause, Move, Transition
 from coord.server.rpc.tracing import Tracing
 from tests.server.one_node import OneNode
-from tests.server.test_gate import refusal
+from tests.server.rpc.test_interceptor import refusal
 
 
 class Collector:
@@ -52,7 +52,7 @@ FAILOVER = Transition(
 )
 
 
-async def test_each_call_is_a_span_within_the_callers(serving: Any, collector: Collector) -> None:
+async def test_each_call_is_a_child_of_the_callers_span(serving: Any, collector: Collector) -> None:
     async with serving(collector.node, wrapper=collector.spans.wrap) as world:
         trace, parent = "ab" * 16, "cd" * 8
         sent = (("traceparent", f"00-{trace}-{parent}-01"),)
@@ -69,7 +69,7 @@ async def test_each_call_is_a_span_within_the_callers(serving: Any, collector: C
     assert [span.status.is_ok for span in (listed, refused, failed)] == [True, True, False]
 
 
-async def test_heartbeats_are_not_worth_a_span(serving: Any, collector: Collector) -> None:
+async def test_heartbeats_are_not_traced(serving: Any, collector: Collector) -> None:
     async with serving(collector.node, wrapper=collector.spans.wrap) as world:
         await world.members.Heartbeat(member_pb2.HeartbeatRequest())
     assert not collector.named("")
@@ -92,7 +92,7 @@ def test_a_failover_is_one_span_with_its_phases(collector: Collector) -> None:
     assert span.status.is_ok
 
 
-def test_a_transition_that_helped_nobody_is_an_error(collector: Collector) -> None:
+def test_a_transition_without_a_confirmed_primary_is_an_error(collector: Collector) -> None:
     collector.emit(Moved(FAILOVER))
     lost = replace(FAILOVER, index=LogIndex(10), moves=(replace(MOVE, new=MemberId("")),))
     collector.emit(Moved(lost))
@@ -100,7 +100,7 @@ def test_a_transition_that_helped_nobody_is_an_error(collector: Collector) -> No
     assert descriptions == ["the new primary never confirmed", "no member took over"]
 
 
-def test_only_the_leader_tells_of_transitions(collector: Collector) -> None:
+def test_only_the_leader_exports_transitions(collector: Collector) -> None:
     """Else there were one for each node, and all of them again after a restart."""
     collector.node.leading = False
     collector.emit(Moved(FAILOVER), TakenOver(replace(FAILOVER, acknowledged_ms=40)))

@@ -17,7 +17,7 @@ from coord.server.monitoring.timing import (
 )
 from coord.store.v1 import peer_pb2
 
-CONFIG = load(Path(__file__).parents[2] / "cluster.toml")
+CONFIG = load(Path(__file__).parents[3] / "cluster.toml")
 TEN_MINUTES = 600
 
 
@@ -46,25 +46,25 @@ def node(one_node: Any) -> Any:
     return one_node()
 
 
-def test_a_calm_cluster_keeps_its_certificate(node: Any) -> None:
+def test_normal_latencies_cause_no_violation(node: Any) -> None:
     assert (
         violations(node, sync_ms=2.0, round_trip_ms=0.3, ack_ms=40, stalls=1, worst_stall_ms=900)
         == []
     )
 
 
-def test_nothing_is_said_about_a_node_that_has_just_started() -> None:
+def test_there_is_no_result_before_enough_samples() -> None:
     assert measure(samples=SAMPLES_MIN - 1, sync_ms=9000) is None
 
 
-def test_a_disk_that_became_slow_names_the_setting(node: Any) -> None:
+def test_a_slow_disk_names_the_setting_to_change(node: Any) -> None:
     [message, *_] = violations(node, sync_ms=lambda second: 300 if second % 50 == 0 else 2)
     assert "fsync 300" in message
     assert message.endswith("change timing.election_min")
     assert violations(node, sync_ms=lambda second: 300 if second == 50 else 2) == []
 
 
-def test_nodes_that_moved_apart_and_machines_that_stand_still_are_noticed(node: Any) -> None:
+def test_long_round_trips_and_repeated_stalls_are_reported(node: Any) -> None:
     assert "round trip 150" in violations(node, round_trip_ms=149.2)[0]
     assert "busy 400" in violations(node, stalls=9, worst_stall_ms=400)[0]
 
@@ -77,29 +77,29 @@ def test_a_group_with_a_short_lease_is_named(node: Any) -> None:
     )
 
 
-def test_acks_that_come_too_late_for_the_lease_are_told(node: Any) -> None:
+def test_acks_too_slow_for_the_lease_are_reported(node: Any) -> None:
     [message] = violations(node, ack_ms=2500)
     assert "ack 2500" in message
     assert "timing.lease_default" in message
 
 
-def test_many_elections_are_told(node: Any) -> None:
+def test_frequent_elections_are_reported(node: Any) -> None:
     [message] = violations(node, raft_term=lambda second: 3 + min(second // 60, ELECTIONS_WARNING))
     assert message.startswith("4 elections in ten minutes")
 
 
-def test_clocks_that_run_apart_are_told_and_reports_that_come_late_are_not(node: Any) -> None:
+def test_clock_drift_is_reported_and_report_delay_is_not(node: Any) -> None:
     assert violations(node, uptime_ms=lambda second: second * 1000 + 5 * second) == []
     [message] = violations(node, uptime_ms=lambda second: second * 1000 - 15 * second)
     assert "n1 and n2 drifted apart by 1.5 %" in message
     assert "timing.max_clock_drift" in message
 
 
-def test_a_node_that_was_started_again_has_no_strange_clock(node: Any) -> None:
+def test_a_restart_is_not_mistaken_for_clock_drift(node: Any) -> None:
     assert violations(node, uptime_ms=lambda second: 1000 * (second % 300)) == []
 
 
-def test_what_the_leader_says_of_it(node: Any) -> None:
+def test_the_monitor_converts_its_results_to_protobuf(node: Any) -> None:
     timing_monitor = TimingMonitor(node, node.clock, CONFIG)
     assert timing_monitor.to_proto() is None
     node.reports = [peer_pb2.NodeReport(node="n1", sync_ms=400)]

@@ -5,7 +5,7 @@ from typing import Any
 from coord.api.v1 import member_pb2
 
 
-async def test_a_request_that_comes_late_once_more_changes_nothing(serving: Any) -> None:
+async def test_a_late_duplicate_request_changes_nothing(serving: Any) -> None:
     async with serving() as world:
         world.node.create("orders")
         await world.connect().join("orders", "db-1")

@@ -6,7 +6,7 @@ from coord.core.commands import Renew
 from coord.core.ids import Handle, SessionId
 from coord.server.monitoring.ack_latency import TIMEOUT_S, AckLatency
 from coord.store.v1 import peer_pb2
-from tests.server.test_warnings import join
+from tests.server.admin.test_warnings import join
 
 
 class NullStream:
@@ -24,7 +24,7 @@ def member(node: Any) -> tuple[SessionId, Handle]:
     return session.id, session.handle
 
 
-def test_one_heartbeat_at_a_time_is_followed_until_its_own_ack(one_node: Any) -> None:
+def test_one_heartbeat_at_a_time_is_timed_until_its_ack(one_node: Any) -> None:
     node, seen = one_node(), list[float]()
     acks = AckLatency(node, node.clock)
     acks.on_ack = seen.append
@@ -42,7 +42,7 @@ def test_one_heartbeat_at_a_time_is_followed_until_its_own_ack(one_node: Any) ->
     assert round(report.ack_ms) == 50
 
 
-def test_a_heartbeat_that_was_lost_counts_for_what_it_waited(one_node: Any) -> None:
+def test_a_lost_heartbeat_is_recorded_with_its_waiting_time(one_node: Any) -> None:
     node, seen = one_node(), list[float]()
     acks = AckLatency(node, node.clock)
     acks.on_ack = seen.append

@@ -11,8 +11,8 @@ from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import NodeRole
 from coord.engine.port import EngineStatus, PeerStatus
 from coord.store.v1 import peer_pb2
+from tests.server.helpers import refusal
 from tests.server.one_node import OneNode
-from tests.server.willing import refusal
 
 N4 = NodeName("n4")
 
@@ -37,7 +37,7 @@ async def upgraded(serving: Any) -> AsyncIterator[Any]:
         yield world
 
 
-async def test_a_node_is_added_once_whatever_is_retried(serving: Any) -> None:
+async def test_a_retried_add_creates_one_node(serving: Any) -> None:
     async with upgraded(serving) as world:
         for _ in range(2):
             assert (await world.admin.AddNode(n4(request_id="r"))).epoch == 1
@@ -48,7 +48,7 @@ async def test_a_node_is_added_once_whatever_is_retried(serving: Any) -> None:
         assert "coordctl node replace n4" in why
 
 
-async def test_a_replaced_node_keeps_the_places_that_nobody_mentions(serving: Any) -> None:
+async def test_a_replaced_node_keeps_the_addresses_that_the_request_omits(serving: Any) -> None:
     async with upgraded(serving) as world:
         await world.admin.AddNode(n4())
         request = admin_pb2.AddNodeRequest(name=N4, replace=True, api="new:2")
@@ -57,7 +57,7 @@ async def test_a_replaced_node_keeps_the_places_that_nobody_mentions(serving: An
         assert (found.peer, found.api, found.since) == ("h4:1", "new:2", 2)
 
 
-async def test_what_cannot_be_is_refused_and_a_dry_run_changes_nothing(serving: Any) -> None:
+async def test_invalid_changes_are_refused_and_a_dry_run_changes_nothing(serving: Any) -> None:
     async with upgraded(serving) as world:
         add, remove = world.admin.AddNode, world.admin.RemoveNode
         assert (await refusal(add(n4(peer="h4"))))[0] == grpc.StatusCode.INVALID_ARGUMENT
@@ -70,15 +70,13 @@ async def test_what_cannot_be_is_refused_and_a_dry_run_changes_nothing(serving: 
         assert world.node.state.roster.epoch == 0
 
 
-async def test_nodes_that_would_not_understand_it_are_upgraded_first(serving: Any) -> None:
+async def test_a_membership_change_is_refused_until_all_nodes_are_upgraded(serving: Any) -> None:
     async with upgraded(serving) as world:
         reports(world.node, "n2", feature_level=1)
         assert "upgrade every node first" in (await refusal(world.admin.AddNode(n4())))[1]
 
 
-async def test_a_learner_votes_by_itself_once_it_has_caught_up(
-    serving: Any, eventually: Any
-) -> None:
+async def test_a_learner_is_promoted_once_it_has_caught_up(serving: Any, eventually: Any) -> None:
     async with upgraded(serving) as world:
         node = world.node
         await world.admin.AddNode(n4())

@@ -7,10 +7,10 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
-from tests.server.willing import join, part, refusal
+from tests.server.helpers import join, part, refusal
 
 
-async def test_a_group_is_created_once_whatever_is_retried(serving: Any) -> None:
+async def test_a_retried_create_makes_one_group(serving: Any) -> None:
     async with serving() as world:
         spec = types_pb2.GroupSpec(slots=3, lease=Duration(seconds=2))
         request = admin_pb2.CreateGroupRequest(name="payments", spec=spec, request_id="r")
@@ -23,14 +23,14 @@ async def test_a_group_is_created_once_whatever_is_retried(serving: Any) -> None
         assert "coordctl group set payments" in why
 
 
-async def test_a_request_id_used_for_two_kinds_of_wishes_means_two_wishes(serving: Any) -> None:
+async def test_request_ids_are_scoped_to_the_kind_of_operation(serving: Any) -> None:
     async with serving() as world:
         await world.admin.CreateGroup(admin_pb2.CreateGroupRequest(name="g", request_id="1"))
         await world.admin.DeleteGroup(admin_pb2.DeleteGroupRequest(name="g", request_id="1"))
         assert not world.node.state.groups
 
 
-async def test_a_dry_run_finds_what_the_real_one_would_and_changes_nothing(serving: Any) -> None:
+async def test_a_dry_run_returns_the_real_errors_and_changes_nothing(serving: Any) -> None:
     async with serving() as world:
         before = world.node.state.copy()
         request = admin_pb2.CreateGroupRequest(name="payments", dry_run=True)
@@ -79,7 +79,7 @@ async def test_a_pause_ends_by_itself_or_by_an_operator(serving: Any) -> None:
         assert world.node.state.groups["payments"].pause is None
 
 
-async def test_a_switchover_tells_who_took_over_and_how_long_it_took(serving: Any) -> None:
+async def test_a_switchover_reports_the_new_owner_and_the_delay(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         members = await join(world, "payments", "gateway-1", "gateway-2")
@@ -94,7 +94,7 @@ async def test_a_switchover_tells_who_took_over_and_how_long_it_took(serving: An
         part(members)
 
 
-async def test_a_failover_by_hand_says_what_may_be_lost_before_it_is(serving: Any) -> None:
+async def test_a_manual_failover_dry_run_reports_possible_losses(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         members = await join(world, "payments", "gateway-1", "gateway-2")
@@ -111,7 +111,7 @@ async def test_a_failover_by_hand_says_what_may_be_lost_before_it_is(serving: An
         part(members)
 
 
-async def test_a_drained_zone_is_left_and_the_moves_are_told(serving: Any) -> None:
+async def test_draining_a_zone_lists_the_expected_moves(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         world.node.create("orders")
@@ -138,7 +138,7 @@ async def test_a_drained_zone_is_left_and_the_moves_are_told(serving: Any) -> No
         ({"zone": "nowhere"}, grpc.StatusCode.NOT_FOUND),
     ],
 )
-async def test_a_drain_of_nothing_in_particular_is_refused(
+async def test_a_drain_needs_exactly_one_existing_target(
     serving: Any, drain: dict[str, str], code: grpc.StatusCode
 ) -> None:
     async with serving() as world:
@@ -173,7 +173,7 @@ async def test_leadership_goes_only_to_a_node_that_can_take_it(serving: Any) -> 
 
 
 @pytest.mark.parametrize("kind", ["switchover", "crash", "freeze"])
-async def test_a_drill_fails_the_group_over_and_keeps_the_record(serving: Any, kind: str) -> None:
+async def test_a_drill_fails_the_group_over_and_records_the_result(serving: Any, kind: str) -> None:
     async with serving() as world:
         world.node.create("payments", lease_ms=1000, objective_ms=2000)
         members = await join(world, "payments", "gateway-1", "gateway-2", drillable=True)
@@ -205,7 +205,7 @@ async def test_a_drill_that_would_be_an_outage_is_refused(serving: Any) -> None:
         part(members)
 
 
-async def test_after_a_drill_that_went_badly_the_old_primary_gets_its_role_back(
+async def test_a_failed_drill_switches_back_to_the_old_primary(
     serving: Any,
 ) -> None:
     async with serving() as world:
@@ -223,7 +223,7 @@ async def test_after_a_drill_that_went_badly_the_old_primary_gets_its_role_back(
         part(members)
 
 
-async def test_a_member_is_told_why_it_is_not_primary(serving: Any) -> None:
+async def test_explain_gives_the_reason_why_a_member_is_not_primary(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         members = await join(world, "payments", "gateway-1", "gateway-2")

@@ -6,7 +6,7 @@ from functools import partial
 from coord.server.member.outbox import WRITE_BATCH, WriteQueue
 
 
-async def test_all_are_served_once_and_in_order_with_others_in_between() -> None:
+async def test_callbacks_run_once_in_order_and_in_batches() -> None:
     queue, served = WriteQueue(), list[int]()
     writes = [partial(served.append, number) for number in range(3 * WRITE_BATCH)]
     for write in writes * 2:
@@ -16,7 +16,7 @@ async def test_all_are_served_once_and_in_order_with_others_in_between() -> None
         assert served == list(range(batch * WRITE_BATCH))
 
 
-async def test_one_that_fails_keeps_nobody_waiting() -> None:
+async def test_a_failing_callback_does_not_block_the_others() -> None:
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: None)
     queue, served = WriteQueue(), asyncio.Event()
     queue.add([].pop)

@@ -155,7 +155,7 @@ async def test_taken_must_fit_the_group(serving, call, taken):
         assert world.node.beaten == 0
 
 
-def test_taken_is_not_read_without_room_and_may_be_ahead_of_this_node():
+def test_taken_is_not_read_without_buffer_space_and_may_be_ahead_of_this_node():
     state = populated().state
     assert check_taken(state, PRIMARY, [(0, 1)], room=1) == [(0, 1)]
     assert check_taken(state, PRIMARY, [None], room=0) == []
@@ -191,7 +191,7 @@ async def test_drained_places_are_limited(serving):
 
 
 @pytest.mark.parametrize(("entries", "status"), [(1, "OK"), (32, INVALID)])
-async def test_hours_that_take_long_to_search_are_refused(serving, entries, status):
+async def test_time_windows_that_are_expensive_to_search_are_refused(serving, entries, status):
     appointment = {"group": "g", "act": "drill", "blocked": ["2023-01-01/2025-12-31"] * entries}
     async with serving(populated()) as world:
         request = request_for("Schedule", appointment=appointment)

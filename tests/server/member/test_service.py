@@ -8,7 +8,7 @@ import pytest
 
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
 from coord.server.admin.switchover import run_switchover
-from tests.server.service import Service
+from tests.server.member_stream import Service
 
 
 def open_of(group: str, member: str, request_id: str = "r", **said: Any) -> member_pb2.Open:
@@ -22,7 +22,7 @@ async def owned(service: Any) -> list[tuple[int, int]]:
     return [(given.slot, given.term) for given in roles.owned]
 
 
-async def test_the_first_member_becomes_primary_and_hears_its_heartbeats_acked(
+async def test_the_first_member_becomes_primary_and_its_heartbeats_are_acked(
     serving: Any,
 ) -> None:
     async with serving() as world:
@@ -39,7 +39,7 @@ async def test_the_first_member_becomes_primary_and_hears_its_heartbeats_acked(
         assert [(a.session_id, a.sequence) for a in acks.acks] == [(opened.session_id, sequence)]
 
 
-async def test_members_are_told_the_configured_heartbeat_unless_their_lease_is_too_short(
+async def test_members_get_the_configured_heartbeat_unless_their_lease_is_too_short(
     serving: Any,
 ) -> None:
     async with serving(heartbeat_ms=500) as world:
@@ -59,7 +59,7 @@ async def test_a_group_that_does_not_exist_is_named_in_the_refusal(serving: Any)
         assert "coordctl group create nowhere" in failed.message
 
 
-async def test_an_oversized_name_is_refused_and_the_stream_goes_on(serving: Any) -> None:
+async def test_an_oversized_name_is_refused_and_the_stream_continues(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         service = world.connect()
@@ -71,7 +71,7 @@ async def test_an_oversized_name_is_refused_and_the_stream_goes_on(serving: Any)
         await service.join("payments", "m")
 
 
-async def test_a_second_process_with_the_same_id_is_told_where_the_first_lives(
+async def test_a_duplicate_member_id_is_refused_with_the_address_of_the_first(
     serving: Any,
 ) -> None:
     async with serving() as world:
@@ -84,7 +84,7 @@ async def test_a_second_process_with_the_same_id_is_told_where_the_first_lives(
         assert "10.0.0.1:9001" in failed.message
 
 
-async def test_a_retried_wish_gets_the_session_of_the_first_try(serving: Any) -> None:
+async def test_a_retried_open_gets_the_session_of_the_first_attempt(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         opened = await world.connect().join("payments", "gateway-1", request_id="same")
@@ -102,7 +102,7 @@ async def test_two_members_with_one_request_id_never_share_a_session(serving: An
         assert one.session_id != two.session_id
 
 
-async def test_a_member_that_comes_back_is_opened_when_its_old_lease_has_run_out(
+async def test_a_restarted_member_gets_a_session_after_its_old_lease_expires(
     serving: Any, eventually: Any
 ) -> None:
     async with serving() as world:
@@ -131,7 +131,7 @@ async def test_a_member_that_comes_back_is_opened_when_its_old_lease_has_run_out
         assert opened.session_id != before.session_id
 
 
-async def test_a_broken_connection_ends_no_session_and_the_next_one_hears_what_was_missed(
+async def test_a_session_survives_its_stream_and_gets_its_roles_on_the_next(
     serving: Any, eventually: Any
 ) -> None:
     async with serving() as world:
@@ -148,7 +148,7 @@ async def test_a_broken_connection_ends_no_session_and_the_next_one_hears_what_w
         assert (await second.read("acks")).acks[0].sequence == sequence
 
 
-async def test_who_shows_on_another_connection_what_it_knows_is_told_only_what_is_new(
+async def test_roles_are_not_resent_if_the_mark_is_current(
     serving: Any,
 ) -> None:
     async with serving() as world:
@@ -176,7 +176,7 @@ async def test_the_heartbeats_of_many_members_are_acked_in_one_message(serving: 
         assert [ack.session_id for ack in acks.acks] == sessions
 
 
-async def test_what_a_member_reports_reaches_the_node(serving: Any) -> None:
+async def test_a_member_report_reaches_the_node(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         service = world.connect()
@@ -196,7 +196,7 @@ async def test_what_a_member_reports_reaches_the_node(serving: Any) -> None:
         assert (said.health, said.detail, said.progress) == (0, "", -1)
 
 
-async def test_a_slot_changes_hands_when_its_owner_was_asked_and_has_released(
+async def test_a_slot_moves_after_its_owner_releases_it(
     serving: Any,
 ) -> None:
     async with serving() as world:
@@ -234,7 +234,7 @@ async def test_an_owner_that_reconnects_is_asked_again_to_release(serving: Any) 
         moving.cancel()
 
 
-async def test_a_member_that_says_goodbye_hears_that_it_was_heard(serving: Any) -> None:
+async def test_a_close_is_confirmed(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         service = world.connect()
@@ -255,7 +255,7 @@ async def test_a_session_that_the_cluster_does_not_know_is_closed(serving: Any) 
         assert (await service.read("closed")).session_id == b"y" * 16
 
 
-async def test_a_flood_of_made_up_sessions_costs_one_message_and_ends_the_stream(
+async def test_too_many_heartbeats_in_one_message_end_the_stream(
     serving: Any,
 ) -> None:
     async with serving() as world:
@@ -277,7 +277,7 @@ async def test_one_connection_carries_a_bounded_number_of_sessions(serving: Any)
             await service.read()
 
 
-async def test_heartbeats_that_nobody_takes_now_are_neither_acked_nor_an_error(
+async def test_heartbeats_are_dropped_silently_while_the_buffer_is_full(
     serving: Any, eventually: Any
 ) -> None:
     async with serving() as world:
@@ -293,7 +293,7 @@ async def test_heartbeats_that_nobody_takes_now_are_neither_acked_nor_an_error(
 
 
 @pytest.mark.parametrize("nonsense", [b"\xff\xff\xff", b""])
-async def test_what_is_no_session_request_ends_the_stream_with_a_clear_error(
+async def test_an_invalid_message_ends_the_stream_with_an_error(
     serving: Any, nonsense: bytes
 ) -> None:
     async with serving() as world:
@@ -302,7 +302,7 @@ async def test_what_is_no_session_request_ends_the_stream_with_a_clear_error(
         assert await call.code() == grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_a_client_that_does_not_read_is_cut_off_and_its_session_goes_on(
+async def test_a_client_that_does_not_read_is_disconnected_and_keeps_its_session(
     serving: Any, eventually: Any
 ) -> None:
     async with serving(waiting_max=100) as world:
@@ -320,7 +320,7 @@ async def test_a_client_that_does_not_read_is_cut_off_and_its_session_goes_on(
         assert await service.end() == grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-async def test_members_are_told_where_to_go_before_a_node_stops(serving: Any) -> None:
+async def test_members_are_redirected_before_a_node_stops(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         service = world.connect()

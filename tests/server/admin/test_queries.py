@@ -38,7 +38,7 @@ async def test_a_node_whose_process_ended_is_unreachable_at_once(serving: Any) -
         assert "the connection to node n2 has just been lost" in status.warnings
 
 
-async def test_a_follower_answers_with_what_the_leader_knows(serving: Any, one_node: Any) -> None:
+async def test_a_follower_forwards_reads_to_the_leader(serving: Any, one_node: Any) -> None:
     async with serving() as leader:
         leader.node.create("payments")
         await leader.connect().join("payments", "gateway-1")
@@ -52,7 +52,7 @@ async def test_a_follower_answers_with_what_the_leader_knows(serving: Any, one_n
             assert refused.value.code() == grpc.StatusCode.NOT_FOUND
 
 
-async def test_without_a_leader_the_old_picture_is_shown_and_said_to_be_old(
+async def test_without_a_leader_reads_return_local_state_with_a_warning(
     serving: Any,
 ) -> None:
     async with serving() as world:
@@ -76,7 +76,7 @@ async def test_nodes_whose_states_differ_are_a_violation(serving: Any) -> None:
         assert list(status.violations) == ["nodes n1, n2 and n3 differ in their state at index 7"]
 
 
-async def test_history_is_told_newest_first_over_all_groups(serving: Any) -> None:
+async def test_history_is_listed_newest_first_over_all_groups(serving: Any) -> None:
     async with serving() as world:
         for group in ("a", "b"):
             world.node.create(group, lease_ms=1000)
@@ -107,14 +107,14 @@ async def test_a_backup_is_the_whole_state(serving: Any) -> None:
         assert decode_state(backup.state) == world.node.state
 
 
-async def test_http_asks_the_same_questions_in_bytes(serving: Any) -> None:
+async def test_the_http_server_uses_the_same_handlers(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         answer = await world.server.dispatcher.serve_http("ListGroups", b"")
         assert admin_pb2.ListGroupsResponse.FromString(answer).groups[0].name == "payments"
 
 
-async def test_a_manual_group_without_a_primary_shows_whom_it_proposes(serving: Any) -> None:
+async def test_a_manual_group_without_a_primary_shows_the_proposed_member(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments", lease_ms=1000, failover=FailoverMode.MANUAL)
         for member in ("gateway-1", "gateway-2"):

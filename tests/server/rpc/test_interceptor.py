@@ -28,7 +28,7 @@ async def refusal(call: Any) -> grpc.aio.AioRpcError:
     return refused.value
 
 
-async def test_an_error_carries_its_reason_and_facts_for_programs(serving: Any) -> None:
+async def test_an_error_carries_its_reason_and_metadata(serving: Any) -> None:
     async with serving() as world:
         request = discovery_pb2.GetPrimaryRequest(group="nowhere")
         error = await refusal(world.discovery.GetPrimary(request))
@@ -37,7 +37,7 @@ async def test_an_error_carries_its_reason_and_facts_for_programs(serving: Any) 
         assert (info.reason, dict(info.metadata)) == ("NOT_FOUND", {"group": "nowhere"})
 
 
-async def test_what_nobody_foresaw_is_logged_and_only_its_reference_is_told(
+async def test_an_unexpected_exception_is_logged_and_only_a_reference_is_returned(
     serving: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving() as world:
@@ -54,7 +54,7 @@ async def test_what_nobody_foresaw_is_logged_and_only_its_reference_is_told(
         assert info_of(error).metadata["reference"] == record.reference  # type: ignore[attr-defined]
 
 
-async def test_a_malformed_request_is_the_callers_fault(
+async def test_a_malformed_request_is_an_invalid_argument(
     serving: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving() as world:
@@ -64,14 +64,14 @@ async def test_a_malformed_request_is_the_callers_fault(
         assert not caplog.records
 
 
-async def test_a_message_above_the_limit_is_not_even_read(serving: Any) -> None:
+async def test_a_message_above_the_grpc_limit_is_refused(serving: Any) -> None:
     async with serving() as world:
         wish = member_pb2.Open(group="g", member="m" * 5_000_000)
         error = await refusal(world.members.Heartbeat(member_pb2.HeartbeatRequest(open=wish)))
         assert error.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-async def test_a_leaving_node_names_the_others_and_the_leader(serving: Any) -> None:
+async def test_a_stopping_node_names_the_other_endpoints_and_the_leader(serving: Any) -> None:
     async with serving() as world:
         world.node.draining = True
         error = await refusal(world.admin.ListGroups(admin_pb2.ListGroupsRequest()))
@@ -90,7 +90,7 @@ async def test_an_enormous_error_still_fits_into_the_headers(serving: Any) -> No
         assert info_of(error).metadata["field"] == "request_id"
 
 
-async def test_without_certificates_a_caller_is_its_address_and_what_it_calls_itself(
+async def test_the_audit_actor_without_authentication_is_the_address_and_claimed_name(
     serving: Any,
 ) -> None:
     async with serving() as world:

@@ -14,7 +14,7 @@ def told(secret: bytes, member: str = "gateway-1") -> member_pb2.WitnessRequest:
     return member_pb2.WitnessRequest(group="payments", member=member, secret=secret)
 
 
-async def test_the_word_of_the_named_witness_moves_the_slot_at_any_lease(serving: Any) -> None:
+async def test_a_witness_report_moves_the_slot_before_the_lease_expires(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments", lease_ms=60_000)
         await world.connect().join("payments", "gateway-1", witness=NAMED)
@@ -29,7 +29,7 @@ async def test_the_word_of_the_named_witness_moves_the_slot_at_any_lease(serving
         assert not (await world.members.Witness(told(SECRET))).ended
 
 
-async def test_whoever_only_read_the_witness_in_the_state_cannot_play_it(serving: Any) -> None:
+async def test_the_stored_digest_is_not_accepted_as_the_secret(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         await world.connect().join("payments", "gateway-1", witness=NAMED)

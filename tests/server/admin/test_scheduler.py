@@ -9,7 +9,7 @@ from google.protobuf.duration_pb2 import Duration
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.commands import KeepAppointment
 from coord.server.admin.scheduler import INTERRUPTED_MS
-from tests.server.willing import join, part, refusal
+from tests.server.helpers import join, part, refusal
 
 HOUR_MS = 3_600_000
 Wait = Callable[[Callable[[], Any]], Awaitable[None]]
@@ -27,7 +27,7 @@ async def listed(world: Any) -> list[types_pb2.Appointment]:
     return list((await world.admin.ListAppointments(request)).appointments)
 
 
-async def test_a_switchover_is_done_at_its_time_and_not_before(
+async def test_a_scheduled_switchover_runs_when_due_and_not_before(
     serving: Any, eventually: Wait
 ) -> None:
     async with serving() as world:
@@ -45,7 +45,7 @@ async def test_a_switchover_is_done_at_its_time_and_not_before(
         part(members)
 
 
-async def test_what_is_not_wanted_any_more_is_called_off(serving: Any) -> None:
+async def test_a_scheduled_operation_can_be_cancelled(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         made = await schedule(world, "switchover", HOUR_MS)
@@ -60,7 +60,9 @@ async def test_what_is_not_wanted_any_more_is_called_off(serving: Any) -> None:
         assert "ids: none" in (await refusal(world.admin.CancelAppointment(cancel)))[1]
 
 
-async def test_a_drill_waits_until_every_standby_is_fit(serving: Any, eventually: Wait) -> None:
+async def test_a_drill_waits_until_every_standby_is_eligible(
+    serving: Any, eventually: Wait
+) -> None:
     async with serving() as world:
         world.node.create("payments", lease_ms=300)
         members = await join(world, "payments", "gateway-1", "gateway-2", "gateway-3")
@@ -81,7 +83,7 @@ async def test_a_drill_waits_until_every_standby_is_fit(serving: Any, eventually
         part(members)
 
 
-async def test_a_drill_that_another_leader_began_is_not_held_again(
+async def test_a_drill_started_by_another_leader_is_not_repeated(
     serving: Any, eventually: Wait
 ) -> None:
     async with serving() as world:
@@ -102,7 +104,7 @@ async def test_a_drill_that_another_leader_began_is_not_held_again(
         part(members)
 
 
-async def test_a_follower_keeps_nothing(serving: Any) -> None:
+async def test_a_follower_runs_no_scheduled_operation(serving: Any) -> None:
     async with serving() as world:
         world.node.create("payments")
         await schedule(world, "switchover")
@@ -121,7 +123,9 @@ async def test_a_follower_keeps_nothing(serving: Any) -> None:
         ({"act": "switchover", "slot": 4}, "no slot 4"),
     ],
 )
-async def test_what_makes_no_sense_is_refused(serving: Any, said: dict[str, Any], why: str) -> None:
+async def test_an_invalid_schedule_request_is_refused(
+    serving: Any, said: dict[str, Any], why: str
+) -> None:
     async with serving() as world:
         world.node.create("payments")
         assert why in (await refusal(schedule(world, **said)))[1]

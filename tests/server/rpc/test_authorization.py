@@ -161,7 +161,7 @@ async def test_a_witness_needs_the_secret(serving):
         assert len(world.node.state.sessions) == 2
 
 
-async def test_a_session_id_tells_apart_members_with_one_token(serving):
+async def test_the_session_id_distinguishes_members_with_one_token(serving):
     async with protected(serving) as world:
         for session, expected, heirs in ((STANDBY, DENIED, ()), (PRIMARY, "OK", ("a",))):
             request = request_for("Heirs", session_id=session)
