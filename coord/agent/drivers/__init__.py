@@ -1,6 +1,7 @@
-"""Database drivers: how the agent creates, replicates, promotes and repairs a database server.
+"""Drivers: how the agent starts a program and changes its role.
 
-A driver implements `base.Driver`. The modules here are shared by all drivers; `postgres`
-and `mysql` hold what is specific to a server. Client libraries are optional dependencies, so a
-driver is imported only when agent.toml uses it.
+Start with `base`, the interface. `hooks` implements it for any program, and `postgres` and `mysql`
+for databases, which they also create, replicate and repair. The other modules here are shared by
+the database drivers. Client libraries are optional dependencies, so `registry` imports a driver
+only when agent.toml uses it.
 """

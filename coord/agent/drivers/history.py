@@ -20,8 +20,8 @@ from coord.agent.drivers.postgres.timeline import switch_points
 class History:
     ranges: Mapping[str, gtids.Spans] = field(default_factory=dict)
     implied: frozenset[str] = frozenset()
-    """Sources that precede another one in their MariaDB domain. Whoever has the later transaction
-    has these too, although a server that was loaded from a dump does not list them."""
+    """Sources that precede another one in their MariaDB domain. A server with the later transaction
+    has these too, although one that was loaded from a dump does not list them."""
 
     @classmethod
     def postgres(cls, timeline: int, position: int, history_file: str = "") -> "History":

@@ -135,8 +135,8 @@ def self_sufficient(me: Candidate, record: Record) -> bool:
 
 
 def _unanswered(me: Candidate, record: Record, holders: Peers) -> str:
-    silent = sorted(member for member, history in holders.items() if history is None)
-    if not silent or self_sufficient(me, record):
+    unreachable = sorted(member for member, history in holders.items() if history is None)
+    if not unreachable or self_sufficient(me, record):
         return ""
     unknown = [member for member, history in holders.items() if not history]
     if record.primary not in ("", me.member, *holders):
@@ -144,17 +144,17 @@ def _unanswered(me: Candidate, record: Record, holders: Peers) -> str:
     if me.verified:
         enough = me.synchronous_mode != SynchronousMode.STRICT or len(unknown) <= 1
     elif me.unchanged:
-        spared = (
+        self_contained = (
             me.acks is Acks.ALL
             or me.synchronous_mode != SynchronousMode.STRICT
             or me.member == record.primary
         )
-        enough = spared or unknown == [record.primary]
+        enough = self_contained or unknown == [record.primary]
     elif me.acks is Acks.ALL or me.synchronous_mode == SynchronousMode.OFF:
         enough = any(history and history.contains(record.confirmed) for history in holders.values())
     else:
         enough = False
-    return "" if enough else f"{', '.join(silent)} may have newer commits; start what is down"
+    return "" if enough else f"{', '.join(unreachable)} may have newer commits; start what is down"
 
 
 def _ahead(me: Candidate, record: Record, holders: Peers) -> dict[str, History]:

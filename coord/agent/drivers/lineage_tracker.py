@@ -11,7 +11,7 @@ from coord.agent.drivers import continuity, lineage
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Acks, Action, Candidate, Decision, Record
 from coord.agent.drivers.settings import Database, SynchronousMode
-from coord.agent.drivers.sync_state import GroupRecord, SyncState
+from coord.agent.drivers.sync_state import GroupState, SyncState
 from coord.errors import Conflict, CoordError
 from coord.ports import Clock
 
@@ -98,13 +98,13 @@ class LineageTracker:
         can_rewind: bool = False,
         log_missing: bool = False,
         local_writer: str = "",
-        left: GroupRecord,
+        group_state: GroupState,
     ) -> Decision:
-        """See `lineage.following`. `left` must have been read before `primary`."""
+        """See `lineage.following`. `group_state` must have been read before `primary`."""
         decision = lineage.following(
             own,
             primary,
-            left.record,
+            group_state.record,
             can_rewind=can_rewind,
             log_missing=log_missing,
             local_writer=local_writer,
@@ -132,10 +132,10 @@ class LineageTracker:
 
     async def objection(self, own: History) -> str:
         """Why this standby should not be granted the role now; empty: it may."""
-        left = await self._sync_state.read()
-        if left.owner_term and left.owner_term == left.record.term:
+        group_state = await self._sync_state.read()
+        if group_state.owner_term and group_state.owner_term == group_state.record.term:
             return ""  # There is a primary to compare with: see `following`.
-        decision = await self._decide(own, left, 0, ())
+        decision = await self._decide(own, group_state, 0, ())
         return decision.reason if decision.action is Action.WAIT else ""
 
     # ---- on a primary ----
@@ -148,20 +148,20 @@ class LineageTracker:
         return decision
 
     async def _decide(
-        self, own: History, left: GroupRecord, term: int, without: tuple[str, ...]
+        self, own: History, group_state: GroupState, term: int, without: tuple[str, ...]
     ) -> Decision:
-        record = left.record
+        record = group_state.record
         me = replace(
             self._me,
             history=own,
             verified=self.verified,
             unchanged=continuity.unchanged(self._directory),
         )
-        if not left.has_lineage:
+        if not group_state.has_lineage:
             # These nodes cannot report an operator's override, so a wait might never end.
-            excluded = bool(left.promotable) and me.member not in left.promotable
+            excluded = bool(group_state.promotable) and me.member not in group_state.promotable
             me = replace(me, verified=True, forced=bool(term) and excluded)
-        elif left.forced and left.owner_term == term != record.term:
+        elif group_state.forced and group_state.owner_term == term != record.term:
             me = replace(me, forced=True)
         if lineage.self_sufficient(me, record):
             decision = lineage.promotion(me, record, {})
@@ -171,25 +171,27 @@ class LineageTracker:
         members = await self._sync_state.client.members(me.group)
         self.addresses = {m.member: m.address for m in members if m.member != me.member}
         # Before the first primary, members without data have no server that could answer.
-        default = None if left.data else History()
+        default = None if group_state.data else History()
         peers: dict[str, History | None] = dict.fromkeys(self.addresses, default)
         required = me.synchronous_mode == SynchronousMode.STRICT and not me.forced
         # One that has just refused the role is restarting its server.
-        expected = {m.member for m in members if m.progress and term and not left.data}
+        expected = {m.member for m in members if m.progress and term and not group_state.data}
         until_ms = self._clock.member_ms() + RESTART_MS
 
-        async def ask(member: str) -> None:
-            while (history := await self._ask(member, left)) is None:
+        async def poll_peer(member: str) -> None:
+            while (history := await self._read_history(member, group_state)) is None:
                 if member not in expected or self._clock.member_ms() >= until_ms:
                     return
                 await asyncio.sleep(OPTIONAL_PEER_S)
             peers[member] = history
 
-        asked = [m for m, at in self.addresses.items() if at and (required or m not in without)]
+        candidates = [
+            m for m, at in self.addresses.items() if at and (required or m not in without)
+        ]
         tasks = {
-            asyncio.create_task(ask(m))
-            for m in asked
-            if m in left.promotable or not left.promotable
+            asyncio.create_task(poll_peer(m))
+            for m in candidates
+            if m in group_state.promotable or not group_state.promotable
         }
         try:
             while tasks:
@@ -207,11 +209,11 @@ class LineageTracker:
         self.peers, self._compared = peers, True
         return lineage.promotion(me, record, peers)
 
-    async def _ask(self, member: str, left: GroupRecord) -> History | None:
+    async def _read_history(self, member: str, group_state: GroupState) -> History | None:
         """Falls back on an answer given since the last primary's term ended. A member that gives
         up the role restarts its server, so two candidates could otherwise keep missing each other.
         """
-        history, term, now = None, left.record.term, self._clock.member_ms()
+        history, term, now = None, group_state.record.term, self._clock.member_ms()
         try:
             async with asyncio.timeout(PEER_TIMEOUT_S):
                 history = await self._read_peer(self.addresses[member])
@@ -221,7 +223,7 @@ class LineageTracker:
             earlier, in_term, at_ms = self._answers[member]
             if in_term == term and (term or now - at_ms < ANSWER_MS):
                 return earlier
-        if history is not None and not 0 < term == left.owner_term:
+        if history is not None and not 0 < term == group_state.owner_term:
             self._answers[member] = (history, term, now)
         return history
 
@@ -243,9 +245,9 @@ class LineageTracker:
         database identifier, if an operator has approved the change.
         """
         async with self._writing:
-            left = await self._sync_state.read()
-            before = left.record if left.data == data else Record()
-            me = replace(self._me, history=own, forced=left.forced)
+            group_state = await self._sync_state.read()
+            before = group_state.record if group_state.data == data else Record()
+            me = replace(self._me, history=own, forced=group_state.forced)
             self._record = lineage.opened(me, before, term, promotable, writer)
             self._slot, self._data = slot, data
             await self._write(replaces)

@@ -37,7 +37,7 @@ SEQUENCE_GAP = 1 << 20
 """A new agent skips this many numbers, to outrank its predecessor's writes in flight."""
 
 
-class GroupRecord(NamedTuple):
+class GroupState(NamedTuple):
     """The group's state, as stored by the coordinator."""
 
     data: str
@@ -78,7 +78,7 @@ class SyncState:
         )
         self.client = Client(identity.endpoints, clock=clock, **credentials)  # type: ignore[arg-type]
 
-    async def read(self) -> GroupRecord:
+    async def read(self) -> GroupState:
         """A linearizable read of the group's state."""
         return await self._call(member_pb2.HeirsRequest(group=self._group))
 
@@ -133,7 +133,7 @@ class SyncState:
         )
         await self._call(request)
 
-    def _record_from_proto(self, response: member_pb2.HeirsResponse) -> GroupRecord:
+    def _record_from_proto(self, response: member_pb2.HeirsResponse) -> GroupState:
         promotable, stored = tuple(response.heirs), response.lineage
         self.has_lineage = response.HasField("lineage")
         if stored.sequence > self._sequence:
@@ -155,7 +155,7 @@ class SyncState:
                 confirmed=confirmed,
                 settled=tuple(stored.settled),
             )
-        return GroupRecord(
+        return GroupState(
             response.data,
             promotable,
             record,
@@ -166,7 +166,7 @@ class SyncState:
 
     async def _call(
         self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False
-    ) -> GroupRecord:
+    ) -> GroupState:
         """`in_doubt`: an earlier attempt with this request id may be in a log."""
         changing = bool(request.slot_term.term)
         if changing:

@@ -1,4 +1,4 @@
-"""SQL connections to MariaDB and MySQL servers. A place is HOST:PORT or the path of a socket."""
+"""SQL connections to MariaDB and MySQL servers. An endpoint is HOST:PORT or a socket's path."""
 
 import asyncio
 import ssl
@@ -17,7 +17,7 @@ from coord.errors import Unavailable
 CONNECT_TIMEOUT_S: Final = 3
 QUERY_TIMEOUT_S: Final = 90
 MAX_IDLE: Final = 16
-MAX_ACTIVE_PER_PLACE: Final = 16
+MAX_ACTIVE_PER_ENDPOINT: Final = 16
 
 Row = dict[str, Any]
 
@@ -55,20 +55,20 @@ class Connections:
                 self._tls.verify_mode = ssl.CERT_NONE
 
     async def query(
-        self, place: str, *statements: str, timeout_s: float | None = QUERY_TIMEOUT_S
+        self, endpoint: str, *statements: str, timeout_s: float | None = QUERY_TIMEOUT_S
     ) -> list[Row]:
         """Run statements on a new connection and return the rows of the last."""
 
         def run() -> list[list[Row]]:
-            with self._connect(place, timeout_s) as connection:
+            with self._connect(endpoint, timeout_s) as connection:
                 return _execute(connection, statements)
 
-        results = await self._in_thread(place, run)
+        results = await self._in_thread(endpoint, run)
         return results[-1] if results else []
 
-    async def poll(self, place: str, *queries: str, timeout_s: float | None) -> list[list[Row]]:
+    async def poll(self, endpoint: str, *queries: str, timeout_s: float | None) -> list[list[Row]]:
         """Run repeatable queries on a connection that stays open, and return every result."""
-        key = (place, timeout_s)
+        key = (endpoint, timeout_s)
 
         def use(connection: Any) -> list[list[Row]]:
             keep = False
@@ -90,16 +90,20 @@ class Connections:
                 except pymysql.OperationalError as error:  # The server may have restarted.
                     if isinstance(error.__context__, TimeoutError):
                         raise
-            return use(self._connect(place, timeout_s))
+            return use(self._connect(endpoint, timeout_s))
 
-        return await self._in_thread(place, run)
+        return await self._in_thread(endpoint, run)
 
-    async def _in_thread(self, place: str, run: Callable[[], list[list[Row]]]) -> list[list[Row]]:
+    async def _in_thread(
+        self, endpoint: str, run: Callable[[], list[list[Row]]]
+    ) -> list[list[Row]]:
         """A cancelled query keeps its thread until it times out. In a shared pool, one hung peer
         would therefore block the queries to all other servers, and the agent's exit."""
-        slots = self._slots.setdefault(place, threading.Semaphore(MAX_ACTIVE_PER_PLACE))
+        slots = self._slots.setdefault(endpoint, threading.Semaphore(MAX_ACTIVE_PER_ENDPOINT))
         if not slots.acquire(blocking=False):
-            raise Unavailable(f"{place}: {MAX_ACTIVE_PER_PLACE} earlier queries are unanswered")
+            raise Unavailable(
+                f"{endpoint}: {MAX_ACTIVE_PER_ENDPOINT} earlier queries are unanswered"
+            )
         future: Future[list[list[Row]]] = Future()
 
         def work() -> None:
@@ -116,15 +120,15 @@ class Connections:
             return await asyncio.wrap_future(future)
         except pymysql.Error as error:
             number = error.args[0] if error.args and isinstance(error.args[0], int) else 0
-            raise Unavailable(f"{place}: {error}", errno=number) from None
+            raise Unavailable(f"{endpoint}: {error}", errno=number) from None
         except OSError as error:
-            raise Unavailable(f"{place}: {error}") from None
+            raise Unavailable(f"{endpoint}: {error}") from None
 
-    def _connect(self, place: str, timeout_s: float | None) -> Any:
-        if place.startswith("/"):
-            where: dict[str, Any] = {"unix_socket": place, "ssl_disabled": True}
+    def _connect(self, endpoint: str, timeout_s: float | None) -> Any:
+        if endpoint.startswith("/"):
+            where: dict[str, Any] = {"unix_socket": endpoint, "ssl_disabled": True}
         else:
-            host, port = split_address(place)
+            host, port = split_address(endpoint)
             where = {"host": host, "port": port, "ssl": self._tls, "ssl_disabled": not self._tls}
         connection: Any = pymysql.connect(
             **where,

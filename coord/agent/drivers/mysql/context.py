@@ -11,7 +11,7 @@ from coord.agent.drivers.lineage import Acks
 from coord.agent.drivers.lineage_tracker import LineageTracker
 from coord.agent.drivers.mysql.control import Control
 from coord.agent.drivers.mysql.state import ServerState
-from coord.agent.drivers.sync_state import GroupRecord, SyncState
+from coord.agent.drivers.sync_state import GroupState, SyncState
 from coord.errors import CoordError, Unavailable
 from coord.ports import Clock
 
@@ -52,16 +52,16 @@ class Context:
         self.objection = ""
         """Why this copy must not be promoted."""
 
-    def object(self, reason: str) -> None:
+    def set_objection(self, reason: str) -> None:
         """Set or clear the objection."""
         if reason and reason != self.objection:
             log.warning("not promotable: %s", reason)
         self.objection = reason
 
-    def unmanaged_source(self, own: ServerState, left: GroupRecord) -> str:
+    def unmanaged_source(self, own: ServerState, group_state: GroupState) -> str:
         """An objection for a replica that is adopted before its source, which may be writable or
         ahead. Not with older nodes, which cannot report an operator's override."""
-        if left.data or not left.has_lineage or own.replica is None:
+        if group_state.data or not group_state.has_lineage or own.replica is None:
             return ""
         return (
             f"it is a replica of {own.replica.source}, which coord does not manage yet; start the "
@@ -85,15 +85,15 @@ class Context:
             log.debug("cannot read the state of a peer: %s", error)
             return None
 
-    async def source(self, left: GroupRecord) -> Source | None:
+    async def source(self, group_state: GroupState) -> Source | None:
         """Return the primary, if it is another member. One that is still being promoted does not
         count: it may have to fetch transactions from this very server."""
         primary = await self.sync_state.client.primary(self.group)
         if primary is None or primary.member == self.member:
             return None
         state = await self.control.read(primary.address)
-        if left.record.term:
-            promoted = left.record.term == primary.term
+        if group_state.record.term:
+            promoted = group_state.record.term == primary.term
         else:
             promoted = state.writable or state.term == primary.term
         return Source(primary.address, primary.term, state) if promoted else None

@@ -48,12 +48,12 @@ class Control(ABC):
         self._executing = asyncio.Lock()
 
     @abstractmethod
-    async def read(self, place: str = "") -> ServerState:
-        """Query this member's server, or the one at `place`."""
+    async def read(self, endpoint: str = "") -> ServerState:
+        """Query this member's server, or the one at `endpoint`."""
 
     @abstractmethod
-    async def change_source(self, place: str) -> None:
-        """Replicate from `place`. Discards the relay log."""
+    async def change_source(self, endpoint: str) -> None:
+        """Replicate from `endpoint`. Discards the relay log."""
 
     @abstractmethod
     async def start_applier(self) -> ServerState:
@@ -73,7 +73,7 @@ class Control(ABC):
         """Run statements in the order of the calls. A cancelled call continues on the server, and
         must not take effect after those of the member's next role."""
         await self._executing.acquire()
-        task = asyncio.create_task(self.server.ask(*statements))
+        task = asyncio.create_task(self.server.query(*statements))
 
         def finished(_: object) -> None:
             self._executing.release()
@@ -107,7 +107,7 @@ class Control(ABC):
     async def enforce(self, wanted: Variables) -> None:
         """Set the variables that have another value."""
         columns = ", ".join(f"@@GLOBAL.{name} AS {name}" for name in wanted)
-        ((found,),) = await self.server.ask_each(f"SELECT {columns}", timeout_s=READ_TIMEOUT_S)
+        ((found,),) = await self.server.query_each(f"SELECT {columns}", timeout_s=READ_TIMEOUT_S)
         for name, value in wanted.items():
             if {"OFF": 0, "ON": 1}.get(found[name], found[name]) != value:
                 log.info("setting %s to %s (it was %s)", name, value, found[name])
@@ -130,8 +130,8 @@ class Control(ABC):
 
     # ---- replication ----
 
-    async def reconnect(self, place: str) -> None:
-        """Restart replication from its present source, `place`. Keeps the relay log, which MariaDB
+    async def reconnect(self, endpoint: str) -> None:
+        """Restart replication from its present source, `endpoint`. Keeps the relay log, which MariaDB
         does only while one thread runs."""
         await self.execute(
             "START REPLICA SQL_THREAD", "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"
@@ -166,15 +166,17 @@ class Control(ABC):
             await asyncio.sleep(POLL_S)
         return state
 
-    async def fetch(self, place: str, target: History) -> None:
+    async def fetch(self, endpoint: str, target: History) -> None:
         """Receive `target` from another standby. Discards the relay log."""
-        await self.change_source(place)
+        await self.change_source(endpoint)
         last, moved_ms = None, self._clock.member_ms()
         while not ((state := await self.read()).history or state.applied).contains(target):
             replica, now = state.replica, self._clock.member_ms()
             if replica is None or not replica.running or now - moved_ms > NO_SOURCE_MS:
                 cause = replica and (replica.apply_error or replica.receive_error)
-                raise Unavailable(f"cannot replicate from {place}: {cause or 'it sends nothing'}")
+                raise Unavailable(
+                    f"cannot replicate from {endpoint}: {cause or 'it sends nothing'}"
+                )
             if (offset := replica.row[f"Read_{self.source_word.title()}_Log_Pos"]) != last:
                 last, moved_ms = offset, now
             await asyncio.sleep(POLL_S)

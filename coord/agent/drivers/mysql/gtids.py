@@ -10,7 +10,7 @@ Spans: TypeAlias = list[tuple[int, int]]
 
 
 def spans(gtids: str) -> dict[str, Spans]:
-    """Source (with its tag) -> what there is: first and last numbers, in order, without overlap."""
+    """Maps each source (with its tag) to its sorted, disjoint ranges of transaction numbers."""
     found: dict[str, Spans] = {}
     for one in re.sub(r"\s", "", gtids).split(","):
         source, *parts = one.split(":")

@@ -23,7 +23,7 @@ class Health:
     async def check(self) -> str:
         """See `DatabaseDriver.check`."""
         try:
-            await self._server.ask("SELECT 1", timeout_s=READ_TIMEOUT_S)
+            await self._server.query("SELECT 1", timeout_s=READ_TIMEOUT_S)
         except Unavailable as error:
             self._rejected = rejected(error)
             return "" if error_number(error) in CONNECTION_LIMITS else error.message

@@ -60,10 +60,14 @@ class MariadbControl(Control):
     replica_word = "slave"
     required: ClassVar[Variables] = {"gtid_strict_mode": 1}
 
-    async def read(self, place: str = "") -> ServerState:
+    async def read(self, endpoint: str = "") -> ServerState:
         # In this order, so that nothing is missed while it moves from the relay log to the tables.
-        replicas, (row,), status = await self.server.ask_each(
-            "SHOW SLAVE STATUS", VARIABLES, SEMISYNC_STATUS, place=place, timeout_s=READ_TIMEOUT_S
+        replicas, (row,), status = await self.server.query_each(
+            "SHOW SLAVE STATUS",
+            VARIABLES,
+            SEMISYNC_STATUS,
+            endpoint=endpoint,
+            timeout_s=READ_TIMEOUT_S,
         )
         replica = ReplicaStatus(replicas[0]) if replicas else None
         applied = History.mariadb(row["applied"])
@@ -84,25 +88,25 @@ class MariadbControl(Control):
             ack_enabled=bool(row["acks"]),
         )
 
-    async def change_source(self, place: str) -> None:
-        await self._accept_own_transactions(place)
+    async def change_source(self, endpoint: str) -> None:
+        await self._accept_own_transactions(endpoint)
         await self.execute("STOP SLAVE")
         applied = position(str((await self.read()).applied))
         await self.execute(
             f"SET GLOBAL gtid_slave_pos = {quoted(applied)}",
-            f"CHANGE MASTER TO {self.server.source_options(place)}, MASTER_USE_GTID = slave_pos, "
+            f"CHANGE MASTER TO {self.server.source_options(endpoint)}, MASTER_USE_GTID = slave_pos, "
             "MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 2",
             "START SLAVE",
         )
 
-    async def reconnect(self, place: str) -> None:
-        await self._accept_own_transactions(place)
-        await super().reconnect(place)
+    async def reconnect(self, endpoint: str) -> None:
+        await self._accept_own_transactions(endpoint)
+        await super().reconnect(endpoint)
 
-    async def _accept_own_transactions(self, place: str) -> None:
+    async def _accept_own_transactions(self, endpoint: str) -> None:
         """A replica silently skips transactions with its own server id. One that was restored from
         a backup needs those that it wrote afterwards."""
-        own, source = await self.read(), await self.read(place)
+        own, source = await self.read(), await self.read(endpoint)
         reached = _sequence_numbers(own.applied)
         written = _sequence_numbers(source.applied.written_by(own.writer))
         if any(number > reached.get(domain, 0) for domain, number in written.items()):
@@ -134,7 +138,7 @@ class MariadbControl(Control):
 
     async def _replay_relay_log(self) -> None:
         await self.execute("STOP SLAVE")
-        (status,), (row,) = await self.server.ask_each(
+        (status,), (row,) = await self.server.query_each(
             "SHOW SLAVE STATUS", "SELECT @@gtid_slave_pos AS applied", timeout_s=READ_TIMEOUT_S
         )
         file, offset = status["Relay_Log_File"], int(status["Relay_Log_Pos"])
@@ -152,15 +156,15 @@ class MariadbControl(Control):
             await self.wait_applied(History.mariadb(rest.last))
 
     async def _seek(self, file: str, offset: int, *then: str) -> None:
-        place = f"RELAY_LOG_FILE = {quoted(file)}, RELAY_LOG_POS = {offset}"
-        await self.execute(f"CHANGE MASTER TO MASTER_USE_GTID = no, {place}", *then)
+        clauses = f"RELAY_LOG_FILE = {quoted(file)}, RELAY_LOG_POS = {offset}"
+        await self.execute(f"CHANGE MASTER TO MASTER_USE_GTID = no, {clauses}", *then)
 
     async def avoid_lost_gtids(self, term: int, recorded: History) -> bool:
         """A new server id shows other agents where the histories fork. The old one returns at the
         next start, so sequence numbers are skipped too: the server refuses a replica whose
         position is in the gap."""
         await self._change_server_id()
-        (row,) = await self.server.ask("SELECT @@gtid_domain_id AS domain")
+        (row,) = await self.server.query("SELECT @@gtid_domain_id AS domain")
         used = {str(row["domain"]): 0} | _sequence_numbers((await self.read()).applied | recorded)
         for domain, number in used.items():
             await self.execute(
@@ -171,7 +175,7 @@ class MariadbControl(Control):
         return True
 
     async def _disconnect_clients(self) -> None:
-        for session in await self.server.ask("SHOW PROCESSLIST"):
+        for session in await self.server.query("SHOW PROCESSLIST"):
             if session["User"] not in INTERNAL_USERS and "Binlog" not in session["Command"]:
                 try:
                     await self.execute(f"KILL {session['Id']}")

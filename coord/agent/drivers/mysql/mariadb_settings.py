@@ -17,7 +17,7 @@ class Mariadb(ServerSettings):
     """Selects the MariaDB driver."""
 
 
-def read_mariadb(table: Table, address: str, folder: Path) -> Mariadb:
+def read_mariadb(table: Table, address: str, directory: Path) -> Mariadb:
     """See `read_database`."""
     named = table.text("programs")
     server = find_server("mariadbd", named)
@@ -33,7 +33,7 @@ def read_mariadb(table: Table, address: str, folder: Path) -> Mariadb:
             "install it, or name the directory that contains mariadb-admin",
         )
     settings = Mariadb(
-        **read_server_settings(table, address, folder, server, generates_certificate=False),
+        **read_server_settings(table, address, directory, server, generates_certificate=False),
         programs=client.parent if client else Path(),
     )
     table.finish()

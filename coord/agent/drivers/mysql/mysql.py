@@ -61,11 +61,11 @@ class MysqlControl(Control):
     _old_uuid: tuple[int, str] = (0, "")
     """The last term that needed a new server UUID, and the UUID before."""
 
-    async def read(self, place: str = "") -> ServerState:
+    async def read(self, endpoint: str = "") -> ServerState:
         # gtid_executed comes after the sets from which transactions move into it.
         queries = ("SHOW REPLICA STATUS", COMMITTING, VARIABLES, SEMISYNC_STATUS)
-        channels, (committing,), (row,), status = await self.server.ask_each(
-            *queries, place=place, timeout_s=READ_TIMEOUT_S
+        channels, (committing,), (row,), status = await self.server.query_each(
+            *queries, endpoint=endpoint, timeout_s=READ_TIMEOUT_S
         )
         replica = next((ReplicaStatus(one) for one in channels if not one["Channel_Name"]), None)
         if replica:
@@ -97,9 +97,9 @@ class MysqlControl(Control):
                 return
             if not state.applied.contains(state.history or state.applied):
                 return  # It can stop after a complete transaction.
-            (begun,), sessions = await self.server.ask_each(COMMITTING, "SHOW PROCESSLIST")
+            (committing,), sessions = await self.server.query_each(COMMITTING, "SHOW PROCESSLIST")
             at_end = AT_END in state.replica.row["Replica_SQL_Running_State"]
-            if state.replica.delayed or (at_end and not begun["gtids"]):
+            if state.replica.delayed or (at_end and not committing["gtids"]):
                 return
             for session in sessions:
                 if session["User"] == "system user" and AT_END in (session["State"] or ""):
@@ -111,14 +111,14 @@ class MysqlControl(Control):
         await self._abort_partial_transaction()
         await super().detach()
 
-    async def change_source(self, place: str) -> None:
+    async def change_source(self, endpoint: str) -> None:
         await self._abort_partial_transaction()
         replica = (await self.read()).replica
         delay = replica.row["SQL_Delay"] if replica else 0
         await self.execute(
             "STOP REPLICA",
             "RESET REPLICA",  # Also clears what parallel workers have left after a crash.
-            f"CHANGE REPLICATION SOURCE TO {self.server.source_options(place)}, "
+            f"CHANGE REPLICATION SOURCE TO {self.server.source_options(endpoint)}, "
             "SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 0, "
             f"SOURCE_HEARTBEAT_PERIOD = 2, SOURCE_DELAY = {delay}, GET_SOURCE_PUBLIC_KEY = 1",
             "START REPLICA",

@@ -17,7 +17,7 @@ class Mysql(ServerSettings):
     """Selects the MySQL driver."""
 
 
-def read_mysql(table: Table, address: str, folder: Path) -> Mysql:
+def read_mysql(table: Table, address: str, directory: Path) -> Mysql:
     """See `read_database`."""
     named = table.text("programs")
     server = find_server("mysqld", named) or find_program("mysqld", "/usr/sbin")
@@ -25,11 +25,11 @@ def read_mysql(table: Table, address: str, folder: Path) -> Mysql:
     if server is None or client is None:
         table.error(
             "programs",
-            "MySQL's server (8.4 or newer) is not installed, or not there",
+            "the MySQL server (8.4 or newer) was not found",
             "for MariaDB, the table is called [mariadb]",
         )
     settings = Mysql(
-        **read_server_settings(table, address, folder, server, generates_certificate=True),
+        **read_server_settings(table, address, directory, server, generates_certificate=True),
         programs=client.parent if client else Path(),
     )
     table.finish()

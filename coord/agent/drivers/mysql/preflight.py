@@ -210,8 +210,8 @@ async def _running_server(
     connections = Connections(settings)
 
     async def query(statement: str) -> list[Row]:
-        place = f"{settings.host}:{settings.port}"
-        return await connections.query(place, statement, timeout_s=TOOL_TIMEOUT_S)
+        endpoint = f"{settings.host}:{settings.port}"
+        return await connections.query(endpoint, statement, timeout_s=TOOL_TIMEOUT_S)
 
     async def names(statement: str) -> str:
         rows = await query(f"{statement} LIMIT 10")

@@ -21,7 +21,7 @@ from coord.agent.drivers.mysql.promotable import Promotable, eligible
 from coord.agent.drivers.mysql.semisync_server import FIRST
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupRecord
+from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 
 log = logging.getLogger("coord.agent")
@@ -41,7 +41,7 @@ class Primary:
         self._control = context.control
         self._server = context.server
         self._synchronous_mode = context.settings.synchronous_mode
-        self._station = role_context
+        self._role_context = role_context
         self._promotable: Promotable | None = None
         self._recorded: tuple[str, ...] | None = None
         """The standbys in the coordinator's record. None: the last write has no known outcome."""
@@ -64,11 +64,14 @@ class Primary:
         await control.enforce({control.wait_variable: 0})
         if server.marked(FIRST):
             await self._run_first_sql()
-        left = await self._context.sync_state.read()
-        if left.forced and left.owner_term == self._station.term != left.record.term:
-            await self._avoid_lost_gtids(left.record.position)
-        await control.begin_term(self._station.term)
-        await self._record(left, resumed=False)
+        group_state = await self._context.sync_state.read()
+        if (
+            group_state.forced
+            and group_state.owner_term == self._role_context.term != group_state.record.term
+        ):
+            await self._avoid_lost_gtids(group_state.record.position)
+        await control.begin_term(self._role_context.term)
+        await self._record(group_state, resumed=False)
         server.mark(BEHIND, on=False)
         await self._verify()
 
@@ -78,7 +81,7 @@ class Primary:
         own = await self._control.read()
         if self._context.tracker.verified and own.applied.contains(recorded.written_by(own.writer)):
             return
-        if not await self._control.avoid_lost_gtids(self._station.term, recorded):
+        if not await self._control.avoid_lost_gtids(self._role_context.term, recorded):
             reason = "it may have been restored, and needs a new server UUID"
             self._context.restart(reason)
             raise RetryLater(reason)
@@ -91,12 +94,14 @@ class Primary:
             await self._control.execute(*statements)
         self._server.mark(FIRST, on=False)
 
-    async def _record(self, left: GroupRecord, *, resumed: bool) -> None:
-        context, role_context = self._context, self._station
+    async def _record(self, group_state: GroupState, *, resumed: bool) -> None:
+        context, role_context = self._context, self._role_context
         self._peers = await context.peers()
-        if left.record.primary == context.member:
-            names = set(left.promotable)  # Its standbys reconnect by themselves.
-        elif resumed or (not left.promotable and self._synchronous_mode == SynchronousMode.STRICT):
+        if group_state.record.primary == context.member:
+            names = set(group_state.promotable)  # Its standbys reconnect by themselves.
+        elif resumed or (
+            not group_state.promotable and self._synchronous_mode == SynchronousMode.STRICT
+        ):
             names = set(self._peers)  # Older agents kept no list.
         else:
             names = {
@@ -122,7 +127,7 @@ class Primary:
 
     def _set_recorded(self, listed: tuple[str, ...]) -> None:
         self._recorded = listed
-        log.info("who may follow: %s", ", ".join(listed) or "nobody")
+        log.info("promotable standbys: %s", ", ".join(listed) or "none")
 
     def _waits(self) -> bool:
         return self._synchronous_mode == SynchronousMode.STRICT or (
@@ -160,11 +165,11 @@ class Primary:
 
     async def _resume(self) -> None:
         """Take over from the previous agent, if it had completed the promotion."""
-        left, own = await self._context.sync_state.read(), await self._control.read()
-        term = self._station.term
-        completed = own.writable or term in (left.record.term, own.term)
+        group_state, own = await self._context.sync_state.read(), await self._control.read()
+        term = self._role_context.term
+        completed = own.writable or term in (group_state.record.term, own.term)
         if completed and not self._server.marked(FIRST):
-            await self._record(left, resumed=True)
+            await self._record(group_state, resumed=True)
 
     async def _probe(self) -> dict[str, ServerState | None]:
         self._probes = probes = {
@@ -215,7 +220,7 @@ class Primary:
             server.mark(CLOSED, on=False)
             await self._verify()
         elif not own.clients and own.writable:
-            (sessions,) = await server.ask_each("SHOW PROCESSLIST")
+            (sessions,) = await server.query_each("SHOW PROCESSLIST")
             if any(session["Command"] == "clone" for session in sessions):
                 log.info("rejecting writes until the first standby has been cloned")
                 server.mark(CLOSED)

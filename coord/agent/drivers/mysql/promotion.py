@@ -24,10 +24,10 @@ async def catch_up(context: Context, term: int) -> None:
     the loss. Otherwise set the objection and raise RetryLater."""
     tracker = context.tracker
     if not tracker.verified:
-        left = await context.sync_state.read()
-        why = context.unmanaged_source(await context.control.read(), left)
-        if why and not (left.forced and left.owner_term == term):
-            _refuse(context, why)
+        group_state = await context.sync_state.read()
+        reason = context.unmanaged_source(await context.control.read(), group_state)
+        if reason and not (group_state.forced and group_state.owner_term == term):
+            _refuse(context, reason)
     failed: dict[str, str] = {}
     while True:
         decision = await tracker.promotion(await _drain(context, term), term, without=failed)
@@ -55,7 +55,7 @@ async def release_locks(server: Server) -> None:
     while True:
         await asyncio.sleep(LOCK_CHECK_S)
         try:
-            (sessions,) = await server.ask_each("SHOW PROCESSLIST")
+            (sessions,) = await server.query_each("SHOW PROCESSLIST")
         except Unavailable:
             continue
         blocked = {
@@ -70,7 +70,7 @@ async def release_locks(server: Server) -> None:
                 replication = one["User"] in INTERNAL_USERS or "Binlog" in one["Command"]
                 if not replication and one["Id"] not in blocked:
                     with suppress(Unavailable):  # It may have disconnected.
-                        await server.ask(f"KILL {one['Id']}")
+                        await server.query(f"KILL {one['Id']}")
         before = blocked
 
 
@@ -78,8 +78,8 @@ async def _drain(context: Context, term: int) -> History:
     try:
         return (await context.control.drain()).applied
     except StorageError as error:
-        left = await context.sync_state.read()
-        if not (left.forced and left.owner_term == term):
+        group_state = await context.sync_state.read()
+        if not (group_state.forced and group_state.owner_term == term):
             _refuse(context, f"{error.message}; {_remedy(context)}")
         log.warning("promoted by an operator without its relay log: %s", error.message)
         await context.control.detach()
@@ -92,5 +92,5 @@ def _remedy(context: Context) -> str:
 
 
 def _refuse(context: Context, reason: str) -> NoReturn:
-    context.object(reason)
+    context.set_objection(reason)
     raise RetryLater(reason)

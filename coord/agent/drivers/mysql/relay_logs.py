@@ -48,11 +48,13 @@ class Transaction(NamedTuple):
 def unapplied(index: Path, file: str, offset: int, applied: str) -> Unapplied | None:
     """Search from `file` and `offset` for transactions after the GTID position `applied`. Raises
     StorageError if the relay log cannot be read."""
-    known = {int(one.split("-")[0]): int(one.split("-")[2]) for one in applied.split(",") if one}
+    applied_numbers = {
+        int(one.split("-")[0]): int(one.split("-")[2]) for one in applied.split(",") if one
+    }
     first, last, servers = None, {}, set()
     try:
         for one in _transactions(index, file, offset):
-            if one.number > known.get(one.domain, 0):
+            if one.number > applied_numbers.get(one.domain, 0):
                 first = first or one
                 servers.add(one.server)
                 last[one.domain] = f"{one.domain}-{one.server}-{one.number}"
@@ -63,7 +65,7 @@ def unapplied(index: Path, file: str, offset: int, applied: str) -> Unapplied | 
 
 def _transactions(index: Path, file: str, offset: int) -> Iterator[Transaction]:
     """Yield the complete transactions. One may continue in the next file."""
-    begun: Transaction | None = None
+    current: Transaction | None = None
     standalone = False
     entries = index.read_text().splitlines()
     names = [Path(entry).name for entry in entries]
@@ -76,14 +78,14 @@ def _transactions(index: Path, file: str, offset: int) -> Iterator[Transaction]:
                 number, domain, flags = GTID.unpack_from(event, HEADER.size)
                 standalone = bool(flags & STANDALONE)
                 server = int.from_bytes(event[5:9], "little")
-                begun = Transaction(path.name, start, domain, number, server)
-            elif begun and (
+                current = Transaction(path.name, start, domain, number, server)
+            elif current and (
                 kind in (XID, XA_PREPARE)
                 or (standalone and kind in (QUERY, COMPRESSED_QUERY))
                 or (kind == QUERY and (event[:-CHECKSUM].endswith(ENDS) or event.endswith(ENDS)))
             ):
-                yield begun
-                begun = None
+                yield current
+                current = None
 
 
 def _events(file: Path, start: int) -> Iterator[tuple[int, int, bytes]]:

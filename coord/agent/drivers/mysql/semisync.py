@@ -41,7 +41,7 @@ HOOK_DELAY_S: Final = 10
 
 
 class SemisyncDriver(DatabaseDriver):
-    """See `roles.DatabaseDriver`. Must be created in a running event loop."""
+    """See `base.DatabaseDriver`. Must be created in a running event loop."""
 
     role_changes = frozenset(RoleChange)
     role_specific_start = True
@@ -166,13 +166,13 @@ class SemisyncDriver(DatabaseDriver):
         self._run(None)
         if self._granted_term != role_context.term:  # An operator may have overruled the objection.
             self._granted_term, self._cold_start = role_context.term, False
-            self._context.object("")
+            self._context.set_objection("")
         if self._server.marked(EMPTY):
             raise Unavailable("its copy of the data is incomplete")
         unblocking = asyncio.create_task(release_locks(self._server))
         try:
             await catch_up(self._context, role_context.term)
-            self._context.object("")
+            self._context.set_objection("")
             self._stop_tasks()  # A running monitoring cycle would enforce a standby's settings.
             self._role = primary = Primary(self._context, role_context)
             await primary.open()
@@ -216,9 +216,9 @@ class SemisyncDriver(DatabaseDriver):
             task.cancel()
         self._role = self._role_task = self._monitor_task = self._state = None
 
-    def _restart(self, why: str) -> None:
+    def _restart(self, reason: str) -> None:
         self._stop_tasks()
-        self.request_restart(why)
+        self.request_restart(reason)
 
     async def _monitor(self) -> None:
         """Uses only the local server, so that no outage elsewhere delays fencing."""

@@ -21,11 +21,11 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
 from coord.ports import RandomSource
 
-__all__ = ["ASTRAY", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
+__all__ = ["DIVERGED", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
 
 EMPTY: Final = "coord.empty"
 """Marks a MariaDB clone that an earlier release left unfinished."""
-ASTRAY: Final = "coord.astray"
+DIVERGED: Final = "coord.astray"
 """Marks data that cannot follow the primary."""
 
 
@@ -41,7 +41,7 @@ class Server:
     ) -> None:
         self.settings = settings
         self.data = settings.data
-        self.place = f"{settings.host}:{settings.port}"
+        self.endpoint = f"{settings.host}:{settings.port}"
         self.directory = DataDirectory(settings, MYSQL)
         self._rng = rng
         self._configuration = Configuration(settings, member)
@@ -68,8 +68,8 @@ class Server:
             if name or self.directory.is_empty():
                 return name
         raise StorageError(
-            f"{self.data} holds something that no coord-agent made; move it away. Or, to take "
-            f"over the database there, write a name for it into {self.data / NAME}",
+            f"{self.data} is not empty and was not created by coord-agent. Move it away, or adopt "
+            f"the database by writing a name for it into {self.data / NAME}",
             directory=self.data,
         )
 
@@ -137,35 +137,37 @@ class Server:
 
     # ---- SQL ----
 
-    async def ask(
-        self, *queries: str, place: str = "", timeout_s: float | None = QUERY_TIMEOUT_S
+    async def query(
+        self, *queries: str, endpoint: str = "", timeout_s: float | None = QUERY_TIMEOUT_S
     ) -> list[Row]:
         """Log in to this member's server, or to another, and return the last query's rows."""
         return await self._connections.query(
-            await self._route(place), *queries, timeout_s=timeout_s
+            await self._route(endpoint), *queries, timeout_s=timeout_s
         )
 
-    async def ask_each(
-        self, *queries: str, place: str = "", timeout_s: float | None = QUERY_TIMEOUT_S
+    async def query_each(
+        self, *queries: str, endpoint: str = "", timeout_s: float | None = QUERY_TIMEOUT_S
     ) -> list[list[Row]]:
         """Return every query's rows. Reuses a connection, and may run the queries twice."""
-        return await self._connections.poll(await self._route(place), *queries, timeout_s=timeout_s)
+        return await self._connections.poll(
+            await self._route(endpoint), *queries, timeout_s=timeout_s
+        )
 
-    async def _route(self, place: str) -> str:
+    async def _route(self, endpoint: str) -> str:
         """Return where to connect. With TLS the local server is reached by its socket, so that an
         expired or not yet loaded certificate does not look like a failed server."""
-        if place not in ("", self.place):
-            return place
+        if endpoint not in ("", self.endpoint):
+            return endpoint
         try:
             if self._reloader.credentials_pending():
                 await self._reloader.update_accounts()
-            return self._reloader.socket() if self.settings.tls else self.place
+            return self._reloader.socket() if self.settings.tls else self.endpoint
         except (OSError, ValueError) as error:
             raise Unavailable(f"no running server is known in {self.data}: {error}") from None
 
-    def source_options(self, place: str) -> str:
+    def source_options(self, endpoint: str) -> str:
         """Return the connection clauses of CHANGE MASTER or CHANGE REPLICATION SOURCE."""
-        host, port = split_address(place)
+        host, port = split_address(endpoint)
         user, password = replication_credentials(self.settings)
         clauses = {
             "HOST": quoted(host),
@@ -179,9 +181,9 @@ class Server:
         prefix = self.source_keyword.upper()
         return ", ".join(f"{prefix}_{name} = {value}" for name, value in clauses.items())
 
-    def uses_source(self, status: Row, place: str) -> bool:
+    def uses_source(self, status: Row, endpoint: str) -> bool:
         """Whether a row of SHOW REPLICA STATUS matches `source_options` and positions by GTID."""
-        host, port = split_address(place)
+        host, port = split_address(endpoint)
         expected = {
             "Host": host,
             "Port": port,

@@ -44,13 +44,13 @@ def find_program(name: str, directory: Path | str | None) -> Path | None:
 
 
 def read_server_settings(
-    table: Table, address: str, folder: Path, server: Path | None, *, generates_certificate: bool
+    table: Table, address: str, directory: Path, server: Path | None, *, generates_certificate: bool
 ) -> dict[str, Any]:
     """Return the arguments of `ServerSettings`, except `programs`. See `read_database`."""
     if find_spec("pymysql") is None:
         table.error("data", "the agent needs PyMySQL for this", "pip install PyMySQL")
-    common = read_database(table, address, folder, "mysql")
-    config_file = _file(table, "config_file", folder)
+    common = read_database(table, address, directory, "mysql")
+    config_file = _file(table, "config_file", directory)
     file_options: tuple[str, ...] = ()
     if config_file and server:
         try:
@@ -66,7 +66,7 @@ def read_server_settings(
         generates_certificate and is_on(options.get("auto-generate-certs", "ON"))
     )
     disabled = options.get("tls-version") == "" or "skip-ssl" in options
-    tls_ca = _file(table, "tls_ca", folder)
+    tls_ca = _file(table, "tls_ca", directory)
     tls = table.flag("tls", bool(tls_ca) or required or (has_certificate and not disabled))
     if not tls and (tls_ca or required):
         table.error("tls", "cannot be false with tls_ca or require-secure-transport")
@@ -85,9 +85,9 @@ def read_server_settings(
     }
 
 
-def _file(table: Table, key: str, folder: Path) -> Path | None:
+def _file(table: Table, key: str, directory: Path) -> Path | None:
     name = table.text(key)
-    if name and not (folder / name).is_file():
-        table.error(key, f"there is no file {folder / name}")
+    if name and not (directory / name).is_file():
+        table.error(key, f"there is no file {directory / name}")
         return None
-    return (folder / name).absolute() if name else None
+    return (directory / name).absolute() if name else None

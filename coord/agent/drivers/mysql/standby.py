@@ -17,7 +17,7 @@ from coord.agent.drivers.mysql.promotable import eligible
 from coord.agent.drivers.mysql.semisync_server import EMPTY
 from coord.agent.drivers.mysql.state import ReplicaStatus, ServerState
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupRecord
+from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import StorageError, Unavailable
 
@@ -94,15 +94,15 @@ class Standby:
             return
         try:
             own = await self._read()
-            left = await context.sync_state.read()
+            group_state = await context.sync_state.read()
         except Unavailable:
             self._lag = None
             raise
-        if left.data and left.data != server.name():
+        if group_state.data and group_state.data != server.name():
             context.restart("the group has another database")
             return
         try:
-            source, self._waiting = await context.source(left), "there is no primary"
+            source, self._waiting = await context.source(group_state), "there is no primary"
         except Unavailable as error:
             source, self._waiting = None, f"cannot query the primary: {error.message}"
             no_tls = error_number(error) == CR.CR_SSL_CONNECTION_ERROR
@@ -114,20 +114,20 @@ class Standby:
         history = own.history or own.applied
         if source is None:
             self._lag = None
-            objection = self._defect(own) or context.unmanaged_source(own, left)
-            context.object(objection or await context.tracker.objection(history))
+            objection = self._defect(own) or context.unmanaged_source(own, group_state)
+            context.set_objection(objection or await context.tracker.objection(history))
             return
         self._source, self._waiting = source, ""
         self._lag = max(0, source.state.applied.progress - own.applied.progress)
-        self._listed = not left.promotable or context.member in left.promotable
+        self._listed = not group_state.promotable or context.member in group_state.promotable
         if server.directory.reinit_requested():
             self._reclone(Decision(Action.RECLONE, "an operator ran coord-agent reinit"))
             return
-        decision = self._compare(own, source, left)
+        decision = self._compare(own, source, group_state)
         if decision.action is Action.FOLLOW:
-            await self._follow(own, source, left)
+            await self._follow(own, source, group_state)
         elif decision.action is Action.WAIT:
-            context.object(decision.reason)
+            context.set_objection(decision.reason)
         else:
             self._reclone(decision)
 
@@ -143,13 +143,18 @@ class Standby:
         return own
 
     def _compare(
-        self, own: ServerState, source: Source, left: GroupRecord, *, log_missing: bool = False
+        self,
+        own: ServerState,
+        source: Source,
+        group_state: GroupState,
+        *,
+        log_missing: bool = False,
     ) -> Decision:
         was_replica = own.replica is not None or self._context.server.marked(BEHIND)
         return self._context.tracker.following(
             own.history or own.applied,
             source.state.history,
-            left=left,
+            group_state=group_state,
             log_missing=log_missing,
             local_writer=own.writer if was_replica else "",
         )
@@ -170,7 +175,7 @@ class Standby:
             )
         return ""
 
-    async def _follow(self, own: ServerState, source: Source, left: GroupRecord) -> None:
+    async def _follow(self, own: ServerState, source: Source, group_state: GroupState) -> None:
         context, control, replica = self._context, self._control, own.replica
         settings = context.settings
         delayed = replica is not None and replica.delayed
@@ -208,12 +213,12 @@ class Standby:
                 await control.reconnect(source.address)
             self._started(source)
         elif not replica.running:
-            context.object(_stop_reason(replica))
+            context.set_objection(_stop_reason(replica))
             if replica.failure and context.now() >= self._retry_at:
-                await self._retry(own, replica, source, left)
+                await self._retry(own, replica, source, group_state)
         elif not self._retried or context.now() >= self._retry_at or not self._lag:
             self._retried = False
-            context.object(self._defect(own))
+            context.set_objection(self._defect(own))
             if replica.connected and (self._listed or not eligible(settings.synchronous_mode, own)):
                 self.following.set()
 
@@ -226,14 +231,14 @@ class Standby:
         self._context.server.mark(CLOSED, on=False)
 
     async def _retry(
-        self, own: ServerState, replica: ReplicaStatus, source: Source, left: GroupRecord
+        self, own: ServerState, replica: ReplicaStatus, source: Source, group_state: GroupState
     ) -> None:
         control = self._control
         repeated, self._retried = self._retried, True
         self._retry_at = self._context.now() + (RETRY_MS if repeated else RETRY_MS // 5)
         if replica.log_missing and repeated:
             if not await self._catch_up_from_peer(own, source):
-                decision = self._compare(own, source, left, log_missing=True)
+                decision = self._compare(own, source, group_state, log_missing=True)
                 # A GTID that the primary cannot find may be one that it never had.
                 expendable = decision.expendable and replica.log_purged
                 self._reclone(Decision(decision.action, decision.reason, expendable=expendable))

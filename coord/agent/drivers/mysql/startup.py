@@ -7,8 +7,8 @@ from typing import Final
 from coord.agent.drivers.base import RetryLater, RoleContext
 from coord.agent.drivers.lineage import Action, Decision
 from coord.agent.drivers.mysql.context import Context
-from coord.agent.drivers.mysql.semisync_server import ASTRAY, EMPTY
-from coord.agent.drivers.sync_state import GroupRecord
+from coord.agent.drivers.mysql.semisync_server import DIVERGED, EMPTY
+from coord.agent.drivers.sync_state import GroupState
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -32,7 +32,7 @@ class Startup:
 
     def request_clone(self, decision: Decision) -> None:
         context = self._context
-        context.object("; ".join(filter(None, (decision.reason, self._failure))))
+        context.set_objection("; ".join(filter(None, (decision.reason, self._failure))))
         if context.now() >= self._retry_at:
             self._requested = decision
             context.restart(f"re-cloning: {decision.reason}")
@@ -40,34 +40,36 @@ class Startup:
     def _has_data(self) -> bool:
         return bool(self._server.name()) and not self._server.marked(EMPTY)
 
-    def _foreign(self, left: GroupRecord) -> str:
+    def _foreign(self, group_state: GroupState) -> str:
         name = self._server.name()
-        if not name or not left.data or name == left.data:
+        if not name or not group_state.data or name == group_state.data:
             return ""
         return (
-            f"{self._server.data} is another database ({name}) than the one of group "
-            f"{self._context.group} ({left.data}). Move it away or run coord-agent reinit, and "
-            f"this member will be a copy of the primary"
+            f"{self._server.data} holds database {name}, but group {self._context.group} "
+            f"has {group_state.data}. To replace it with a clone of the primary, move it away or "
+            f"run coord-agent reinit"
         )
 
-    async def _look(self) -> GroupRecord:
-        left = await self._context.sync_state.read()
-        if left.data and not self._server.name():
-            await self._server.finish_creation(left.data)
-        return left
+    async def _read_group_state(self) -> GroupState:
+        group_state = await self._context.sync_state.read()
+        if group_state.data and not self._server.name():
+            await self._server.finish_creation(group_state.data)
+        return group_state
 
     async def for_primary(self, role_context: RoleContext) -> None:
         context, server = self._context, self._server
         self._requested = None
         try:
-            left = await self._look()
+            group_state = await self._read_group_state()
         except Unavailable as error:
             raise RetryLater(error.message) from None
-        if left.data and (self._foreign(left) or not self._has_data()):
-            context.object(self._foreign(left) or "it has no complete copy of its group's data")
+        if group_state.data and (self._foreign(group_state) or not self._has_data()):
+            context.set_objection(
+                self._foreign(group_state) or "it has no complete copy of its group's data"
+            )
             raise RetryLater(context.objection)
         if server.name():
-            context.object("")
+            context.set_objection("")
         else:
             await self._require_no_database()
             name = await server.create()
@@ -83,7 +85,7 @@ class Startup:
     async def _require_no_database(self) -> None:
         context = self._context
         try:
-            context.object(await context.tracker.creation_objection())
+            context.set_objection(await context.tracker.creation_objection())
         except Unavailable as error:
             raise RetryLater(error.message) from None
         if context.objection:
@@ -96,32 +98,34 @@ class Startup:
         while True:
             try:
                 async with asyncio.timeout(COORDINATOR_TIMEOUT_S if self._has_data() else None):
-                    left = await self._look()
-                    if not left.data and not server.name():
-                        context.object(await context.tracker.creation_objection())
+                    group_state = await self._read_group_state()
+                    if not group_state.data and not server.name():
+                        context.set_objection(await context.tracker.creation_objection())
             except (Unavailable, TimeoutError):
-                left = GroupRecord("", ())
-            foreign = self._foreign(left)
+                group_state = GroupState("", ())
+            foreign = self._foreign(group_state)
             usable = self._has_data() and not foreign
             if server.directory.reinit_requested():
                 requested = Decision(Action.RECLONE, "an operator ran coord-agent reinit")
             elif foreign:
                 requested = None
-                context.object(foreign)
+                context.set_objection(foreign)
             elif not usable:
                 requested = Decision(Action.RECLONE, "it has no data yet", expendable=True)
-            if (requested and left.data and await self._clone(requested, left)) or usable:
-                server.mark(ASTRAY, on=False)  # An older agent's verdict, which had no proof.
+            if (
+                requested and group_state.data and await self._clone(requested, group_state)
+            ) or usable:
+                server.mark(DIVERGED, on=False)  # An older agent's verdict, which had no proof.
                 return
             await asyncio.sleep(POLL_S)
 
-    async def _clone(self, decision: Decision, left: GroupRecord) -> bool:
+    async def _clone(self, decision: Decision, group_state: GroupState) -> bool:
         context = self._context
-        context.object("; ".join(filter(None, (decision.reason, self._failure))))
+        context.set_objection("; ".join(filter(None, (decision.reason, self._failure))))
         if context.now() < self._retry_at:
             return False
         try:
-            if (source := await context.source(left)) is None:
+            if (source := await context.source(group_state)) is None:
                 return False
         except Unavailable as error:
             self._failure = f"cannot query the primary: {error.message}"
@@ -131,10 +135,10 @@ class Startup:
         try:
             await self._server.clone(
                 source.address,
-                left.data,
+                group_state.data,
                 reason=decision.reason,
                 # The comparison may have been with the predecessor of a forced primary.
-                expendable=decision.expendable and not (left.forced and self._has_data()),
+                expendable=decision.expendable and not (group_state.forced and self._has_data()),
             )
         except CoordError as error:
             self._failure = f"cloning failed: {error.message}"

@@ -25,14 +25,14 @@ def installed() -> dict[int, Path]:
 
 def find_programs(version: int | None = None) -> Path | None:
     """The binaries of this version if they are installed, otherwise the newest."""
-    known = installed()
-    if version in known:
-        return known[version]
+    versions = installed()
+    if version in versions:
+        return versions[version]
     initdb = shutil.which("initdb")
     on_path = Path(initdb).parent if initdb else None
-    if not known or (version and on_path and binary_version(on_path / "postgres") == version):
+    if not versions or (version and on_path and binary_version(on_path / "postgres") == version):
         return on_path
-    return known[max(known)]
+    return versions[max(versions)]
 
 
 def data_version(data: Path) -> int | None:
@@ -58,7 +58,7 @@ def version_problem(data: Path, postgres: Path) -> str:
         return f"PostgreSQL {version} is not supported: upgrade to {OLDEST} or newer"
     if stored and binary and stored != binary:
         return (
-            f"{data} is of PostgreSQL {stored} (PG_VERSION), but {postgres} is version {binary}: "
+            f"{data} belongs to PostgreSQL {stored} (PG_VERSION), but {postgres} is version {binary}: "
             f"set [postgres] programs to the binaries of version {stored}, or run pg_upgrade"
         )
     return ""

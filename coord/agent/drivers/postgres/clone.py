@@ -117,14 +117,14 @@ class Cloner:
         self._failures = 0
 
     async def rewind(self, primary: str, *, expendable: bool = False) -> None:
-        """Takes back what the primary never had. Clones only if a rewind is proven impossible."""
+        """Discards what the primary never had. Clones only if a rewind is proven impossible."""
         await self._back_off()
         await self._identify(primary)
         await self._reserve_wal(primary, renew=False)
         try:
             await self._rewinder.rewind(primary, expendable=expendable)
         except CannotRewind as proof:
-            log.warning("cloning the data of %s: they cannot be rewound, as %s", primary, proof)
+            log.warning("cloning the data of %s: a rewind is impossible: %s", primary, proof)
             await self.clone(primary, reason=str(proof), expendable=expendable)
         self._failures = 0
 
@@ -135,21 +135,21 @@ class Cloner:
 
     async def _identify(self, primary: str) -> tuple[str, str]:
         """Its system identifier, and the name of its directory in a tablespace."""
-        [(standby, identifier, version)] = await self._server.ask_other(primary, SOURCE)
+        [(standby, identifier, version)] = await self._server.query_other(primary, SOURCE)
         if standby:
             raise Unavailable(f"{primary} is not a primary")
         return str(int(identifier) % 2**64), version
 
     async def _reserve_wal(self, primary: str, *, renew: bool) -> None:
         """Makes the primary keep its WAL from now until this member streams."""
-        await self._server.ask_other(primary, RESERVE_WAL.format(slot=self._slot, renew=renew))
+        await self._server.query_other(primary, RESERVE_WAL.format(slot=self._slot, renew=renew))
 
     async def _stage_tablespaces(
         self, primary: str, new: Path, version: str
     ) -> list[tuple[str, str, Path]]:
         """Returns each one's OID, location on the primary and staging directory."""
         sizes, found = {new: 0}, []
-        for oid, location, size in await self._server.ask_other(primary, TABLESPACES):
+        for oid, location, size in await self._server.query_other(primary, TABLESPACES):
             staged = new
             if location.startswith("/"):
                 local = await self.directory.in_thread(
@@ -178,7 +178,7 @@ class Cloner:
         argv = [
             *(self._tools.path("pg_basebackup", major), "-D", str(new), "-c", "fast"),
             *("-X", "stream", "--slot", self._slot, "--no-sync", "--no-password"),
-            *("-d", self._server.address_of(primary, password="")),
+            *("-d", self._server.conninfo(primary, password="")),
         ]
         wal = self._server.data / "pg_wal"
         if await self.directory.in_thread(lambda: leads_elsewhere(wal)):

@@ -39,7 +39,7 @@ from coord.agent.drivers.postgres.standby import Standby
 from coord.agent.drivers.postgres.state import ServerState, read_final_state
 from coord.agent.drivers.postgres.timeline import Control
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupRecord, SyncState
+from coord.agent.drivers.sync_state import GroupState, SyncState
 from coord.agent.process.guardian_client import GuardianClient
 from coord.core.replication import Replication
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
@@ -59,7 +59,7 @@ CHECKPOINT_RECORD_BYTES: Final = 120
 
 
 class PostgresDriver(DatabaseDriver):
-    """See `roles.DatabaseDriver`. Must be created in a running event loop."""
+    """See `base.DatabaseDriver`. Must be created in a running event loop."""
 
     role_changes = frozenset(RoleChange)
     role_specific_start = True
@@ -108,8 +108,8 @@ class PostgresDriver(DatabaseDriver):
         running = self._monitor.trouble if self._monitor else ""
         stalled = isinstance(self._monitor, Standby) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
-        known = self._trouble or running or self._health.trouble
-        return known or check_disk_space(self._server.data, "") or unchecked
+        problem = self._trouble or running or self._health.trouble
+        return problem or check_disk_space(self._server.data, "") or unchecked
 
     async def check(self) -> str:
         return await self._health.run()
@@ -140,7 +140,7 @@ class PostgresDriver(DatabaseDriver):
     async def prepare(self, role_context: RoleContext) -> None:
         self._stop_resuming()
         # A primary that was stopped cleanly is compared under its next term, before it starts.
-        recovers = self._server.is_copy or self._server.marked(PID_FILE)
+        recovers = self._server.is_standby or self._server.marked(PID_FILE)
         self._must_compare = (
             not role_context.term and recovers and self._server.marked(MANAGED_CONF)
         )
@@ -148,7 +148,7 @@ class PostgresDriver(DatabaseDriver):
             self._monitor.stop()
             self._monitor.replication = None
         self._health = HealthCheck(self._server, self._context.clock)
-        await self._server.hang_up()
+        await self._server.disconnect()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
         self._lock.acquire()
         try:
@@ -168,12 +168,12 @@ class PostgresDriver(DatabaseDriver):
             continuity.clear(self._server.data)  # Left by the claim; the directory must be empty.
         await self._cloner.finish_creation(identifier)
 
-    async def _check_data(self, left: GroupRecord | None) -> Control | None:
-        if left and left.data:
+    async def _check_data(self, group_state: GroupState | None) -> Control | None:
+        if group_state and group_state.data:
             self._unadopted = None
-            await self._finish_creation(left.data)
-            if why := eligibility.foreign_data(self._context, left):
-                raise StorageError(why, directory=self._server.data)
+            await self._finish_creation(group_state.data)
+            if reason := eligibility.foreign_data(self._context, group_state):
+                raise StorageError(reason, directory=self._server.data)
         control = self._server.control()
         if control is not None:
             await self._server.validate()
@@ -184,39 +184,39 @@ class PostgresDriver(DatabaseDriver):
         same_term = (
             isinstance(last, Primary) and last.term == role_context.term and not last.trouble
         )
-        if isinstance(last, Primary) and same_term and server.control() and not server.is_copy:
+        if isinstance(last, Primary) and same_term and server.control() and not server.is_standby:
             await last.write_settings()
             return
         with _retried():
-            left = await self._sync_state.read()
-        control = await self._check_data(left)
-        if control is None and left.data:
+            group_state = await self._sync_state.read()
+        control = await self._check_data(group_state)
+        if control is None and group_state.data:
             raise StorageError(
                 f"{server.data} is empty, but group {role_context.group} has a database: only a "
-                f"member with a copy can be primary. If all copies are lost, delete the group and create "
-                f"it again",
+                f"member with a copy can be primary. If all copies are lost, delete the group and "
+                f"create it again",
                 directory=server.data,
             )
         if control is None:
             await self._require_no_database()
-            log.info("making a new database in %s", server.data)
+            log.info("creating a new database in %s", server.data)
             control, own = await self._cloner.create(), History()
             await self._require_no_database()  # A member may have joined meanwhile.
-        elif await self._may_skip_recovery(role_context, control, left):
+        elif await self._may_skip_recovery(role_context, control, group_state):
             own = rejoin.stored_history(server, control.timeline, control.checkpoint)
         elif isinstance(last, Standby) and last.stalled and server.marked(REWIND):
             # Hot standby cannot start from a checkpoint with too many open subtransactions.
             own = rejoin.replayed_history(server, control)
             with _retried():
-                await self._require_promotable(role_context, own, left)
+                await self._require_promotable(role_context, own, group_state)
         else:
             await self._start_standby("", candidate=True)
             return
         primary = Primary(self._context, role_context)
         with _retried():
-            await primary.claim(left, control.data, own)
+            await primary.claim(group_state, control.data, own)
         await self._finish_creation(control.data)
-        if server.is_copy:  # Archive recovery ends by itself, on a new timeline.
+        if server.is_standby:  # Archive recovery ends by itself, on a new timeline.
             await self._context.write(partial(server.mark, "recovery.signal"))
             await self._context.write(partial(server.mark, "standby.signal", on=False))
         await primary.write_settings()
@@ -224,23 +224,25 @@ class PostgresDriver(DatabaseDriver):
 
     async def _require_no_database(self) -> None:
         with _retried():
-            if why := await self._lineage.creation_objection():
-                raise StorageError(why, directory=self._server.data)
+            if reason := await self._lineage.creation_objection():
+                raise StorageError(reason, directory=self._server.data)
 
     async def _may_skip_recovery(
-        self, role_context: RoleContext, control: Control, left: GroupRecord
+        self, role_context: RoleContext, control: Control, group_state: GroupState
     ) -> bool:
         """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
         server = self._server
-        if server.is_copy or server.marked(REWIND) or (self._monitor and self._monitor.trouble):
+        if server.is_standby or server.marked(REWIND) or (self._monitor and self._monitor.trouble):
             return False
-        if eligibility.upgraded(server, left):
+        if eligibility.upgraded(server, group_state):
             return True
-        if not left.data:  # It may be a former primary: no member may be on a newer timeline.
+        if (
+            not group_state.data
+        ):  # It may be a former primary: no member may be on a newer timeline.
             own = History.postgres(control.timeline, rejoin.END_OF_WAL)
             with _retried():
                 return not (await self._lineage.promotion(own, role_context.term)).reason
-        if not control.clean or left.record.primary != role_context.member:
+        if not control.clean or group_state.record.primary != role_context.member:
             return False
         end = control.checkpoint + CHECKPOINT_RECORD_BYTES
         with _retried():
@@ -253,41 +255,41 @@ class PostgresDriver(DatabaseDriver):
 
     async def _prepare_standby(self) -> None:
         server, context, cloner = self._server, self._context, self._cloner
-        left, source = None, None
+        group_state, source = None, None
         with suppress(CoordError, TimeoutError):
             async with asyncio.timeout(OFFLINE_S):
-                left = await self._sync_state.read()
+                group_state = await self._sync_state.read()
         if cloner.directory.reinit_requested():
             with suppress(Unavailable):
                 source = await rejoin.find_source(context, OFFLINE_S, wait=False)
         reinit = source is not None  # Without a primary this may be the only copy.
-        control = None if reinit else await self._check_data(left)
+        control = None if reinit else await self._check_data(group_state)
         if control is None:
             reason = "coord-agent reinit was requested" if reinit else "it has no data yet"
-            if left is not None:
-                if not left.data:
+            if group_state is not None:
+                if not group_state.data:
                     await self._require_no_database()
-                self._trouble = reason if left.data else ""
+                self._trouble = reason if group_state.data else ""
             with _retried():
                 source = await rejoin.find_source(context, SOURCE_TIMEOUT_S, wait=True)
                 self._trouble = reason
                 await rejoin.clone(context, cloner, source, reason)
-        elif left is not None:
+        elif group_state is not None:
             with suppress(Unavailable):
-                source = await rejoin.find_source(context, OFFLINE_S, wait=not server.is_copy)
+                source = await rejoin.find_source(context, OFFLINE_S, wait=not server.is_standby)
             if source and rejoin.needs_repair(server, control, source):
-                await self._check_data(source.left)
+                await self._check_data(source.group_state)
                 self._trouble = f"it does not have the data of {source.address} yet"
                 with _retried():
                     await rejoin.repair(context, cloner, control, source)
-        if not server.is_copy and not server.marked(MANAGED_CONF):
+        if not server.is_standby and not server.marked(MANAGED_CONF):
             self._trouble = ""
             raise RetryLater("this database is left unchanged until its group has a primary")
         await self._start_standby(source.address if source else "")
 
     async def _start_standby(self, address: str, *, candidate: bool = False) -> None:
         server = self._server
-        if not server.is_copy:
+        if not server.is_standby:
             # In this order: afterwards only REWIND shows that the server was writable.
             for mark in (REWIND, "standby.signal"):
                 await self._context.write(partial(server.mark, mark))
@@ -297,7 +299,7 @@ class PostgresDriver(DatabaseDriver):
         standby.trouble, self._refusal = "" if candidate else self._refusal, ""
         standby.start()
 
-    # ---- a server that the last agent started ----
+    # ---- a server that the previous agent started ----
 
     def resume(self, role_context: RoleContext) -> None:
         self._lock.resume()
@@ -305,7 +307,7 @@ class PostgresDriver(DatabaseDriver):
         if not role_context.term:
             self._monitor = Standby(self._context, self._cloner.directory)
             self._monitor.start()
-        elif not self._server.is_copy:
+        elif not self._server.is_standby:
             self._resuming = asyncio.create_task(self._resume_primary(role_context))
 
     async def _resume_primary(self, role_context: RoleContext) -> None:
@@ -329,7 +331,7 @@ class PostgresDriver(DatabaseDriver):
         if change == RoleChange.PROMOTE:
             await self._open(role_context)
             if server.marked(FIRST) and server.settings.first_sql:
-                await server.ask(server.settings.first_sql.read_text())
+                await server.query(server.settings.first_sql.read_text())
                 server.mark(FIRST, on=False)
         elif change == RoleChange.DEMOTE:
             await self._demote()
@@ -351,7 +353,7 @@ class PostgresDriver(DatabaseDriver):
             check_disk_space(server.data, "")
             and server.settings.synchronous_mode != SynchronousMode.OFF
         ):
-            # There is no room for a checkpoint, and the standbys have every acknowledged commit.
+            # There is no space for a checkpoint, and the standbys have every acknowledged commit.
             server.signal(signal.SIGQUIT)
             return
         # While clients are still served, so that the shutdown checkpoint has little to write.
@@ -380,7 +382,7 @@ class PostgresDriver(DatabaseDriver):
             self._monitor = primary
             if state.in_recovery:
                 await primary.apply_settings()
-                await self._server.ask("SELECT pg_promote(false)")
+                await self._server.query("SELECT pg_promote(false)")
         if state.in_recovery:
             await self._await_promotion()
         for mark in (REWIND, CLONE):
@@ -390,36 +392,42 @@ class PostgresDriver(DatabaseDriver):
             await primary.start(promoted=state.in_recovery)
 
     async def _claim(self, role_context: RoleContext, state: ServerState) -> Primary:
-        left, control = await self._sync_state.read(), self._server.control()
+        group_state, control = await self._sync_state.read(), self._server.control()
         if control is None:
             raise StorageError(f"{self._server.data} is empty", directory=self._server.data)
-        own = left.record.confirmed if state.stored.contains(left.record.confirmed) else History()
-        # A writable server that the last agent recorded has passed the checks.
-        if state.in_recovery or left.record.primary != role_context.member:
-            await self._require_promotable(role_context, state.stored, left)
+        own = (
+            group_state.record.confirmed
+            if state.stored.contains(group_state.record.confirmed)
+            else History()
+        )
+        # A writable server that the previous agent recorded has passed the checks.
+        if state.in_recovery or group_state.record.primary != role_context.member:
+            await self._require_promotable(role_context, state.stored, group_state)
         if state.in_recovery:
             own |= state.applied  # Not `stored`, which may end inside a record.
         primary = Primary(self._context, role_context)
-        await primary.claim(left, control.data, own, runs=not state.in_recovery)
+        await primary.claim(group_state, control.data, own, runs=not state.in_recovery)
         return primary
 
     async def _require_promotable(
-        self, role_context: RoleContext, own: History, left: GroupRecord
+        self, role_context: RoleContext, own: History, group_state: GroupState
     ) -> None:
-        self._trouble = self._refusal = await self._objection(role_context, own, left)
+        self._trouble = self._refusal = await self._objection(role_context, own, group_state)
         if isinstance(self._monitor, Standby):
             self._monitor.trouble = ""
         if self._trouble:
             raise RetryLater(self._trouble)
 
-    async def _objection(self, role_context: RoleContext, own: History, left: GroupRecord) -> str:
-        if why := eligibility.foreign_data(self._context, left):
-            return why
-        if eligibility.upgraded(self._server, left):
+    async def _objection(
+        self, role_context: RoleContext, own: History, group_state: GroupState
+    ) -> str:
+        if reason := eligibility.foreign_data(self._context, group_state):
+            return reason
+        if eligibility.upgraded(self._server, group_state):
             return ""
-        forced = left.forced and left.owner_term == role_context.term
-        if not forced and (why := eligibility.obstacle(self._context, left)):
-            return why
+        forced = group_state.forced and group_state.owner_term == role_context.term
+        if not forced and (reason := eligibility.obstacle(self._context, group_state)):
+            return reason
         decision = await self._lineage.promotion(own, role_context.term)
         return "" if decision.action is Action.PROMOTE else decision.reason
 
@@ -429,7 +437,7 @@ class PostgresDriver(DatabaseDriver):
         last, loop = None, asyncio.get_running_loop()
         try:
             async with asyncio.timeout(STALLED_S) as limit:
-                while (row := (await self._server.ask(query))[0])[0]:
+                while (row := (await self._server.query(query))[0])[0]:
                     if row != last:
                         last = row
                         limit.reschedule(loop.time() + STALLED_S)

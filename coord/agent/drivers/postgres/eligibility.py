@@ -7,38 +7,42 @@ from coord.agent.drivers.postgres.monitor import Context
 from coord.agent.drivers.postgres.server import REWIND, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import read_final_state, read_identifier
-from coord.agent.drivers.sync_state import GroupRecord
+from coord.agent.drivers.sync_state import GroupState
 
 
-def upgraded(server: Server, left: GroupRecord) -> bool:
+def upgraded(server: Server, group_state: GroupState) -> bool:
     """Whether the operator has declared this data the successor of the group's database."""
     control = server.control()
-    approved = left.has_lineage and left.data and left.data == server.settings.upgraded_from
-    return bool(approved and control and control.data != left.data)
+    approved = (
+        group_state.has_lineage
+        and group_state.data
+        and group_state.data == server.settings.upgraded_from
+    )
+    return bool(approved and control and control.data != group_state.data)
 
 
-def foreign_data(context: Context, left: GroupRecord) -> str:
+def foreign_data(context: Context, group_state: GroupState) -> str:
     server, control = context.server, context.server.control()
-    if control is None or left.data in ("", control.data) or upgraded(server, left):
+    if control is None or group_state.data in ("", control.data) or upgraded(server, group_state):
         return ""
     return (
-        f"{server.data} is another database's: its system identifier is {control.data}, that of "
-        f"group {context.identity.group} is {left.data}. To replace it with a clone of the "
+        f"{server.data} holds another database: its system identifier is {control.data}, that of "
+        f"group {context.identity.group} is {group_state.data}. To replace it with a clone of the "
         f"primary: coord-agent reinit. If it is the primary's data after pg_upgrade, set "
-        f'[postgres] upgraded_from = "{left.data}"'
+        f'[postgres] upgraded_from = "{group_state.data}"'
     )
 
 
-def obstacle(context: Context, left: GroupRecord) -> str:
+def obstacle(context: Context, group_state: GroupState) -> str:
     """Why only an operator may promote this copy, whatever its position."""
     server, me = context.server, context.identity
     override = f"coordctl failover {me.group} --to {me.id}"
-    if not left.data and server.keeps_upstream:
+    if not group_state.data and server.keeps_upstream:
         return (
             f"it is a standby of a server that coord does not manage yet; start the agent there, "
             f"or stop that server and run: {override}"
         )
-    if server.marked(REWIND) and me.id in left.promotable[1:]:
+    if server.marked(REWIND) and me.id in group_state.promotable[1:]:
         return (
             f"it has left the primary's timeline and must be rewound; start another member, or "
             f"accept data loss: {override}"

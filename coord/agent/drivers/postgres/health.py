@@ -65,7 +65,7 @@ class HealthCheck:
             self._note_startup_failure(error)
             return False
         with suppress(CoordError):
-            return bool((await self._server.ask(SATURATED))[0][0])
+            return bool((await self._server.query(SATURATED))[0][0])
         # The replay of a standby that is open for connections excuses no failed login.
         self.recovering = NOT_OPEN in error and self._recovery.advanced()
         return self.recovering
@@ -92,21 +92,21 @@ class RecoveryProgress:
     @property
     def in_replay(self) -> bool:
         """At the last sample, the startup process was reading or waiting for a segment."""
-        return any(place.isalnum() for place, _, _ in self._last.values())
+        return any(position.isalnum() for position, _, _ in self._last.values())
 
     def advanced(self) -> bool:
         last, self._last = self._last, self._sample()
         # New processes are no progress: the server may be in a crash loop.
         for pid in last.keys() & self._last.keys():
-            (place, io, ticks), (old_place, old_io, old_ticks) = self._last[pid], last[pid]
+            (position, io, ticks), (old_position, old_io, old_ticks) = self._last[pid], last[pid]
             busy = io - old_io >= ACTIVE_BYTES or ticks - old_ticks >= ACTIVE_TICKS
-            if busy or place != old_place:
+            if busy or position != old_position:
                 self.steps += 1
                 return True
         return False
 
     def _sample(self) -> dict[int, tuple[bytes, int, int]]:
-        """Process -> its place in the work, bytes of I/O, CPU ticks."""
+        """Maps each pid to its position in the work, its bytes of I/O and its CPU ticks."""
         try:
             postmaster = (self._data / PID_FILE).read_bytes().split()[0]
         except (OSError, IndexError):
@@ -118,11 +118,15 @@ class RecoveryProgress:
                 title = (process / "cmdline").read_bytes() if stat[1] == postmaster else b""
                 if re.search(rb": (startup|checkpointer)\b", title):
                     ticks = int(stat[11]) + int(stat[12])
-                    found[int(process.name)] = (_place(process, title), _io_bytes(process), ticks)
+                    found[int(process.name)] = (
+                        _position(process, title),
+                        _io_bytes(process),
+                        ticks,
+                    )
         return found
 
 
-def _place(process: Path, title: bytes) -> bytes:
+def _position(process: Path, title: bytes) -> bytes:
     """The segment in replay. Before replay the data directory is synced, which shows only in
     context switches."""
     if segment := re.search(rb"[0-9A-F]{8}([0-9A-F]{16})", title):

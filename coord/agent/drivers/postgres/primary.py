@@ -16,7 +16,7 @@ from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_state
 from coord.agent.drivers.postgres.sync_standbys import SetPromotable, SyncStandbys, WaitFor
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupRecord
+from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import ConfigError, CoordError
 
@@ -52,12 +52,12 @@ class Primary(Monitor):
         self._warnings: dict[str, str] = {}
 
     async def claim(
-        self, left: GroupRecord, data: str, own: History, *, runs: bool = False
+        self, group_state: GroupState, data: str, own: History, *, runs: bool = False
     ) -> None:
         """Records this copy as the primary's. `runs`: it already accepts writes."""
-        replaces = left.data if left.data != data else ""
+        replaces = group_state.data if group_state.data != data else ""
         now = self._context.clock.member_ms()
-        promotable = self._sync.inherit(now, () if replaces else left.promotable)
+        promotable = self._sync.inherit(now, () if replaces else group_state.promotable)
         await self._context.lineage.open(
             self._slot, self.term, data, own, promotable=promotable, replaces=replaces
         )
@@ -79,7 +79,7 @@ class Primary(Monitor):
 
         def write() -> None:
             server.runtime_options = options
-            server.lead(awaited)
+            server.configure_primary(awaited)
 
         await self._context.write(write)
 
@@ -136,7 +136,7 @@ class Primary(Monitor):
                 self._server.signal(signal.SIGQUIT)
             raise
         self._warn("settings", "")
-        await self._server.ask(WAKE_COMMITS)
+        await self._server.query(WAKE_COMMITS)
         self._warn("defaults", await verify.check_commit_defaults(self._server))
         await self._record(state, streaming)
 
@@ -170,7 +170,7 @@ class Primary(Monitor):
                 case WaitFor(members):
                     await self.apply_settings(members)
                     sync.done(step)
-                    log.info("commits wait for: %s", ", ".join(members) or "nobody")
+                    log.info("synchronous standbys: %s", ", ".join(members) or "none")
                     now = clock.member_ms()
 
     async def _record(self, state: ServerState, streaming: dict[str, int]) -> None:
@@ -202,4 +202,4 @@ class Primary(Monitor):
         self._warnings[topic] = warning
 
     def _log_promotable(self) -> None:
-        log.info("who may follow: %s", ", ".join(self._sync.promotable[1:]) or "nobody")
+        log.info("promotable standbys: %s", ", ".join(self._sync.promotable[1:]) or "none")

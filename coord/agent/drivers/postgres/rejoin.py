@@ -18,7 +18,7 @@ from coord.agent.drivers.postgres.server import CLONE, REWIND, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_identifier, read_state
 from coord.agent.drivers.postgres.timeline import Control
-from coord.agent.drivers.sync_state import GroupRecord
+from coord.agent.drivers.sync_state import GroupState
 from coord.errors import CoordError, Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -36,7 +36,7 @@ class Source:
 
     address: str
     state: ServerState
-    left: GroupRecord
+    group_state: GroupState
 
 
 async def find_source(context: Context, timeout_s: float, *, wait: bool) -> Source:
@@ -58,13 +58,17 @@ async def find_source(context: Context, timeout_s: float, *, wait: bool) -> Sour
 async def _read_source(context: Context) -> Source:
     owner = await context.sync_state.client.primary(context.identity.group)
     if owner is None or owner.member == context.identity.id:
-        raise Unavailable("no other member has the role")
-    left = await context.sync_state.read()
+        raise Unavailable("no other member is primary")
+    group_state = await context.sync_state.read()
     with closing(Session(context.server, owner.address)) as session:
         state, identifier = await read_state(session), await read_identifier(session)
-    if state.in_recovery or identifier != left.data or left.record.primary != owner.member:
+    if (
+        state.in_recovery
+        or identifier != group_state.data
+        or group_state.record.primary != owner.member
+    ):
         raise Unavailable(f"{owner.member} is not open for writes yet")
-    return Source(owner.address, state, left)
+    return Source(owner.address, state, group_state)
 
 
 def stored_history(server: Server, timeline: int, position: int) -> History:
@@ -90,7 +94,7 @@ def replayed_history(server: Server, control: Control) -> History:
 
 
 def needs_repair(server: Server, control: Control, source: Source) -> bool:
-    if not server.is_copy or server.marked(REWIND) or server.marked(CLONE):
+    if not server.is_standby or server.marked(REWIND) or server.marked(CLONE):
         return True
     # A diverged standby that has seen the new history file refuses to start, so it cannot be asked.
     replayed = replayed_history(server, control)
@@ -105,7 +109,7 @@ async def repair(context: Context, cloner: Cloner, control: Control, source: Sou
     segments = (path.name for path in (server.data / "pg_wal").iterdir())
     timelines = [int(name[:8], 16) for name in segments if re.fullmatch("[0-9A-F]{24}", name)]
     timeline = max([control.timeline, *timelines])
-    diverged = not server.is_copy or server.marked(REWIND)
+    diverged = not server.is_standby or server.marked(REWIND)
     if diverged:  # Only recovery would show where its WAL ends.
         own = stored_history(server, timeline, END_OF_WAL) or History.postgres(timeline, END_OF_WAL)
     else:
@@ -113,7 +117,7 @@ async def repair(context: Context, cloner: Cloner, control: Control, source: Sou
     decision = lineage.following(
         own,
         source.state.applied,
-        source.left.record,
+        source.group_state.record,
         # pg_rewind takes equal timeline numbers for equal histories, and does nothing.
         can_rewind=timeline != source.state.timeline and not server.marked(CLONE),
         log_missing=not diverged,

@@ -76,13 +76,13 @@ class Rewinder:
 
     async def rewind(self, primary: str, *, expendable: bool) -> None:
         """Raises CannotRewind or CoordError."""
-        [(name, checkpointed, theirs, oldest)] = await self._server.ask_other(primary, SOURCE)
+        [(name, checkpointed, theirs, oldest)] = await self._server.query_other(primary, SOURCE)
         if checkpointed != int(name, 16):  # pg_rewind reads the timeline from the control file.
-            await self._server.ask_other(primary, "CHECKPOINT")
+            await self._server.query_other(primary, "CHECKPOINT")
         control = await self._control_data()
         timeline, ours = await self._timeline(control)
         if timeline == int(name, 16):
-            if ours == theirs and self._server.is_copy and not self._server.marked(REWIND):
+            if ours == theirs and self._server.is_standby and not self._server.marked(REWIND):
                 return
             raise CannotRewind(f"both servers have written on timeline {timeline}")
         # Adopted data do not have the configuration yet that the server's command relies on.
@@ -107,7 +107,7 @@ class Rewinder:
 
     async def _pg_rewind(self, primary: str, restore_command: str, *, expendable: bool) -> None:
         directory, settings = self._directory, self._server.settings
-        source = self._server.address_of(primary, password="", dbname="postgres")
+        source = self._server.conninfo(primary, password="", dbname="postgres")
         argv = [self._tools.path("pg_rewind"), "--no-ensure-shutdown", "--no-sync"]
         target = await directory.check_out(expendable=expendable)
         if restore_command:

@@ -53,8 +53,8 @@ def load_control(data: Path) -> Control | None:
         if is_empty(data, POSTGRES):
             return None
         raise StorageError(
-            f"{data} holds something, but no PostgreSQL database; move it away, or name "
-            f"another folder: [postgres] data = ...",
+            f"{data} is not empty, but has no PostgreSQL database; move it away, or change "
+            f"[postgres] data",
             directory=data,
         ) from None
     except (OSError, ValueError) as error:
@@ -102,7 +102,7 @@ class Server:
         return load_control(self.data)
 
     @property
-    def is_copy(self) -> bool:
+    def is_standby(self) -> bool:
         """The server starts as a standby."""
         return self.marked("standby.signal")
 
@@ -153,7 +153,7 @@ class Server:
         if upstream_of(self.configuration.written()).get("sslmode") == "require":
             self._connector.assume_tls(primary)
         offered_tls = self._connector.offers_tls(primary)
-        conninfo = self.address_of(
+        conninfo = self.conninfo(
             primary,
             application_name=f"{slot}_nosync" if nosync else slot,
             dbname="postgres",
@@ -167,7 +167,7 @@ class Server:
         """Whether `follow` must be repeated, because it would now choose another sslmode."""
         return self._connector.offers_tls(primary) != self._upstream_offered_tls
 
-    def lead(self, awaited: Iterable[str]) -> None:
+    def configure_primary(self, awaited: Iterable[str]) -> None:
         """Configures a primary whose commits wait for these members."""
         slots = tuple(slot_of(one) for one in awaited)
         if not slots and self.settings.synchronous_mode == SynchronousMode.STRICT:
@@ -204,20 +204,20 @@ class Server:
         query = "SELECT name, current_setting(name)::int FROM unnest(%s::text[]) name"
         return "; ".join(
             f"{name} is {value} here but {required[name]} on the primary"
-            for name, value in await self.ask(query, list(LIMITS))
+            for name, value in await self.query(query, list(LIMITS))
             if value < required.get(name, 0)
         )
 
     # ---- queries ----
 
-    def address_of(self, address: str, **overrides: str) -> str:
+    def conninfo(self, address: str, **overrides: str) -> str:
         """The libpq connection string."""
         return self._connector.conninfo(address, **overrides)
 
     async def connect(self, address: str, **overrides: str) -> psycopg.AsyncConnection[Any]:
         return await self._connector.connect(address, **overrides)
 
-    async def ask(self, query: str, *values: object) -> list[Any]:
+    async def query(self, query: str, *values: object) -> list[Any]:
         """Queries this member's server over a persistent connection."""
         async with self._connection_lock:
             if self._connection is None or self._connection.closed:
@@ -226,16 +226,16 @@ class Server:
                 return await rows(self._connection, query, *values)
             except (psycopg.Error, asyncio.CancelledError) as error:
                 with suppress(psycopg.Error):
-                    await self.hang_up()
+                    await self.disconnect()
                 if isinstance(error, asyncio.CancelledError):
                     raise
                 raise Unavailable(f"this server: {one_line(error)}") from None
 
-    async def ask_other(self, address: str, query: str, *values: object) -> list[Any]:
+    async def query_other(self, address: str, query: str, *values: object) -> list[Any]:
         """Queries any server over a new connection."""
         return await self._connector.query(address, query, *values)
 
-    async def hang_up(self) -> None:
+    async def disconnect(self) -> None:
         """Closes the persistent connection."""
         connection, self._connection = self._connection, None
         if connection is not None:
@@ -243,8 +243,8 @@ class Server:
 
     async def followed(self) -> str:
         """The address in the running server's primary_conninfo; empty if there is none."""
-        source = conninfo_to_dict((await self.ask("SHOW primary_conninfo"))[0][0])
+        source = conninfo_to_dict((await self.query("SHOW primary_conninfo"))[0][0])
         return f"{source['host']}:{source.get('port', 5432)}" if "host" in source else ""
 
     async def reload(self) -> None:
-        await self.ask("SELECT pg_reload_conf()")
+        await self.query("SELECT pg_reload_conf()")

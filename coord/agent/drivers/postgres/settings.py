@@ -57,18 +57,18 @@ class Postgres(Database):
         return ("env", *environment, *Database.as_account(self, argv))
 
 
-def read_postgres(table: Table, address: str, folder: Path) -> Postgres:
+def read_postgres(table: Table, address: str, directory: Path) -> Postgres:
     """See `read_database`."""
     if find_spec("psycopg") is None:
         table.error("data", "the agent needs psycopg for this", "pip install 'psycopg[binary]'")
-    common = read_database(table, address, folder, "postgres")
+    common = read_database(table, address, directory, "postgres")
     settings = Postgres(
         **common,
         programs=_read_programs(table),
         match_version="programs" not in table,
         access=table.texts("access"),
-        config_file=_read_path(table, "config_file", folder),
-        tls=_read_tls(table, folder),
+        config_file=_read_path(table, "config_file", directory),
+        tls=_read_tls(table, directory),
         upgraded_from=table.text("upgraded_from"),
     )
     if settings.upgraded_from and not settings.upgraded_from.isdecimal():
@@ -89,15 +89,15 @@ def _check_options(table: Table, options: tuple[str, ...]) -> None:
             table.warn("options", f"{name} is ignored, because the agent sets it", "remove it")
 
 
-def _read_path(table: Table, key: str, folder: Path) -> Path | None:
+def _read_path(table: Table, key: str, directory: Path) -> Path | None:
     name = table.text(key)
-    if name and not os.path.isfile(folder / name):
-        table.error(key, f"there is no file {folder / name}")
-    return (folder / name).absolute() if name else None
+    if name and not os.path.isfile(directory / name):
+        table.error(key, f"there is no file {directory / name}")
+    return (directory / name).absolute() if name else None
 
 
-def _read_tls(table: Table, folder: Path) -> tuple[tuple[str, str], ...]:
-    found = {key: str(path) for key in SSL_FILES if (path := _read_path(table, key, folder))}
+def _read_tls(table: Table, directory: Path) -> tuple[tuple[str, str], ...]:
+    found = {key: str(path) for key in SSL_FILES if (path := _read_path(table, key, directory))}
     if ("sslcert" in found) != ("sslkey" in found):
         table.error("sslcert" if "sslcert" in found else "sslkey", "set both sslcert and sslkey")
     implied = "verify-full" if "sslrootcert" in found else "require" if found else ""
@@ -110,14 +110,14 @@ def _read_tls(table: Table, folder: Path) -> tuple[tuple[str, str], ...]:
 
 def _read_programs(table: Table) -> Path:
     named = table.text("programs")
-    folder = Path(named) if named else newest_programs()
-    if folder is None or not (folder / "postgres").exists():
+    directory = Path(named) if named else newest_programs()
+    if directory is None or not (directory / "postgres").exists():
         table.error(
             "programs",
-            f"{named} has no 'postgres'" if named else "PostgreSQL's server is not installed",
-            f'install version {OLDEST} or newer, or name the folder: "/usr/pgsql-16/bin"',
+            f"{named} has no 'postgres'" if named else "the PostgreSQL server is not installed",
+            f'install version {OLDEST} or newer, or set its directory, such as "/usr/pgsql-16/bin"',
         )
-    return folder or Path()
+    return directory or Path()
 
 
 def newest_programs() -> Path | None:

@@ -15,7 +15,7 @@ from coord.agent.drivers.postgres.server import CLONE, REWIND, slot_of
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.state import ServerState, read_final_state, read_state
 from coord.agent.drivers.settings import SynchronousMode
-from coord.agent.drivers.sync_state import GroupRecord
+from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
 
@@ -69,7 +69,7 @@ class Standby(Monitor):
         self._server = context.server
         self._directory = directory
         self._address: str | None = None
-        """The server to stream from. Empty: none. None: as the last agent left it."""
+        """The server to stream from. Empty: none. None: as the previous agent left it."""
         self._upstream: Upstream | None = None
         self._mismatch = ""
         self._mismatches = 0
@@ -110,23 +110,23 @@ class Standby(Monitor):
 
     async def _check_role(self) -> float:
         """Needs no connection: PostgreSQL removes standby.signal before it accepts writes."""
-        if not self._server.is_copy and self._server.marked("PG_VERSION"):
+        if not self._server.is_standby and self._server.marked("PG_VERSION"):
             await asyncio.sleep(FENCE_DELAY_S)
             self.fence()
         return ROLE_CYCLE_S
 
     def fence(self) -> None:
-        why = "this standby was promoted outside coord"
-        log.error("%s; stopping it. It will be rewound to the primary", why)
-        self._restart(why)
+        reason = "this standby was promoted outside coord"
+        log.error("%s; stopping it. It will be rewound to the primary", reason)
+        self._restart(reason)
         self._server.signal(signal.SIGQUIT)
         self._server.mark(REWIND)
         self._context.lineage.reset()
 
-    def _restart(self, why: str) -> None:
-        self.trouble, self.replication = why, None
+    def _restart(self, reason: str) -> None:
+        self.trouble, self.replication = reason, None
         self.stop()
-        self._context.restart(why)
+        self._context.restart(reason)
 
     async def _check_server(self) -> None:
         try:
@@ -144,8 +144,8 @@ class Standby(Monitor):
             return
         self._report(state)
         await self._verify_settings()
-        if why := await self._server.insufficient_limits():
-            self._context.restart(why)
+        if reason := await self._server.insufficient_limits():
+            self._context.restart(reason)
 
     def _check_recovery(self) -> None:
         now = self._context.clock.member_ms()
@@ -216,9 +216,9 @@ class Standby(Monitor):
         context = self._context
         if self.candidate:
             return None
-        left = await context.sync_state.read()
-        if why := eligibility.foreign_data(context, left):
-            self._restart(why)
+        group_state = await context.sync_state.read()
+        if reason := eligibility.foreign_data(context, group_state):
+            self._restart(reason)
             return None
         owner = await context.sync_state.client.primary(context.identity.group)
         if owner is not None and owner.member == context.identity.id:
@@ -236,20 +236,20 @@ class Standby(Monitor):
             return None
         own = await read_state(self.session)
         # Without a recorded database, a writable server at that address is not the agent's.
-        upstream = await self._read_primary(owner.address) if owner and left.data else None
+        upstream = await self._read_primary(owner.address) if owner and group_state.data else None
         self._upstream = upstream
         if upstream is None:
-            objection = await self._find_objection(left)
+            objection = await self._find_objection(group_state)
             if objection and objection != self._objection:
                 log.warning("not promotable: %s", objection)
             self._objection = objection
             if not self.candidate:
                 # The coordinator chooses no unlisted member anyway, so that one may serve reads.
-                listed = not left.promotable or context.identity.id in left.promotable
+                listed = not group_state.promotable or context.identity.id in group_state.promotable
                 self.trouble = objection if listed else ""
         elif not self.candidate and own.in_recovery:
             self._objection = ""
-            await self._compare(own, upstream.state, left)
+            await self._compare(own, upstream.state, group_state)
         return UNVERIFIED_CYCLE_S if upstream and not context.lineage.verified else None
 
     async def _read_primary(self, address: str) -> Upstream | None:
@@ -269,15 +269,17 @@ class Standby(Monitor):
         synchronous, lag_ms = sender[0] if sender else (False, None)
         return Upstream(state, synchronous, lag_ms, self._context.clock.member_ms())
 
-    async def _find_objection(self, left: GroupRecord) -> str:
+    async def _find_objection(self, group_state: GroupState) -> str:
         context = self._context
-        if eligibility.upgraded(self._server, left):
+        if eligibility.upgraded(self._server, group_state):
             return ""
-        if why := eligibility.obstacle(context, left):
-            return why
+        if reason := eligibility.obstacle(context, group_state):
+            return reason
         return await context.lineage.objection((await read_final_state(self.session)).stored)
 
-    async def _compare(self, own: ServerState, primary: ServerState, left: GroupRecord) -> None:
+    async def _compare(
+        self, own: ServerState, primary: ServerState, group_state: GroupState
+    ) -> None:
         server, lineage, address = self._server, self._context.lineage, self._remote.address
         starved = await self._lacks_wal(own)
         self._blocked = ""
@@ -292,7 +294,7 @@ class Standby(Monitor):
         decision = lineage.following(
             own.applied if comparable else primary.history_at(own.applied_lsn),
             primary.applied,
-            left=left,
+            group_state=group_state,
             can_rewind=True,
             log_missing=starved and not own.has_archive,
         )

@@ -71,10 +71,11 @@ class SyncStandbys:
     """Joining standby -> since when commits wait for it, and what it must reach; -1: not set."""
 
     def inherit(self, now: int, promotable: tuple[str, ...]) -> tuple[str, ...]:
-        """Returns the new list, given the last primary's. That primary misses what comes now."""
+        """Returns the new list, given the previous primary's. That primary is left out, because it
+        will miss the new commits."""
         # If an operator chose a member outside the list, the others have to be rewound first.
-        known = promotable if self.me in promotable else ()
-        others = tuple(one for one in known if one not in (self.me, promotable[0]))
+        inherited = promotable if self.me in promotable else ()
+        others = tuple(one for one in inherited if one not in (self.me, promotable[0]))
         self._seen_ms = dict.fromkeys(others, now)
         return (self.me, *others)
 

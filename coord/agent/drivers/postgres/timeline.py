@@ -1,8 +1,8 @@
-"""Where PostgreSQL's data stand: pure readings of what its files and servers say.
+"""Parses WAL positions, timeline histories and pg_control. No I/O.
 
-Positions in the write-ahead log (LSN) are numbers here. Each promotion begins a new timeline; a
-server can follow another only if it has not gone beyond the point where the other's timeline left
-its own.
+Positions in the write-ahead log (LSNs) are integers here. Each promotion starts a new timeline. A
+server can follow another only if it has not passed the point at which the other's timeline forked
+from its own.
 """
 
 import re
@@ -19,7 +19,7 @@ _BRANCH: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTI
 
 @dataclass(frozen=True, slots=True)
 class Control:
-    """What pg_control says."""
+    """The fields of pg_control that the driver uses."""
 
     data: str
     """The system identifier: the same in a database and all its copies."""
@@ -30,15 +30,15 @@ class Control:
 
 
 def read_control(stored: bytes) -> Control:
-    """Raises ValueError if these are not a database's."""
+    """Parses the contents of pg_control. Raises ValueError if it is truncated."""
     if len(stored) < _CONTROL.size:
-        raise ValueError("pg_control is cut short")
+        raise ValueError("pg_control is truncated")
     data, _, _, state, _, checkpoint, _, timeline = _CONTROL.unpack_from(stored)
     return Control(str(data), timeline, checkpoint, state == _SHUT_DOWN)
 
 
 def lsn(text: str) -> int:
-    """ "16/B374D848" -> a number of bytes."""
+    """Converts an LSN such as "16/B374D848" to a byte offset."""
     high, _, low = text.partition("/")
     return (int(high, 16) << 32) + int(low, 16)
 

@@ -152,11 +152,11 @@ async def check_commit_defaults(server: Server) -> str:
     synchronous_mode, remaining = server.settings.synchronous_mode, []
     if synchronous_mode == SynchronousMode.OFF:
         return ""
-    for alter, entry in await server.ask(WEAK_DEFAULTS, list(DURABLE)):
+    for alter, entry in await server.query(WEAK_DEFAULTS, list(DURABLE)):
         reset = f"{alter} RESET synchronous_commit"
         if synchronous_mode == SynchronousMode.STRICT:
             try:
-                await server.ask(reset)
+                await server.query(reset)
             except CoordError as error:
                 log.debug("%s: %s", reset, error)
             else:

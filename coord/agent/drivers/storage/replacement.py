@@ -50,8 +50,8 @@ FINGERPRINT: Final = "fingerprint.json"
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
-def _at(volume: Volume, place: str) -> Path:
-    return volume.work / place if place else volume.path
+def _at(volume: Volume, area: str) -> Path:
+    return volume.work / area if area else volume.path
 
 
 class Replacement:
@@ -123,7 +123,7 @@ class Replacement:
                 self.aside.prune(keep_newest=False)
             if files.free_bytes(path) < size:
                 raise StorageError(
-                    f"no room to replace the data: {path} needs {size >> 20} MiB of free space. "
+                    f"no space to replace the data: {path} needs {size >> 20} MiB of free space. "
                     f"Free some (see {self.work / REPLACED}), or give up this member's data with "
                     f"`coord-agent reinit --discard`",
                     directory=path,
@@ -224,8 +224,8 @@ class Replacement:
                 if "pg_wal" in (entry.name, volume.link):
                     continue  # pg_rewind fetches archived WAL early, and overwrites global/ first.
                 for path in files.walk(entry):
-                    facts = path.stat()
-                    digest.update(repr((str(path), facts.st_size, facts.st_mtime_ns)).encode())
+                    status = path.stat()
+                    digest.update(repr((str(path), status.st_size, status.st_mtime_ns)).encode())
         return digest.hexdigest()
 
     def keep_wal(self, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
@@ -249,9 +249,9 @@ class Replacement:
 
     # ---- moving ----
 
-    def _database(self, volume: Volume, place: str) -> list[Path]:
+    def _database(self, volume: Volume, area: str) -> list[Path]:
         """The entries that move."""
-        found = self.layout.contents(_at(volume, place))
+        found = self.layout.contents(_at(volume, area))
         if volume != self._main:
             return [one for one in found if any(map(one.match, volume.only))]
         return [
@@ -260,8 +260,8 @@ class Replacement:
             if self.layout.owns(one) and not leads_elsewhere(self.data / one.name)
         ]
 
-    def _occupied(self, place: str) -> bool:
-        return any(entry.name != REINIT for entry in self._database(self._main, place))
+    def _occupied(self, area: str) -> bool:
+        return any(entry.name != REINIT for entry in self._database(self._main, area))
 
     def _move(self, volumes: list[Volume], source: str, target: str) -> list[journal.Phase]:
         marker = _at(self._main, source) / Path(self.layout.marker).parts[0]
@@ -320,8 +320,8 @@ class Replacement:
         rows = [astuple(one) for one in volumes[1:]]
         files.write(self.work / VOLUMES, json.dumps(rows, default=str))
 
-    def _directory(self, volume: Volume, place: str) -> Path:
-        path = files.make_directory(_at(volume, place), self.settings)
+    def _directory(self, volume: Volume, area: str) -> Path:
+        path = files.make_directory(_at(volume, area), self.settings)
         # A new disk belongs to root, and so does a directory after a crash right behind its mkdir.
         for one in (path, *path.parents, volume.path):
             ours = one.is_relative_to(volume.work) or one.is_relative_to(volume.path)
@@ -329,10 +329,10 @@ class Replacement:
                 self.settings.chown(one)
         return path
 
-    def _sync(self, place: str) -> None:
+    def _sync(self, area: str) -> None:
         if "fsync=off" not in self.settings.options:
             for volume in self._volumes():
-                files.sync_tree(_at(volume, place))
+                files.sync_tree(_at(volume, area))
 
     def _clean(self) -> None:
         """Only when no journal is pending and edit/ holds no database."""

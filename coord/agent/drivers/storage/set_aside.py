@@ -1,7 +1,8 @@
-"""Replaced data and how long they are kept.
+"""Retention of replaced data.
 
-What may hold the only copy of an acknowledged commit is never deleted: at the limit, the agent
-stops and asks. Of the rest (expendable data) the newest of each kind is kept while there is room.
+Data that may hold the only copy of an acknowledged commit is never deleted: at the limit, the agent
+stops and reports an error. Of the rest (expendable data), the newest of each kind is kept while
+there is free space.
 """
 
 import json
@@ -54,8 +55,8 @@ class SetAside:
     def record(self, name: str, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
         """Call before the files move there."""
         directory = files.make_directory(self._directories[0], self._settings)
-        facts = {"reason": reason, "expendable": expendable, "paths": list(map(str, paths))}
-        files.write(directory / f"{name}.json", json.dumps(facts, indent=1), self._settings)
+        fields = {"reason": reason, "expendable": expendable, "paths": list(map(str, paths))}
+        files.write(directory / f"{name}.json", json.dumps(fields, indent=1), self._settings)
         if expendable:
             log.info("setting data aside in %s: %s", paths[0], reason)
         else:
@@ -96,11 +97,11 @@ class SetAside:
 def _read(record: Path) -> Entry:
     kind, beside = record.name.split("-")[1], record.with_suffix("")
     try:
-        facts = json.loads(record.read_text())
-        first, *others = paths = tuple(map(Path, facts["paths"]))
+        fields = json.loads(record.read_text())
+        first, *others = paths = tuple(map(Path, fields["paths"]))
         if beside.exists() and first != beside:  # Moved or copied here: the paths are not ours.
-            return Entry(record, kind, (beside,), facts["reason"], expendable=False)
+            return Entry(record, kind, (beside,), fields["reason"], expendable=False)
         ours = first == beside and all(one.parts[-2:] == beside.parts[-2:] for one in others)
-        return Entry(record, kind, paths, facts["reason"], ours and facts["expendable"] is True)
+        return Entry(record, kind, paths, fields["reason"], ours and fields["expendable"] is True)
     except (ValueError, KeyError, TypeError):
         return Entry(record, kind, (beside,), "its record is damaged", expendable=False)
