@@ -1,4 +1,4 @@
-"""Real agents on this machine, and what they keep."""
+"""Fixtures that run real agents and their programs on this machine."""
 
 import asyncio
 import signal
@@ -18,21 +18,21 @@ from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 
 TIMEOUT_S = 60
-"""For a loaded machine; what is waited for takes a fraction of a second."""
+"""Generous, for a loaded machine. The awaited events take a fraction of a second."""
 POLL_S = 0.02
 
 WRITER = """
 import os, sys, time
 while True:
-    with open(sys.argv[1], "a") as book:
-        print(os.environ["COORD_TERM"], os.getpid(), time.monotonic_ns(), file=book)
+    with open(sys.argv[1], "a") as output:
+        print(os.environ["COORD_TERM"], os.getpid(), time.monotonic_ns(), file=output)
     time.sleep(0.005)
 """
-"""A program that knows nothing of coord, and must not run twice."""
+"""A program without coord support that must not run twice. It appends its term, pid and time."""
 
 
 async def eventually(reached: Callable[[], Any]) -> Any:
-    """What `reached` returns, once it is something; it may be a coroutine function."""
+    """Polls `reached`, which may be a coroutine function, and returns its first true result."""
     async with asyncio.timeout(TIMEOUT_S):
         while True:
             found = reached()
@@ -44,8 +44,8 @@ async def eventually(reached: Callable[[], Any]) -> Any:
 
 
 @dataclass
-class Kept:
-    """One agent with its program."""
+class RunningAgent:
+    """A running `coord-agent`."""
 
     name: str
     folder: Path
@@ -61,12 +61,12 @@ class Kept:
         except Unavailable:
             return {}
 
-    async def until(self, **facts: Any) -> dict[str, Any]:
-        """Its status, once it has these facts."""
+    async def until(self, **fields: Any) -> dict[str, Any]:
+        """Waits until the status has these fields, and returns it."""
 
         async def reached() -> dict[str, Any]:
             state = await self.status()
-            return state if facts.items() <= state.items() else {}
+            return state if fields.items() <= state.items() else {}
 
         found: dict[str, Any] = await eventually(reached)
         return found
@@ -76,15 +76,15 @@ class Kept:
 
 
 class AgentGroup:
-    """Agents of one group, on a cluster that others use as well."""
+    """The agents of one group, on a cluster that is shared with other tests."""
 
     def __init__(self, folder: Path, endpoints: list[str], group: str) -> None:
         self.folder = folder
         self.endpoints = endpoints
         self.group = group
-        self.kept: list[Kept] = []
+        self.running: list[RunningAgent] = []
         self.book = folder / "book"
-        """What all programs write to."""
+        """The file that all WRITER programs append to."""
 
     async def agent(
         self,
@@ -94,8 +94,8 @@ class AgentGroup:
         folder: str = "",
         witness_only: bool = False,
         drillable: bool = False,
-    ) -> Kept:
-        """Starts one for the member `name`; its program is a WRITER unless told otherwise."""
+    ) -> RunningAgent:
+        """Starts an agent for the member `name`. The default program is WRITER."""
         program = command or (sys.executable, "-ISc", WRITER, str(self.book))
         member = f'[member]\ngroup = "{self.group}"\nid = "{name}"\n'
         member += "drillable = true\n" if drillable else ""
@@ -105,34 +105,34 @@ class AgentGroup:
             *(() if witness_only else ("--", *program)),
         )
 
-    async def start(self, name: str, settings: str, *words: str) -> Kept:
-        """Starts an agent with this agent.toml, in a folder of its own."""
+    async def start(self, name: str, settings: str, *arguments: str) -> RunningAgent:
+        """Starts an agent with this agent.toml, in its own directory."""
         home = self.folder / name
         home.mkdir(exist_ok=True)
         config = home / "agent.toml"
         config.write_text(settings)
         process = await spawn(
-            *(sys.executable, "-m", "coord.agent.main", "--config", str(config), *words),
+            *(sys.executable, "-m", "coord.agent.main", "--config", str(config), *arguments),
             log=home / "log",
             endpoints=self.endpoints,
         )
         return self.watch(name, home, process)
 
-    def watch(self, name: str, home: Path, process: asyncio.subprocess.Process) -> Kept:
-        """An agent that runs already; it is ended with the others."""
-        self.kept.append(kept := Kept(name, home, process))
-        return kept
+    def watch(self, name: str, home: Path, process: asyncio.subprocess.Process) -> RunningAgent:
+        """Adds a running process, so that `close` stops it."""
+        self.running.append(agent := RunningAgent(name, home, process))
+        return agent
 
     def entries(self) -> list[tuple[int, int, int]]:
-        """(term, pid, ns) of all that was written."""
+        """The (term, pid, ns) of every write."""
         lines = [line.split() for line in self.book.read_text().splitlines()]
         return [(int(line[0]), int(line[1]), int(line[2])) for line in lines if len(line) == 3]
 
-    def begun(self) -> bool:
+    def has_output(self) -> bool:
         return self.book.exists() and bool(self.entries())
 
     def check(self) -> None:
-        """Never two: each process's writing ends before the next one's begins, and terms grow."""
+        """Asserts that no two processes' writes overlap in time, and that terms never decrease."""
         spans: dict[tuple[int, int], list[int]] = {}
         for term, pid, at_ns in self.entries():
             spans.setdefault((term, pid), []).append(at_ns)
@@ -143,13 +143,13 @@ class AgentGroup:
             assert earlier[0] <= later[0]
 
     async def close(self) -> None:
-        for kept in self.kept:
-            if kept.process.returncode is None:
-                kept.process.send_signal(signal.SIGCONT)
-                kept.process.terminate()
-        for kept in self.kept:
+        for agent in self.running:
+            if agent.process.returncode is None:
+                agent.process.send_signal(signal.SIGCONT)
+                agent.process.terminate()
+        for agent in self.running:
             async with asyncio.timeout(TIMEOUT_S):
-                await kept.process.wait()
+                await agent.process.wait()
 
 
 SHORT, LONG = "2s", "60s"
@@ -157,7 +157,7 @@ GROUPS = 32
 
 
 class SharedCluster:
-    """One node is enough for the agents' own rules, and one cluster for all their tests."""
+    """A single-node cluster that all agent tests share."""
 
     def __init__(self, folder: Path) -> None:
         groups = "".join(
@@ -177,11 +177,11 @@ class SharedCluster:
         asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     def group(self, lease: str) -> str:
-        """One that no test has used."""
+        """Returns a group that no test has used."""
         return f"{lease}-{next(self._free[lease])}"
 
     def stop(self) -> None:
-        """The whole cluster is out of reach."""
+        """Makes the whole cluster unreachable."""
         self.run(self._cluster.kill("n1"))
 
     def start(self) -> None:
@@ -201,18 +201,18 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]
 
 
 @pytest.fixture
-def stage(cluster: SharedCluster, tmp_path: Path) -> Any:
-    """A context for agents; whatever happens in it, all of them are ended."""
+def agent_group(cluster: SharedCluster, tmp_path: Path) -> Any:
+    """A context manager for an `AgentGroup`, which stops all of its agents on exit."""
 
     @asynccontextmanager
-    async def open_stage(lease: str = LONG) -> AsyncIterator[AgentGroup]:
-        stage = AgentGroup(tmp_path, cluster.endpoints, cluster.group(lease))
+    async def open_group(lease: str = LONG) -> AsyncIterator[AgentGroup]:
+        group = AgentGroup(tmp_path, cluster.endpoints, cluster.group(lease))
         try:
-            yield stage
+            yield group
         finally:
-            await stage.close()
+            await group.close()
 
-    return open_stage
+    return open_group
 
 
 @pytest.fixture
@@ -221,8 +221,8 @@ def until() -> Any:
 
 
 @pytest.fixture
-def lives() -> Any:
-    """Whether a process runs: a zombie does not."""
+def is_alive() -> Any:
+    """Whether a process is running. A zombie is not."""
 
     def alive(pid: int) -> bool:
         try:

@@ -1,4 +1,4 @@
-"""Each kind of check, against what it looks at."""
+"""Each kind of health check, against a real target."""
 
 import asyncio
 import signal
@@ -14,62 +14,62 @@ from coord.agent.config.member import Check, CheckKind
 from coord.agent.health.checks import Checks
 
 
-class Nothing:
+class NoProcesses:
     """Runs no commands."""
 
 
-async def looked(kind: CheckKind, *target: str, pid: int = 0, **more: Any) -> tuple[bool, str]:
-    """The first verdict."""
-    verdict: asyncio.Future[tuple[bool, str]] = asyncio.get_running_loop().create_future()
+async def run_check(kind: CheckKind, *target: str, pid: int = 0, **more: Any) -> tuple[bool, str]:
+    """The first result of a check."""
+    result: asyncio.Future[tuple[bool, str]] = asyncio.get_running_loop().create_future()
 
-    def heard(name: str, good: bool, why: str) -> None:
-        if not verdict.done():
-            verdict.set_result((good, why))
+    def on_result(name: str, passed: bool, reason: str) -> None:
+        if not result.done():
+            result.set_result((passed, reason))
 
     check = Check(name="it", kind=kind, target=target, timeout_ms=20_000, **more)
-    checks = Checks((check,), Nothing(), heard)  # type: ignore[arg-type]
-    checks.begin(pid)
+    checks = Checks((check,), NoProcesses(), on_result)  # type: ignore[arg-type]
+    checks.start(pid)
     try:
-        return await verdict
+        return await result
     finally:
         checks.close()
 
 
-async def test_a_stopped_process_is_not_well() -> None:
+async def test_a_process_check_fails_for_a_stopped_process() -> None:
     sleeper = await asyncio.create_subprocess_exec("sleep", "1000")
     try:
-        assert await looked(CheckKind.PROCESS, pid=sleeper.pid) == (True, "")
+        assert await run_check(CheckKind.PROCESS, pid=sleeper.pid) == (True, "")
         sleeper.send_signal(signal.SIGSTOP)
-        verdict = (True, "")
-        while verdict[0]:  # The signal takes its time.
-            verdict = await looked(CheckKind.PROCESS, pid=sleeper.pid)
-        assert verdict == (False, "the process is stopped")
+        result = (True, "")
+        while result[0]:  # Signal delivery is asynchronous.
+            result = await run_check(CheckKind.PROCESS, pid=sleeper.pid)
+        assert result == (False, "the process is stopped")
     finally:
         sleeper.kill()
         await sleeper.wait()
 
 
-async def test_a_port_must_be_open() -> None:
+async def test_a_tcp_check_needs_an_open_port() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = f"127.0.0.1:{server.getsockname()[1]}"
-        assert await looked(CheckKind.TCP, address) == (True, "")
-    good, why = await looked(CheckKind.TCP, address)
-    assert not good
-    assert "refused" in why or "Connect" in why
+        assert await run_check(CheckKind.TCP, address) == (True, "")
+    passed, reason = await run_check(CheckKind.TCP, address)
+    assert not passed
+    assert "refused" in reason or "Connect" in reason
 
 
 @pytest.mark.parametrize(
-    ("path", "asked", "verdict"),
+    ("path", "options", "result"),
     [
         ("/", {}, (True, "")),
         ("/", {"status": 204}, (False, "status 200")),
         ("/", {"body": "ready"}, (True, "")),
-        ("/", {"body": "happy"}, (False, "'happy' is not in the answer")),
+        ("/", {"body": "happy"}, (False, "'happy' is not in the response body")),
         ("/missing", {}, (False, "status 404")),
     ],
 )
-async def test_a_web_server_must_answer_as_asked(
-    path: str, asked: dict[str, Any], verdict: tuple[bool, str]
+async def test_an_http_check_compares_status_and_body(
+    path: str, options: dict[str, Any], result: tuple[bool, str]
 ) -> None:
     async def ready(request: web.Request) -> web.Response:
         return web.Response(text="ready to serve")
@@ -81,17 +81,17 @@ async def test_a_web_server_must_answer_as_asked(
     site = web.TCPSite(runner, "127.0.0.1", 0)
     await site.start()
     host, port = runner.addresses[0]
-    assert await looked(CheckKind.HTTP, f"http://{host}:{port}{path}", **asked) == verdict
+    assert await run_check(CheckKind.HTTP, f"http://{host}:{port}{path}", **options) == result
     await runner.cleanup()
 
 
-async def test_a_grpc_server_must_say_that_it_serves() -> None:
+async def test_a_grpc_check_needs_the_status_serving() -> None:
     server = grpc.aio.server()
     servicer = health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
-    assert await looked(CheckKind.GRPC, address) == (True, "")
+    assert await run_check(CheckKind.GRPC, address) == (True, "")
     await servicer.set("", health_pb2.HealthCheckResponse.NOT_SERVING)
-    assert await looked(CheckKind.GRPC, address) == (False, "NOT_SERVING")
+    assert await run_check(CheckKind.GRPC, address) == (False, "NOT_SERVING")
     await server.stop(None)

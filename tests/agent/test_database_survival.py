@@ -12,7 +12,7 @@ import pytest
 
 from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.errors import StorageError
-from tests.agent.test_survival import kill_unseen
+from tests.agent.test_survival import kill_with_spare
 from tools.harness.mysql import NO_MYSQL, find_mysql_bin_dir
 from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps
@@ -22,21 +22,21 @@ class Pair(PostgresGroup):
     members = ("db-1", "db-2")
 
 
-async def test_a_server_runs_on_under_the_next_agent_and_ends_with_its_lease_without_one(
-    lives: Any,
+async def test_a_server_survives_agent_restarts_and_stops_with_its_lease_without_an_agent(
+    is_alive: Any,
 ) -> None:
     async with Pair(synchronous="on", fsync=False, nodes=1) as pair:
         primary = await pair.primary()
         (standby,) = set(pair.members) - {primary}
-        payers = [
-            PaymentClient(pair.dsn(name), 10**9 * place) for place, name in enumerate(pair.members)
+        clients = [
+            PaymentClient(pair.dsn(name), 10**9 * index) for index, name in enumerate(pair.members)
         ]
-        for payer in payers:
-            payer.start()
-        customer = payers[pair.members.index(primary)]
-        await customer.paid_after(0)
+        for client in clients:
+            client.start()
+        primary_client = clients[pair.members.index(primary)]
+        await primary_client.paid_after(0)
 
-        # Both agents crash, and go on with the same servers, session and term.
+        # Both agents crash. Their successors keep the same servers, session and term.
         servers = {name: pair.server_pid(name) for name in pair.members}
         before = await pair.status(primary)
         await pair.kill_agents()
@@ -49,30 +49,30 @@ async def test_a_server_runs_on_under_the_next_agent_and_ends_with_its_lease_wit
         assert await reloading.wait() == 0
         last = await pair.replaced(primary, after)
         assert last["term"] == before["term"]
-        await customer.paid_after(time.monotonic())
+        await primary_client.paid_after(time.monotonic())
         assert {name: pair.server_pid(name) for name in pair.members} == servers
-        assert customer.troubles == []
+        assert primary_client.troubles == []
 
-        # The new agent knows who may follow: commits go on without a lost standby, not before it
-        # is no heir any more.
+        # The new agent knows the promotable standbys: commits continue without a lost standby, but
+        # only after it has been removed from that list.
         await pair.kill_host(standby)
-        await customer.paid_after(time.monotonic())
+        await primary_client.paid_after(time.monotonic())
         await pair.restart_host(standby)
         assert await pair.wait_until_healthy() == primary
 
-        # No agent comes back: the server is dead before another one takes payments.
+        # No agent comes back: the server is dead before another one accepts writes.
         (pair.folder / primary / "agent.toml").write_text("nonsense")
-        kill_unseen(pair.agents[primary].pid, last["agent"])
+        kill_with_spare(pair.agents[primary].pid, last["agent"])
         assert await pair.primary(other_than=primary) == standby
-        assert not lives(servers[primary])
-        await payers[pair.members.index(standby)].paid_after(time.monotonic())
-        for payer in payers:
-            await payer.stop()
-        assert [await payer.lost(pair.dsn(standby)) for payer in payers] == [set()] * 2
-        assert overlaps(payment for payer in payers for payment in payer.payments) == 0
+        assert not is_alive(servers[primary])
+        await clients[pair.members.index(standby)].paid_after(time.monotonic())
+        for client in clients:
+            await client.stop()
+        assert [await client.lost(pair.dsn(standby)) for client in clients] == [set()] * 2
+        assert overlaps(payment for client in clients for payment in client.payments) == 0
 
 
-def test_a_data_folder_has_one_agent_and_no_server_of_others(tmp_path: Path) -> None:
+def test_a_data_directory_is_refused_if_another_agent_or_server_uses_it(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.mkdir()
     pid_file = data / "postmaster.pid"
@@ -80,20 +80,20 @@ def test_a_data_folder_has_one_agent_and_no_server_of_others(tmp_path: Path) -> 
     try:
         pid_file.write_text(f"{other.pid}\n{data}\n")
         with pytest.raises(StorageError, match=f"process {other.pid}"):
-            DataDirectoryLock(data, pid_file.name).begin()
+            DataDirectoryLock(data, pid_file.name).acquire()
     finally:
         other.kill()
         other.wait()
-    # A pid that is somebody else's by now.
+    # The pid has been reused by an unrelated process.
     pid_file.write_text(f"{os.getpid()}\n{data}\n")
     first = DataDirectoryLock(data, pid_file.name)
-    first.begin()
-    first.begin()
-    with pytest.raises(StorageError, match="another agent keeps"):
-        DataDirectoryLock(data, pid_file.name).begin()
+    first.acquire()
+    first.acquire()
+    with pytest.raises(StorageError, match="another agent manages"):
+        DataDirectoryLock(data, pid_file.name).acquire()
 
 
-ROLES = """
+LATE_IMPORTS = """
 import asyncio, sys
 from coord.agent.drivers.registry import create_driver
 from coord.agent.runtime import load_modules
@@ -112,10 +112,8 @@ print(*(name for name in sys.modules if name.startswith("coord") and name not in
 
 
 @pytest.mark.parametrize("kind", ["postgres", "mariadb", "mysql"])
-def test_what_waits_to_go_on_for_an_agent_has_loaded_all_its_code(
-    tmp_path: Path, kind: str
-) -> None:
-    """A package that was upgraded meanwhile would give it the other half."""
+def test_the_spare_agent_has_imported_all_driver_code(tmp_path: Path, kind: str) -> None:
+    """After an upgrade, a late import would mix code from two versions."""
     where = ""
     if kind == "mysql":
         where = f'programs = "{find_mysql_bin_dir() or pytest.skip(NO_MYSQL)}"\n'
@@ -126,5 +124,5 @@ def test_what_waits_to_go_on_for_an_agent_has_loaded_all_its_code(
         'endpoints = ["127.0.0.1:7101"]\n'
         f'[{kind}]\n{where}data = "data"\npassword_file = "password"\n'
     )
-    program = (sys.executable, "-c", ROLES, str(config))
+    program = (sys.executable, "-c", LATE_IMPORTS, str(config))
     assert subprocess.run(program, check=True, capture_output=True, text=True).stdout == "\n"

@@ -79,7 +79,7 @@ async def test_waiting_and_a_long_recovery_are_not_failures(cluster, tmp_path, u
     assert "restarts in place" not in caplog.text
 
 
-async def test_being_primary_is_judged_by_the_clock_when_asked(cluster, tmp_path, until):
+async def test_the_condition_reads_the_lease_clock_directly(cluster, tmp_path, until):
     clock = SkippingClock()
     async with running(cluster, tmp_path, FakeDriver(), clock) as agent:
         await until(lambda: agent.condition().serving)

@@ -1,4 +1,4 @@
-"""Sets of transactions, as MySQL writes them."""
+"""MySQL GTID sets."""
 
 from coord.agent.drivers.history import History
 

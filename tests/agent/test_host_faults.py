@@ -17,12 +17,12 @@ PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 IGNORES_TERM = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN)" + WRITER
 
 
-async def primary_and_standby(world, until):
-    first = await world.agent(
-        "a", PRIMARY_ONLY, sys.executable, "-ISc", IGNORES_TERM, str(world.book)
+async def primary_and_standby(agents, until):
+    first = await agents.agent(
+        "a", PRIMARY_ONLY, sys.executable, "-ISc", IGNORES_TERM, str(agents.book)
     )
-    await until(world.begun)
-    second = await world.agent("b", PRIMARY_ONLY)
+    await until(agents.has_output)
+    second = await agents.agent("b", PRIMARY_ONLY)
     await second.until(role="standby")
     return first, second
 
@@ -31,14 +31,14 @@ async def primary_and_standby(world, until):
     "frozen", [("agent",), ("agent", "guardian"), ("parent", "guardian")], ids="+".join
 )
 async def test_any_one_process_fences_while_the_log_is_blocked(
-    stage, until, lives, cluster, frozen
+    agent_group, until, is_alive, cluster, frozen
 ):
-    async with stage("2s") as world:
-        log = world.folder / "a" / "log"
+    async with agent_group("2s") as agents:
+        log = agents.folder / "a" / "log"
         log.parent.mkdir()
         os.mkfifo(log)
         pipe = os.open(log, os.O_RDWR)
-        first, _ = await primary_and_standby(world, until)
+        first, _ = await primary_and_standby(agents, until)
         state = await first.until(role="primary") | {"parent": first.process.pid}
         try:
             fill(pipe)
@@ -48,29 +48,31 @@ async def test_any_one_process_fences_while_the_log_is_blocked(
                 cluster.stop()
                 try:
                     async with asyncio.timeout(10):
-                        await until(lambda: not lives(state["pid"]))
+                        await until(lambda: not is_alive(state["pid"]))
                 finally:
                     cluster.start()
             else:
-                await until(lambda: world.entries()[-1][0] > state["term"])
-                assert not lives(state["pid"])
+                await until(lambda: agents.entries()[-1][0] > state["term"])
+                assert not is_alive(state["pid"])
         finally:
             os.close(pipe)
             for name in frozen:
                 with suppress(ProcessLookupError):
                     os.kill(state[name], signal.SIGCONT)
             first.process.kill()
-    world.check()
+    agents.check()
 
 
-async def test_a_copy_of_the_state_folder_leaves_the_primary_alone(stage, until, lives):
-    async with stage() as world:
-        first = await world.agent("a", PRIMARY_ONLY)
+async def test_a_copy_of_the_state_directory_does_not_affect_the_primary(
+    agent_group, until, is_alive
+):
+    async with agent_group() as agents:
+        first = await agents.agent("a", PRIMARY_ONLY)
         before = await first.until(role="primary")
-        shutil.copytree(first.folder, world.folder / "c", ignore=shutil.ignore_patterns("*.sock"))
-        clone = await world.agent("c", PRIMARY_ONLY)
+        shutil.copytree(first.folder, agents.folder / "c", ignore=shutil.ignore_patterns("*.sock"))
+        clone = await agents.agent("c", PRIMARY_ONLY)
         await until(lambda: _joined(clone))
-        assert lives(before["pid"])
+        assert is_alive(before["pid"])
         assert (await first.status())["term"] == before["term"]
 
 
@@ -78,13 +80,13 @@ async def _joined(agent):
     return (await agent.status()).get("lease_left_ms")
 
 
-async def test_an_agent_works_while_its_state_disk_is_stalled(stage, tmp_path, monkeypatch):
+async def test_an_agent_works_while_its_state_disk_is_stalled(agent_group, tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(
         "import os, time\nos.replace = lambda *paths: time.sleep(1000)\n"
     )
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
-    async with stage() as world:
-        agent = await world.agent("a", PRIMARY_ONLY)
+    async with agent_group() as agents:
+        agent = await agents.agent("a", PRIMARY_ONLY)
         try:
             async with asyncio.timeout(20):
                 await agent.until(role="primary")
@@ -104,16 +106,16 @@ Witness.guard = slow
 """
 
 
-async def test_a_slow_handoff_does_not_extend_the_lease(stage, cluster, until, monkeypatch):
+async def test_a_slow_handoff_does_not_extend_the_lease(agent_group, cluster, until, monkeypatch):
     async def lease_end_s():
-        asked_s = time.monotonic()
+        queried_s = time.monotonic()
         state = await agent.status()
-        return state.get("lease_left_ms") and asked_s + state["lease_left_ms"] / 1000
+        return state.get("lease_left_ms") and queried_s + state["lease_left_ms"] / 1000
 
-    async with stage() as world:
-        (world.folder / "sitecustomize.py").write_text(SLOW_HANDOFF)
-        monkeypatch.setenv("PYTHONPATH", str(world.folder), prepend=os.pathsep)
-        agent = await world.agent("a", PRIMARY_ONLY)
+    async with agent_group() as agents:
+        (agents.folder / "sitecustomize.py").write_text(SLOW_HANDOFF)
+        monkeypatch.setenv("PYTHONPATH", str(agents.folder), prepend=os.pathsep)
+        agent = await agents.agent("a", PRIMARY_ONLY)
         state = await agent.until(role="primary")
         cluster.stop()
         try:
@@ -124,16 +126,20 @@ async def test_a_slow_handoff_does_not_extend_the_lease(stage, cluster, until, m
             cluster.start()
 
 
-async def test_hooks_that_print_finish_while_the_log_is_blocked(stage, until):
-    async with stage() as world:
-        log, done, hook = world.folder / "a" / "log", world.folder / "done", world.folder / "hook"
+async def test_hooks_that_print_finish_while_the_log_is_blocked(agent_group, until):
+    async with agent_group() as agents:
+        log, done, hook = (
+            agents.folder / "a" / "log",
+            agents.folder / "done",
+            agents.folder / "hook",
+        )
         log.parent.mkdir()
         os.mkfifo(log)
         pipe = os.open(log, os.O_RDWR)
         fill(pipe)
         hook.write_text(f"echo out; echo err >&2; echo $COORD_ROLE >> {done}")
         hooks = f'[hooks]\non_promote = "sh {hook}"\non_demote = "sh {hook}"\n'
-        agent = await world.agent("a", hooks)
+        agent = await agents.agent("a", hooks)
         try:
             async with asyncio.timeout(20):
                 await agent.until(role="primary")

@@ -102,7 +102,7 @@ async def status(port, path, method="GET"):
             return response.status
 
 
-async def test_haproxy_follows_a_failover(stage, until, ports, tmp_path):
+async def test_haproxy_follows_a_failover(agent_group, until, ports, tmp_path):
     writes, reads, *rest = ports
     config = HAPROXY.read_text().replace("500ms", "100ms")
     config = config.replace("*:5000", f"127.0.0.1:{writes}").replace("*:5001", f"127.0.0.1:{reads}")
@@ -117,7 +117,7 @@ async def test_haproxy_follows_a_failover(stage, until, ports, tmp_path):
                     return False
             return True
 
-    async with stage() as agents:
+    async with agent_group() as agents:
         for number, role, port, http in ((1, "primary", *rest[:2]), (2, "standby", *rest[2:])):
             program = (sys.executable, "-ISc", NAME_SERVER, str(port))
             agent = await agents.agent(f"db-{number}", listen(http), *program)
@@ -131,14 +131,16 @@ async def test_haproxy_follows_a_failover(stage, until, ports, tmp_path):
         agents.watch("haproxy", tmp_path, haproxy)
         await until(lambda: leads_to(writes, b"db-1"))
         await until(lambda: leads_to(reads, b"db-2"))
-        agents.kept[0].process.terminate()
+        agents.running[0].process.terminate()
         await until(lambda: leads_to(writes, b"db-2"))
         await until(lambda: leads_to(reads, b""))
 
 
-async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(stage, until, ports):
+async def test_the_endpoint_survives_a_busy_port_idle_clients_and_a_reload(
+    agent_group, until, ports
+):
     port = ports[0]
-    async with stage() as agents:
+    async with agent_group() as agents:
         async with await asyncio.start_server(lambda *_: None, "127.0.0.1", port):
             agent = await agents.agent("a", listen(port))
             before = await agent.until(role="primary")

@@ -1,13 +1,15 @@
-"""The guardian's decisions when the host fails it."""
+"""The guardian's logic when system calls fail, and the keys of its protocol."""
 
 import errno
 import signal
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from coord.agent.process.deadline import NS_PER_MS, KillDeadline
+from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
+from coord.system import SystemClock
 
 PID = 7
 DEADLINE_NS = 1000 * NS_PER_MS
@@ -51,3 +53,18 @@ def test_a_program_has_not_ended_while_its_descendants_are_unknown(host, jobs):
     host.orphans.return_value = []
     jobs.step()
     assert jobs.finished
+
+
+def test_the_client_sends_the_keys_that_released_guardians_expect():
+    client = GuardianClient(SystemClock(), AsyncMock())
+    client._send = Mock()
+    client.set_kill_deadline(None)
+    client.set_cleanup_command(["demote"], {}, 5)
+    client.set_handoff({"program": 1})
+    client.set_exit_report({"ward": 2})
+    assert [call.kwargs for call in client._send.call_args_list] == [
+        {"fuse": None},
+        {"will": {"argv": ["demote"], "env": {}, "patience_ms": 5}},
+        {"bequest": {"program": 1}},
+        {"epitaph": {"ward": 2}},
+    ]

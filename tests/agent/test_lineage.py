@@ -57,9 +57,9 @@ def test_the_model_fails_without_each_rule(monkeypatch, database, rule, replacem
         explore(database, 3000)
 
 
-def candidate(own, **facts):
-    facts = {"member": "b", "copies": SynchronousMode.STRICT, "acks": Acks.ANY, **facts}
-    return Candidate(group="g", history=gtid(own), **facts)
+def candidate(own, **fields):
+    fields = {"member": "b", "synchronous_mode": SynchronousMode.STRICT, "acks": Acks.ANY, **fields}
+    return Candidate(group="g", history=gtid(own), **fields)
 
 
 @pytest.mark.parametrize(
@@ -112,11 +112,11 @@ def test_a_copy_is_kept_if_the_primary_is_silent_or_stale(primary):
 
 
 @pytest.mark.parametrize(
-    ("facts", "expendable"),
-    [({}, True), ({"forced": True}, False), ({"copies": SynchronousMode.ON}, False)],
+    ("fields", "expendable"),
+    [({}, True), ({"forced": True}, False), ({"synchronous_mode": SynchronousMode.ON}, False)],
 )
-def test_only_a_lossless_failover_makes_the_old_primary_expendable(facts, expendable):
-    record = lineage.opened(candidate("0-1-10", **facts), RECORD, 2, ("b",), "2")
+def test_only_a_lossless_failover_makes_the_old_primary_expendable(fields, expendable):
+    record = lineage.opened(candidate("0-1-10", **fields), RECORD, 2, ("b",), "2")
     decision = lineage.following(gtid("0-1-12"), gtid("0-1-10,0-2-50"), record)
     assert (decision.action, decision.expendable) == (Action.RECLONE, expendable)
 

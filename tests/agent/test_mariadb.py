@@ -1,4 +1,4 @@
-"""Real MariaDB servers, a customer who pays all the time, and the end of one host."""
+"""Failover between real MariaDB servers while a client writes continuously."""
 
 import shutil
 
@@ -10,16 +10,16 @@ class Pair(MariaDbGroup):
     members = ("db-1", "db-2")
 
 
-async def test_the_other_server_has_every_acknowledged_payment_and_takes_more() -> None:
+async def test_failover_keeps_every_acknowledged_commit() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()
-        payer = MysqlPaymentClient(pair)
-        await payer.wait_for_payment()
+        client = MysqlPaymentClient(pair)
+        await client.wait_for_payment()
 
-        # The servers outlive their agents, and the next ones know whom they keep.
+        # The servers survive their agents, and the new agents take them over.
         servers = {name: pair.server_pid(name) for name in pair.members}
         await pair.kill_agents()
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
         assert await pair.wait_until_healthy() == first
         assert {name: pair.server_pid(name) for name in pair.members} == servers
 
@@ -27,43 +27,43 @@ async def test_the_other_server_has_every_acknowledged_payment_and_takes_more() 
         second = await pair.primary(other_than=first)
         # Commits wait for a standby: the old primary, which comes back as one.
         await pair.restart_host(first)
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
         assert await pair.wait_until_healthy() == second
-        assert await payer.lost() == set()
+        assert await client.lost() == set()
 
 
-async def test_a_copy_that_broke_off_is_made_again() -> None:
+async def test_a_failed_clone_is_retried() -> None:
     async with Pair(synchronous="on", fsync=False, nodes=1) as pair:
         first = await pair.primary()
         (second,) = set(pair.members) - {first}
-        # No dump can be made of a view without its table.
+        # A view without its table makes the dump fail.
         pair.query(first, "CREATE VIEW shop.broken AS SELECT * FROM shop.payments")
         pair.query(first, "RENAME TABLE shop.payments TO shop.paid")
         await pair.kill_host(second)
         shutil.rmtree(pair.folder / second / "data")
         await pair.restart_host(second)
 
-        async def broke_off() -> bool:
+        async def clone_failed() -> bool:
             return "cloning failed" in pair.log(second)
 
-        await until(broke_off)
+        await until(clone_failed)
         pair.query(first, "DROP VIEW shop.broken")
         assert await pair.wait_until_healthy() == first
 
 
-async def test_what_a_standby_received_and_never_applied_outlives_both_hosts() -> None:
+async def test_received_but_unapplied_transactions_survive_the_loss_of_both_hosts() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()
         (second,) = set(pair.members) - {first}
-        payer = MysqlPaymentClient(pair)
-        await payer.wait_for_payment()
+        client = MysqlPaymentClient(pair)
+        await client.wait_for_payment()
 
         pair.query(second, "STOP SLAVE SQL_THREAD")
-        await payer.wait_for_payment()
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
+        await client.wait_for_payment()
         await pair.kill_host(second)
         await pair.kill_host(first)
-        # Its power went while it wrote the beginning of something more.
+        # Simulate a power loss in the middle of writing an event.
         newest = max((pair.folder / second / "data").glob("coord-relay.0*"))
         with newest.open("ab") as relay_log:
             relay_log.write(newest.read_bytes()[4:30])
@@ -71,35 +71,35 @@ async def test_what_a_standby_received_and_never_applied_outlives_both_hosts() -
         await pair.restart_host(second)
         assert await pair.primary(other_than=first) == second
         await pair.restart_host(first)
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
         assert await pair.wait_until_healthy() == second
-        assert await payer.lost() == set()
+        assert await client.lost() == set()
 
 
 async def test_a_standby_that_cannot_apply_what_it_received_is_not_promoted() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()
         (second,) = set(pair.members) - {first}
-        payer = MysqlPaymentClient(pair)
-        await payer.wait_for_payment()
+        client = MysqlPaymentClient(pair)
+        await client.wait_for_payment()
         pair.query(second, "STOP SLAVE SQL_THREAD")
-        await payer.wait_for_payment()
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
+        await client.wait_for_payment()
         pair.query(second, "DROP TABLE shop.payments")
         await pair.kill_host(second)
         await pair.kill_host(first)
         await pair.restart_host(second)
 
-        async def tells_why() -> bool:
+        async def logs_the_cause() -> bool:
             return "it cannot apply what it had received" in pair.log(second)
 
-        await until(tells_why)
+        await until(logs_the_cause)
         await pair.restart_host(first)
         assert await pair.primary() == first
-        assert await payer.lost() == set()
+        assert await client.lost() == set()
 
 
-class Uneven(MariaDbGroup):
+class GroupWithNofailover(MariaDbGroup):
     """db-3 may not be primary."""
 
     async def start(self, name: str) -> None:
@@ -108,45 +108,45 @@ class Uneven(MariaDbGroup):
         await super().start(name)
 
 
-async def test_a_standby_that_is_ahead_of_the_new_primary_shares_what_it_has_and_stays() -> None:
-    async with Uneven(synchronous="strict", fsync=False, nodes=1) as group:
+async def test_a_new_primary_fetches_from_a_standby_that_is_ahead_without_recloning_it() -> None:
+    async with GroupWithNofailover(synchronous="strict", fsync=False, nodes=1) as group:
         first = await group.primary()
         (second,) = {"db-1", "db-2"} - {first}
-        payer = MysqlPaymentClient(group)
+        client = MysqlPaymentClient(group)
 
-        async def paid_there() -> bool:
+        async def replicated() -> bool:
             return bool(group.query(second, "SELECT id FROM shop.payments LIMIT 1"))
 
-        # A copy can share only what came after it was made.
-        await until(paid_there)
+        # A clone can serve only the transactions that came after it was made.
+        await until(replicated)
         group.query(second, "STOP SLAVE IO_THREAD")
-        await payer.wait_for_payment()
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
+        await client.wait_for_payment()
         await group.kill_host(first)
         assert await group.primary(other_than=first) == second
-        await payer.wait_for_payment()
-        assert await payer.lost() == set()
+        await client.wait_for_payment()
+        assert await client.lost() == set()
         assert "re-cloning" not in group.log("db-3")
 
 
-async def test_what_another_standby_received_and_never_applied_outlives_all_hosts() -> None:
-    async with Uneven(synchronous="strict", fsync=False, nodes=1) as group:
+async def test_unapplied_transactions_of_another_standby_survive_the_loss_of_all_hosts() -> None:
+    async with GroupWithNofailover(synchronous="strict", fsync=False, nodes=1) as group:
         first = await group.primary()
         (second,) = {"db-1", "db-2"} - {first}
-        payer = MysqlPaymentClient(group)
+        client = MysqlPaymentClient(group)
 
-        async def paid_there() -> bool:
+        async def replicated() -> bool:
             return bool(group.query(second, "SELECT id FROM shop.payments LIMIT 1"))
 
-        await until(paid_there)
+        await until(replicated)
         group.query(second, "STOP SLAVE IO_THREAD")
         group.query("db-3", "STOP SLAVE SQL_THREAD")
-        await payer.wait_for_payment()
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
+        await client.wait_for_payment()
         for name in ("db-3", second, first):
             await group.kill_host(name)
         for name in (second, "db-3"):
             await group.restart_host(name)
         assert await group.primary(other_than=first) == second
-        await payer.wait_for_payment()
-        assert await payer.lost() == set()
+        await client.wait_for_payment()
+        assert await client.lost() == set()

@@ -1,4 +1,4 @@
-"""One agent with several members: they share a connection, and no trouble."""
+"""One agent with several members: they share a connection, but fail independently."""
 
 import asyncio
 import os
@@ -25,7 +25,7 @@ restarts = 0
 
 
 def connections(pid: int) -> list[str]:
-    """Where a process's TCP connections lead to."""
+    """The remote addresses of a process's TCP connections."""
     open_files = [os.readlink(file) for file in Path(f"/proc/{pid}/fd").iterdir()]
     tables = [Path(f"/proc/{pid}/net/{kind}").read_text() for kind in ("tcp", "tcp6")]
     rows = [line.split() for table in tables for line in table.splitlines()[1:]]
@@ -33,39 +33,41 @@ def connections(pid: int) -> list[str]:
 
 
 async def streams(endpoint: str) -> int:
-    """How many the only node has with members."""
+    """The number of member streams on the only node."""
     async with grpc.aio.insecure_channel(endpoint) as channel:
         ask = admin_pb2_grpc.AdminServiceStub(channel).GetStatus
         now = (await ask(admin_pb2.GetStatusRequest())).header.applied_index
 
         async def report() -> Any:
             (node,) = (await ask(admin_pb2.GetStatusRequest())).nodes
-            return node if node.applied_index >= now else None  # Else it is from before.
+            return node if node.applied_index >= now else None  # Otherwise it is stale.
 
         return int((await eventually(report)).streams)
 
 
-async def test_one_member_s_trouble_is_not_the_others(stage: Any, cluster: Any, until: Any) -> None:
-    async with stage() as world:
-        groups = [world.group, cluster.group("60s"), cluster.group("60s")]
+async def test_a_failing_member_does_not_affect_the_others(
+    agent_group: Any, cluster: Any, until: Any
+) -> None:
+    async with agent_group() as agents:
+        groups = [agents.group, cluster.group("60s"), cluster.group("60s")]
         members = "".join(MEMBER.format(group=group, id="a") for group in (*groups, "nowhere"))
-        kept = await world.start("host", '[agent]\nstate = "state"\n' + members)
+        running = await agents.start("host", '[agent]\nstate = "state"\n' + members)
 
         async def roles(*wanted: str) -> dict[str, Any]:
-            state = await kept.status()
-            told = tuple(one["role"] for one in state.get("members", ()))
-            return state if told == (*wanted, "none") else {}
+            state = await running.status()
+            actual = tuple(one["role"] for one in state.get("members", ()))
+            return state if actual == (*wanted, "none") else {}
 
         before = await until(lambda: roles("primary", "primary", "primary"))
         assert len(connections(before["agent"])) == 1
-        crashing, unguarded, calm, lost = before["members"]
+        crashing, unguarded, unaffected, lost = before["members"]
         assert "nowhere" in lost["trouble"]
-        assert await streams(world.endpoints[0]) == 1
-        heir = await world.agent("b", "", "sleep", "1000")
-        await heir.until(role="standby")
+        assert await streams(agents.endpoints[0]) == 1
+        successor = await agents.agent("b", "", "sleep", "1000")
+        await successor.until(role="standby")
         os.kill(crashing["pid"], signal.SIGKILL)
         os.kill(unguarded["guardian"], signal.SIGKILL)
-        await heir.until(role="primary")
+        await successor.until(role="primary")
 
         async def settled() -> dict[str, Any]:
             state = await roles("standby", "primary", "primary")
@@ -74,83 +76,85 @@ async def test_one_member_s_trouble_is_not_the_others(stage: Any, cluster: Any, 
         after = await eventually(settled)
         assert after["agent"] == before["agent"]
         assert after["members"][1]["pid"] != unguarded["pid"]
-        assert after["members"][2] | {"lease_left_ms": 0} == calm | {"lease_left_ms": 0}
+        assert after["members"][2] | {"lease_left_ms": 0} == unaffected | {"lease_left_ms": 0}
 
-        codes = [await code(kept, "status", f"{group}/a") for group in groups]
+        codes = [await exit_code(running, "status", f"{group}/a") for group in groups]
         assert codes == [0, 8, 8]
-        assert await code(kept, "status") == 7
-        assert await code(kept, "status", "no/body") == 2
+        assert await exit_code(running, "status") == 7
+        assert await exit_code(running, "status", "no/body") == 2
 
 
-async def test_a_drill_hits_the_member_it_is_meant_for_and_no_other(
-    stage: Any, cluster: Any, until: Any, lives: Any
+async def test_a_drill_affects_only_its_target_member(
+    agent_group: Any, cluster: Any, until: Any, is_alive: Any
 ) -> None:
-    async with stage() as world:
-        groups = [cluster.group("2s"), world.group, cluster.group("60s")]
+    async with agent_group() as agents:
+        groups = [cluster.group("2s"), agents.group, cluster.group("60s")]
 
         async def start(name: str, role: str) -> Any:
             members = "".join(MEMBER.format(group=group, id=name) for group in groups)
             members = members.replace("[member.", "drillable = true\n[member.")
-            kept = await world.start(name, f'[agent]\nstate = "state"\n{members}')
+            running = await agents.start(name, f'[agent]\nstate = "state"\n{members}')
             for group in groups:
-                await member(kept, group, role)
-            return kept
+                await member(running, group, role)
+            return running
 
-        async def member(kept: Any, group: str, role: str) -> dict[str, Any]:
-            """Its status, once it has this role."""
+        async def member(running: Any, group: str, role: str) -> dict[str, Any]:
+            """Waits until the member has this role, and returns its status."""
 
-            async def look() -> dict[str, Any]:
-                members = (await kept.status()).get("members", [])
+            async def find() -> dict[str, Any]:
+                members = (await running.status()).get("members", [])
                 return next((m for m in members if (m["group"], m["role"]) == (group, role)), {})
 
-            found: dict[str, Any] = await until(look)
+            found: dict[str, Any] = await until(find)
             return found
 
         here, there = await start("a", "primary"), await start("b", "standby")
         hit = [await member(here, group, "primary") for group in groups]
-        calm = hit.pop()
-        async with grpc.aio.insecure_channel(world.endpoints[0]) as channel:
+        unaffected = hit.pop()
+        async with grpc.aio.insecure_channel(agents.endpoints[0]) as channel:
             drill = admin_pb2_grpc.AdminServiceStub(channel).RunDrill
             for before, kind in zip(hit, ("freeze", "crash"), strict=True):
                 call = drill(admin_pb2.RunDrillRequest(group=before["group"], kind=kind))
                 await member(there, before["group"], "primary")
                 call.cancel()  # It would watch the new primary for a whole lease.
-                assert not lives(before["pid"])
+                assert not is_alive(before["pid"])
                 await member(here, before["group"], "standby")
-        after = await member(here, calm["group"], "primary")
-        assert (after["pid"], after["term"]) == (calm["pid"], calm["term"])
+        after = await member(here, unaffected["group"], "primary")
+        assert (after["pid"], after["term"]) == (unaffected["pid"], unaffected["term"])
 
 
-async def code(kept: Any, *words: str) -> int:
-    """What `coord-agent` ends with."""
-    words = ("--config", str(kept.folder / "agent.toml"), *words)
-    result = await asyncio.to_thread(CliRunner().invoke, agent, words, obj=())
+async def exit_code(running: Any, *arguments: str) -> int:
+    """Runs `coord-agent` and returns its exit code."""
+    arguments = ("--config", str(running.folder / "agent.toml"), *arguments)
+    result = await asyncio.to_thread(CliRunner().invoke, agent, arguments, obj=())
     return result.exit_code
 
 
-async def test_a_reload_brings_the_file_as_it_is_and_keeps_programs(stage: Any, until: Any) -> None:
-    async with stage() as world:
-        first = '[agent]\nstate = "state"\n' + MEMBER.format(group=world.group, id="a")
-        kept = await world.start("host", first)
-        before = await kept.until(role="primary")
-        config = kept.folder / "agent.toml"
+async def test_a_reload_reads_the_file_again_and_keeps_the_programs_running(
+    agent_group: Any, until: Any
+) -> None:
+    async with agent_group() as agents:
+        first = '[agent]\nstate = "state"\n' + MEMBER.format(group=agents.group, id="a")
+        running = await agents.start("host", first)
+        before = await running.until(role="primary")
+        config = running.folder / "agent.toml"
 
         config.write_text(first + "nonsense = 1\n")
-        assert await code(kept, "reload") == 1
-        assert (await kept.status())["agent"] == before["agent"]
+        assert await exit_code(running, "reload") == 1
+        assert (await running.status())["agent"] == before["agent"]
 
-        config.write_text(first + MEMBER.format(group=world.group, id="b"))
-        assert await code(kept, "reload") == 0
-        after = (await until(lambda: _both(kept)))["members"]
+        config.write_text(first + MEMBER.format(group=agents.group, id="b"))
+        assert await exit_code(running, "reload") == 0
+        after = (await until(lambda: _both(running)))["members"]
         assert (after[0]["pid"], after[0]["term"]) == (before["pid"], before["term"])
 
-        # One that is no longer in the file ends, and its role goes to the other.
-        config.write_text('[agent]\nstate = "state"\n' + MEMBER.format(group=world.group, id="b"))
-        assert await code(kept, "reload") == 0
-        assert (await kept.until(role="primary"))["member"] == "b"
+        # A member that was removed from the file stops, and the other one is promoted.
+        config.write_text('[agent]\nstate = "state"\n' + MEMBER.format(group=agents.group, id="b"))
+        assert await exit_code(running, "reload") == 0
+        assert (await running.until(role="primary"))["member"] == "b"
 
 
-async def _both(kept: Any) -> dict[str, Any]:
-    state: dict[str, Any] = await kept.status()
+async def _both(running: Any) -> dict[str, Any]:
+    state: dict[str, Any] = await running.status()
     roles = [one["role"] for one in state.get("members", ())]
     return state if roles == ["primary", "standby"] else {}

@@ -1,4 +1,4 @@
-"""Two real MySQL servers, a customer who pays all the time, and the end of both hosts."""
+"""Failover between real MySQL servers while a client writes continuously."""
 
 import pytest
 
@@ -15,23 +15,23 @@ class Pair(MysqlGroup):
 
 
 @pytest.mark.skipif(not find_mysql_bin_dir(), reason=NO_MYSQL)
-async def test_what_was_acknowledged_is_kept_and_what_nobody_else_has_is_given_up() -> None:
+async def test_acknowledged_commits_are_kept_and_unreplicated_ones_are_discarded() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()
         (second,) = set(pair.members) - {first}
-        payer = MysqlPaymentClient(pair)
-        await payer.wait_for_payment()
+        client = MysqlPaymentClient(pair)
+        await client.wait_for_payment()
 
-        # The servers outlive their agents, and the next ones know whom they keep.
+        # The servers survive their agents, and the new agents take them over.
         servers = {name: pair.server_pid(name) for name in pair.members}
         await pair.kill_agents()
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
         assert await pair.wait_until_healthy() == first
         assert {name: pair.server_pid(name) for name in pair.members} == servers
 
         # These payments have been received by the standby, and not applied.
         pair.query(second, "STOP REPLICA SQL_THREAD")
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
         await pair.kill_host(second)
 
         async def waits() -> bool:
@@ -42,10 +42,10 @@ async def test_what_was_acknowledged_is_kept_and_what_nobody_else_has_is_given_u
         await pair.restart_host(second)
         assert await pair.primary(other_than=first) == second
 
-        # It comes back with a payment that was never acknowledged. Those to come wait for a
-        # standby, and must not hold up that it is made one.
+        # It returns with a commit that was never acknowledged. New commits wait for a standby, and
+        # must not block it from being cloned as one.
         await pair.restart_host(first)
-        await payer.wait_for_payment()
+        await client.wait_for_payment()
         assert "it has transactions that the primary never had" in pair.log(first)
         assert await pair.wait_until_healthy() == second
-        assert await payer.lost() == set()
+        assert await client.lost() == set()

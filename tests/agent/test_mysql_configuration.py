@@ -66,8 +66,8 @@ def test_a_backup_of_another_member_does_not_bring_its_server_id(tmp_path):
 async def test_a_hung_server_does_not_block_queries_to_others(tmp_path):
     connections = Connections(mysql(tmp_path))
     with socket.create_server(("127.0.0.1", 0)) as hung:
-        place = f"127.0.0.1:{hung.getsockname()[1]}"
-        waiting = [asyncio.create_task(connections.query(place)) for _ in range(40)]
+        endpoint = f"127.0.0.1:{hung.getsockname()[1]}"
+        waiting = [asyncio.create_task(connections.query(endpoint)) for _ in range(40)]
         await asyncio.sleep(0)
         with pytest.raises(Unavailable, match="missing"):
             await asyncio.wait_for(connections.query(str(tmp_path / "missing")), 20)

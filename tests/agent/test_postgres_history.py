@@ -1,4 +1,4 @@
-"""What PostgreSQL's files say of where the data stand."""
+"""Parsing PostgreSQL's timeline histories and pg_control."""
 
 import struct
 
@@ -18,18 +18,18 @@ def diverged(timeline, position, of_primary, branches):
     return not History.postgres(of_primary, lsn("FF/0"), branches).contains(own)
 
 
-def test_a_copy_has_diverged_if_it_went_on_after_the_primary_s_timeline_left_its_own() -> None:
+def test_a_copy_has_diverged_if_it_passed_the_fork_point() -> None:
     at = lsn("0/5000000")
     assert not diverged(1, at, 3, BRANCHES)
     assert diverged(1, at + 1, 3, BRANCHES)
     assert not diverged(2, lsn("0/7000000"), 3, BRANCHES)
     assert not diverged(3, lsn("F/0"), 3, BRANCHES)
-    assert diverged(4, lsn("F/0"), 3, BRANCHES), "a timeline that the primary never heard of"
+    assert diverged(4, lsn("F/0"), 3, BRANCHES), "a timeline unknown to the primary"
 
 
-def test_a_control_file_names_the_database() -> None:
+def test_pg_control_gives_the_system_identifier() -> None:
     stored = struct.pack("=QIIi4xqQQI", 7_300_000_000_000_000_001, 1300, 1, 6, 0, 40, 8, 3)
     control = read_control(stored.ljust(8192, b"\0"))
     assert (control.data, control.timeline, control.checkpoint) == ("7300000000000000001", 3, 40)
-    with pytest.raises(ValueError, match="cut short"):
+    with pytest.raises(ValueError, match="truncated"):
         read_control(b"")

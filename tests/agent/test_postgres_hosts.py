@@ -1,10 +1,10 @@
-"""Database servers on hosts of their own: what only a network or a disk can do to them."""
+"""Network partitions and full disks, with each database server in its own namespace."""
 
 import subprocess
 import sys
 from pathlib import Path
 
-from coord.agent.drivers.data_directory import FULL, check_disk_space
+from coord.agent.drivers.data_directory import DISK_FULL, check_disk_space
 from tools.chaos.namespaces import REAPER, UNSUPPORTED, build_namespace_prefix
 
 ROOT = Path(__file__).parents[2]
@@ -29,19 +29,19 @@ def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_ful
     assert "lost 0, taken by two primaries at a time 0" in done.stdout
 
 
-def test_a_mariadb_server_without_room_hands_over_and_comes_back() -> None:
+def test_a_mariadb_primary_with_a_full_disk_fails_over_and_rejoins() -> None:
     try:
-        apart = build_namespace_prefix()
+        prefix = build_namespace_prefix()
     except OSError:
         return  # Here nobody can give it a disk of its own: the test above says so.
     program = (sys.executable, "-m", "tools.chaos.databases.mysql_full_disk")
-    done = subprocess.run((*apart, *REAPER, *program), cwd=ROOT, capture_output=True, text=True)
+    done = subprocess.run((*prefix, *REAPER, *program), cwd=ROOT, capture_output=True, text=True)
     assert done.stdout == "lost 0\n", done.stderr
 
 
-def test_a_full_disk_is_a_trouble_until_there_is_room_again(tmp_path: Path) -> None:
-    assert check_disk_space(tmp_path, f"{FULL}: less than before") == ""
+def test_a_full_disk_is_reported_until_there_is_space_again(tmp_path: Path) -> None:
+    assert check_disk_space(tmp_path, f"{DISK_FULL}: less than before") == ""
     assert check_disk_space(tmp_path, "it has no data yet") == "it has no data yet"
     # /proc has no blocks at all.
-    assert check_disk_space(Path("/proc"), "").startswith(FULL)
+    assert check_disk_space(Path("/proc"), "").startswith(DISK_FULL)
     assert check_disk_space(tmp_path / "missing", "") == ""

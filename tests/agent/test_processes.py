@@ -1,4 +1,4 @@
-"""The guardian, with real processes: what it is told to end has ended, wherever it went."""
+"""The guardian with real processes: it kills a program and all descendants, however they fork."""
 
 import asyncio
 import json
@@ -15,14 +15,15 @@ from typing import Any
 
 import pytest
 
-from coord.agent.process.guardian_client import GuardianClient, take
+from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.linux import receive
+from coord.agent.process.state_lock import lock_state_directory
 from coord.errors import StorageError
 from coord.system import SystemClock
 
-ESCAPES = """
+DAEMONIZES = """
 import os, subprocess, sys, time
-# A program that leaves its group, twice over, as daemons do.
+# A program that double-forks into a new session, like a daemon.
 if os.fork() == 0:
     os.setsid()
     if os.fork() == 0:
@@ -34,17 +35,17 @@ time.sleep(1000)
 
 
 class Parent:
-    """Starts guardians, as `coord.agent.parent` does; nothing else."""
+    """Only starts guardians, as `coord.agent.parent` does."""
 
     def __init__(self, folder: Path, lock: int) -> None:
         self._folder = folder
         self._lock = lock
-        self._line: socket.socket | None = None
+        self._channel: socket.socket | None = None
         self.guardian: subprocess.Popen[bytes] | None = None
 
     async def connect(self) -> socket.socket:
         if self.guardian is None or self.guardian.poll() is not None:
-            self._line, far = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+            self._channel, far = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
             options = {
                 "parent": far.fileno(),
                 "keep": self._lock,
@@ -59,23 +60,23 @@ class Parent:
                 start_new_session=True,
             )
             far.close()
-        assert self._line is not None
+        assert self._channel is not None
         near, far = socket.socketpair()
         with far:
-            socket.send_fds(self._line, [b"{}"], [far.fileno()])
+            socket.send_fds(self._channel, [b"{}"], [far.fileno()])
         return near
 
     def close(self) -> None:
-        """It is gone."""
-        if self._line is not None:
-            self._line.close()
-            self._line = None
+        """Simulates the parent's exit."""
+        if self._channel is not None:
+            self._channel.close()
+            self._channel = None
             os.close(self._lock)
 
 
 @asynccontextmanager
 async def guarded(folder: Path) -> AsyncIterator[tuple[GuardianClient, Parent]]:
-    lock = await take(folder, 10_000, os.getpid())
+    lock = await lock_state_directory(folder, 10_000, os.getpid())
     parent = Parent(folder, lock)
     processes = GuardianClient(SystemClock(), parent.connect)
     await processes.open()
@@ -88,134 +89,134 @@ async def guarded(folder: Path) -> AsyncIterator[tuple[GuardianClient, Parent]]:
         parent.guardian.wait(60)
 
 
-async def daemon_of(note: Path, until: Any) -> int:
-    return int(await until(lambda: note.exists() and note.read_text()))
+async def daemon_pid(marker: Path, until: Any) -> int:
+    return int(await until(lambda: marker.exists() and marker.read_text()))
 
 
-async def test_a_program_has_ended_when_its_daemons_have(
-    tmp_path: Path, until: Any, lives: Any
+async def test_a_program_counts_as_exited_only_after_its_daemons(
+    tmp_path: Path, until: Any, is_alive: Any
 ) -> None:
-    note = tmp_path / "daemon"
+    marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, _):
-        program = processes.run((sys.executable, "-ISc", ESCAPES, str(note)), {}, main=True)
-        daemon = await daemon_of(note, until)
+        program = processes.run((sys.executable, "-ISc", DAEMONIZES, str(marker)), {}, main=True)
+        daemon = await daemon_pid(marker, until)
         os.kill(await program.pid, signal.SIGKILL)
         assert await program.ended == "killed by SIGKILL"
-        assert not lives(daemon)
+        assert not is_alive(daemon)
 
 
-async def test_an_agent_that_hangs_makes_room_for_the_next_while_there_is_time(
-    tmp_path: Path, lives: Any
+async def test_a_hung_agent_is_killed_only_while_there_is_time_to_replace_it(
+    tmp_path: Path, is_alive: Any
 ) -> None:
     clock = SystemClock()
     async with guarded(tmp_path) as (processes, _):
         agents = [await asyncio.create_subprocess_exec("sleep", "1000") for _ in range(2)]
         program = processes.run(("sleep", "1000"), {}, main=True)
-        # Half a minute before the fuse burns down, nobody has begun to stop the program.
+        # The deadline is 30 s away, within the grace period, and the agent has not begun a stop.
         processes.set_handoff({"agent": agents[0].pid})
         processes.set_kill_deadline(clock.member_ms() + 30_000, grace_ms=60_000)
         assert await agents[0].wait() == -signal.SIGKILL
-        # After that it is too late for anything but ending all.
+        # After the deadline, only the program is killed.
         processes.set_kill_deadline(0, grace_ms=60_000)  # Long ago.
         processes.set_handoff({"agent": agents[1].pid})
         assert await program.ended == "killed by SIGKILL"
-        assert lives(agents[1].pid)
+        assert is_alive(agents[1].pid)
         agents[1].kill()
         await agents[1].wait()
 
 
-async def test_the_fuse_ends_everything_and_lets_nothing_begin(
-    tmp_path: Path, until: Any, lives: Any
+async def test_the_kill_deadline_kills_everything_and_prevents_new_starts(
+    tmp_path: Path, until: Any, is_alive: Any
 ) -> None:
-    note = tmp_path / "daemon"
+    marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, _):
-        program = processes.run((sys.executable, "-ISc", ESCAPES, str(note)), {}, main=True)
-        daemon = await daemon_of(note, until)
+        program = processes.run((sys.executable, "-ISc", DAEMONIZES, str(marker)), {}, main=True)
+        daemon = await daemon_pid(marker, until)
         spared = processes.run(("sleep", "1000"), {}, spared=True)
         processes.set_kill_deadline(0)  # Long ago.
         assert await program.ended == "killed by SIGKILL"
-        assert not lives(daemon)
-        assert lives(await spared.pid)
+        assert not is_alive(daemon)
+        assert is_alive(await spared.pid)
         assert "not started" in await processes.run(("sleep", "1000"), {}).ended
         processes.set_kill_deadline(None)
         assert await processes.call(("true",), {}) == "exit code 0"
 
 
-async def test_who_does_not_heed_the_stop_signal_is_killed(tmp_path: Path) -> None:
-    deaf = ("sh", "-c", "trap '' TERM; echo ready >&2; while :; do sleep 0.01; done")
+async def test_a_program_that_ignores_the_stop_signal_is_killed(tmp_path: Path) -> None:
+    ignores_term = ("sh", "-c", "trap '' TERM; echo ready >&2; while :; do sleep 0.01; done")
     async with guarded(tmp_path) as (processes, _):
-        program = processes.run(deaf, {}, main=True, stop=(signal.SIGTERM, 50))
+        program = processes.run(ignores_term, {}, main=True, stop=(signal.SIGTERM, 50))
         await program.pid
         processes.stop(program)
         assert await program.ended in ("killed by SIGKILL", "killed by SIGTERM")
 
 
-async def test_a_stop_that_comes_right_after_the_start_is_heard(tmp_path: Path) -> None:
+async def test_a_stop_right_after_the_start_is_delivered(tmp_path: Path) -> None:
     async with guarded(tmp_path) as (processes, _):
         program = processes.run(("sleep", "1000"), {}, main=True, stop=(signal.SIGTERM, 600_000))
         processes.stop(program)
         assert await program.ended == "killed by SIGTERM"
 
 
-async def test_a_program_that_is_not_there_ends_like_any_other(tmp_path: Path) -> None:
+async def test_a_missing_program_exits_with_127(tmp_path: Path) -> None:
     async with guarded(tmp_path) as (processes, _):
         assert await processes.call(("/no/such/program",), {}) == "exit code 127"
 
 
-async def test_the_next_agent_waits_until_the_last_one_s_program_has_ended(
-    tmp_path: Path, until: Any, lives: Any
+async def test_the_next_agent_waits_for_the_previous_program_to_exit(
+    tmp_path: Path, until: Any, is_alive: Any
 ) -> None:
-    note = tmp_path / "daemon"
+    marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, parent):
-        processes.set_cleanup_command(("sh", "-c", f"echo done > {tmp_path}/will"), {}, 10_000)
+        processes.set_cleanup_command(("sh", "-c", f"echo done > {tmp_path}/cleanup"), {}, 10_000)
         program = processes.run(
-            (sys.executable, "-ISc", ESCAPES, str(note)),
+            (sys.executable, "-ISc", DAEMONIZES, str(marker)),
             {},
             main=True,
             stop=(signal.SIGTERM, 1000),
         )
-        daemon, pid = await daemon_of(note, until), await program.pid
+        daemon, pid = await daemon_pid(marker, until), await program.pid
         hanging = await processes.run(("sleep", "1000"), {}, spared=True).pid
-        # As if this agent were gone: its file names a process that does not live.
+        # Simulate this agent's death: the lock file names a process that does not exist.
         (tmp_path / "lock").write_text("1 1")
         processes.close()
         parent.close()
-        os.close(await take(tmp_path, 30_000, os.getpid()))
-        assert not lives(pid)
-        assert not lives(daemon)
-        assert not lives(hanging)
-        assert (tmp_path / "will").exists()
+        os.close(await lock_state_directory(tmp_path, 30_000, os.getpid()))
+        assert not is_alive(pid)
+        assert not is_alive(daemon)
+        assert not is_alive(hanging)
+        assert (tmp_path / "cleanup").exists()
 
 
-async def test_a_folder_in_use_by_a_living_agent_is_refused(tmp_path: Path) -> None:
-    lock = await take(tmp_path, 0, os.getpid())
+async def test_a_state_directory_in_use_is_refused(tmp_path: Path) -> None:
+    lock = await lock_state_directory(tmp_path, 0, os.getpid())
     with pytest.raises(StorageError, match=f"process {os.getpid()}"):
-        await take(tmp_path, 10_000, os.getpid())
+        await lock_state_directory(tmp_path, 10_000, os.getpid())
     os.close(lock)
 
 
 async def test_a_killed_guardian_takes_the_program_with_it_and_is_replaced(
-    tmp_path: Path, until: Any, lives: Any
+    tmp_path: Path, until: Any, is_alive: Any
 ) -> None:
     async with guarded(tmp_path) as (processes, parent):
-        note = tmp_path / "runs"
-        program = processes.run(("sh", "-c", f"echo > {note}; exec sleep 1000"), {}, main=True)
+        marker = tmp_path / "runs"
+        program = processes.run(("sh", "-c", f"echo > {marker}; exec sleep 1000"), {}, main=True)
         pid = await program.pid
-        await until(note.exists)
+        await until(marker.exists)
         processes.set_kill_deadline(0)
         assert parent.guardian is not None
         parent.guardian.kill()
-        parent.guardian.wait(60)  # Else the next one might be asked for where this one still is.
+        parent.guardian.wait(60)  # Otherwise `connect` might reuse the dying guardian.
         assert await program.ended == "its guardian was killed"
-        await until(lambda: not lives(pid))
-        # The next one was told what still holds.
+        await until(lambda: not is_alive(pid))
+        # The kill deadline was replayed to the new guardian.
         assert "not started" in await processes.run(("true",), {}).ended
         processes.set_kill_deadline(None)
         assert await processes.call(("true",), {}) == "exit code 0"
 
 
-async def test_a_program_is_kept_for_the_next_agent_if_that_knows_how_to_go_on(
-    tmp_path: Path, until: Any, lives: Any
+async def test_a_program_keeps_running_for_the_next_agent_if_there_is_handoff_state(
+    tmp_path: Path, until: Any, is_alive: Any
 ) -> None:
     async with guarded(tmp_path) as (processes, parent):
         clock = SystemClock()
@@ -226,36 +227,38 @@ async def test_a_program_is_kept_for_the_next_agent_if_that_knows_how_to_go_on(
         processes.set_handoff({"term": 7})
         processes.close()
 
-        heir = GuardianClient(clock, parent.connect)
-        held = await heir.open()
-        assert held is not None
-        assert held.main is not None
-        assert held.main.pid.result() == pid
-        assert held.state == {"term": 7}
-        assert 60_000 < held.until_ms - clock.member_ms() <= 65_000
-        await until(lambda: not lives(hook_pid))  # It is begun anew, not gone on with.
-        heir.set_handoff(None)
-        heir.close()
-        await until(lambda: not lives(pid))
+        successor = GuardianClient(clock, parent.connect)
+        handoff = await successor.open()
+        assert handoff is not None
+        assert handoff.main is not None
+        assert handoff.main.pid.result() == pid
+        assert handoff.state == {"term": 7}
+        assert 60_000 < handoff.until_ms - clock.member_ms() <= 65_000
+        await until(lambda: not is_alive(hook_pid))  # The next agent runs hooks again.
+        successor.set_handoff(None)
+        successor.close()
+        await until(lambda: not is_alive(pid))
 
 
-async def test_a_program_that_no_agent_comes_for_is_told_to_stop_before_the_fuse_ends_it(
-    tmp_path: Path, until: Any, lives: Any
+async def test_without_an_agent_the_program_gets_the_stop_signal_before_the_kill_deadline(
+    tmp_path: Path, until: Any, is_alive: Any
 ) -> None:
-    note = tmp_path / "note"
-    deaf = f"trap 'echo told > {note}' TERM; while :; do sleep 0.01; done"
+    marker = tmp_path / "note"
+    ignores_term = f"trap 'echo stopping > {marker}' TERM; while :; do sleep 0.01; done"
     async with guarded(tmp_path) as (processes, _):
         clock = SystemClock()
-        program = processes.run(("sh", "-c", deaf), {}, main=True, stop=(signal.SIGTERM, 60_000))
+        program = processes.run(
+            ("sh", "-c", ignores_term), {}, main=True, stop=(signal.SIGTERM, 60_000)
+        )
         pid = await program.pid
         processes.set_kill_deadline(clock.member_ms() + 1500, 5000, 750)
         processes.set_handoff({"term": 7})
         ends_ms = clock.member_ms() + 1500
         processes.close()
-        await until(note.exists)
+        await until(marker.exists)
         assert clock.member_ms() < ends_ms
-        assert lives(pid)
-        await until(lambda: not lives(pid))
+        assert is_alive(pid)
+        await until(lambda: not is_alive(pid))
 
 
 async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
@@ -268,15 +271,15 @@ async def test_a_parent_that_does_not_read_cannot_block_the_guardian(tmp_path):
         assert await program.ended == "killed by SIGKILL"
 
 
-async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, until, lives):
-    note = tmp_path / "daemon"
+async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, until, is_alive):
+    marker = tmp_path / "daemon"
     async with guarded(tmp_path) as (processes, _), asyncio.timeout(20):
-        program = processes.run((sys.executable, "-ISc", ESCAPES, str(note)), {}, main=True)
-        daemon = await daemon_of(note, until)
+        program = processes.run((sys.executable, "-ISc", DAEMONIZES, str(marker)), {}, main=True)
+        daemon = await daemon_pid(marker, until)
         resource.prlimit(processes.guardian, resource.RLIMIT_NOFILE, (3, 3))
         os.kill(await program.pid, signal.SIGKILL)
         await program.ended
-        survived = lives(daemon)
+        survived = is_alive(daemon)
         if survived:
             os.kill(daemon, signal.SIGKILL)
         assert not survived
@@ -288,9 +291,9 @@ async def test_a_signal_without_a_name_does_not_crash_the_guardian(tmp_path):
         assert await processes.call(("sh", "-c", "kill -40 $$"), {}) == "killed by signal 40"
 
 
-def test_a_last_packet_is_read_although_its_sender_went_without_reading_all() -> None:
-    """Else a guardian that has ended is taken for one that was killed, and its last word with
-    it."""
+def test_the_last_packet_is_read_although_its_sender_closed_with_unread_data() -> None:
+    """Otherwise a guardian that exited normally would count as killed, and its exit report would be
+    lost."""
     near, far = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with near:
         near.send(b"unread")

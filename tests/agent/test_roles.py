@@ -1,4 +1,4 @@
-"""Hooks: a command, or a URL."""
+"""The hook driver: commands and URLs."""
 
 import json
 from typing import Any
@@ -12,15 +12,17 @@ from coord.agent.drivers.base import RoleContext
 from coord.agent.drivers.hooks import HookDriver
 from coord.errors import Unavailable
 
-STATION = RoleContext(group="payments", member="a", role="primary", term=7)
+CONTEXT = RoleContext(group="payments", member="a", role="primary", term=7)
 
 
 @pytest.mark.parametrize(("status", "good"), [(200, True), (500, False)])
-async def test_a_url_is_told_in_json_and_its_status_counts(status: int, good: bool) -> None:
-    heard: list[Any] = []
+async def test_a_url_hook_receives_json_and_fails_on_an_error_status(
+    status: int, good: bool
+) -> None:
+    received: list[Any] = []
 
     async def hook(request: web.Request) -> web.Response:
-        heard.append(json.loads(await request.read()))
+        received.append(json.loads(await request.read()))
         return web.Response(status=status)
 
     app = web.Application()
@@ -30,22 +32,22 @@ async def test_a_url_is_told_in_json_and_its_status_counts(status: int, good: bo
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     host, port = runner.addresses[0]
     url = f"http://{host}:{port}/promoted"
-    role = HookDriver(Program(), Hooks(on_promote=(url,)), None)  # type: ignore[arg-type]
+    driver = HookDriver(Program(), Hooks(on_promote=(url,)), None)  # type: ignore[arg-type]
     try:
         if good:
-            await role.change_role(RoleChange.PROMOTE, STATION)
+            await driver.change_role(RoleChange.PROMOTE, CONTEXT)
         else:
             with pytest.raises(Unavailable, match="status 500"):
-                await role.change_role(RoleChange.PROMOTE, STATION)
+                await driver.change_role(RoleChange.PROMOTE, CONTEXT)
     finally:
         await runner.cleanup()
-    assert heard[0]["COORD_TERM"] == "7"
-    assert role.role_changes == {RoleChange.PROMOTE}
+    assert received[0]["COORD_TERM"] == "7"
+    assert driver.role_changes == {RoleChange.PROMOTE}
 
 
-def test_a_url_cannot_be_left_as_a_will() -> None:
-    told = Hooks(on_demote=("http://127.0.0.1/demoted",))
-    run = Hooks(on_demote=("drop-address", "10.0.0.100"))
-    for hooks, will in ((told, ()), (run, run.on_demote)):
-        role = HookDriver(Program(), hooks, None)  # type: ignore[arg-type]
-        assert role.cleanup_command(STATION) == will
+def test_a_url_hook_cannot_be_the_cleanup_command() -> None:
+    url_hooks = Hooks(on_demote=("http://127.0.0.1/demoted",))
+    command_hooks = Hooks(on_demote=("drop-address", "10.0.0.100"))
+    for hooks, cleanup in ((url_hooks, ()), (command_hooks, command_hooks.on_demote)):
+        driver = HookDriver(Program(), hooks, None)  # type: ignore[arg-type]
+        assert driver.cleanup_command(CONTEXT) == cleanup

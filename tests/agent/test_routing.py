@@ -1,4 +1,4 @@
-"""How clients find the primary without knowing coord."""
+"""The HAProxy configuration and the virtual IP script in deploy/."""
 
 import os
 import subprocess
@@ -34,11 +34,11 @@ of() { ip -n $1 -o link show eth0 | sed -n 's/.* link.ether \\([^ ]*\\).*/\\1/p'
 ip netns exec old "$1" add 10.9.9.100/24 eth0
 ip netns exec client bash -c ': </dev/tcp/10.9.9.100/9' || true   # Refused, but found.
 [ $(known) = $(of old) ] && echo "the client knows the old one"
-ip link set old down                         # Its host has lost its power, and says no goodbye.
+ip link set old down                         # A power loss: the address is not released.
 ip -n new address add 10.9.9.100/24 dev eth0
 [ $(known) = $(of old) ] && echo "the client does not know by itself"
 ip netns exec new "$1" add 10.9.9.100/24 eth0
-[ $(known) = $(of new) ] && echo "the client was told"
+[ $(known) = $(of new) ] && echo "the client knows the new one"
 """
 
 
@@ -47,14 +47,14 @@ def test_the_shipped_haproxy_configuration_is_valid() -> None:
     subprocess.run(("/usr/sbin/haproxy", "-c", "-q", "-f", config), check=True)
 
 
-def test_the_address_comes_and_goes_as_often_as_it_is_told() -> None:
-    apart = ("unshare", "--net", *(("--map-root-user",) if os.geteuid() else ()))
+def test_adding_and_deleting_the_virtual_ip_is_idempotent() -> None:
+    unshare = ("unshare", "--net", *(("--map-root-user",) if os.geteuid() else ()))
     script = ("sh", "-c", MOVES, "sh", str(DEPLOY / "virtual-ip"))
-    told = subprocess.run((*apart, *script), check=True, capture_output=True, text=True).stdout
-    assert told.split() == ["1", "1", "0", "0"]
+    result = subprocess.run((*unshare, *script), check=True, capture_output=True, text=True).stdout
+    assert result.split() == ["1", "1", "0", "0"]
 
 
-def test_the_address_s_script_tells_how_it_is_used() -> None:
+def test_the_virtual_ip_script_prints_its_usage() -> None:
     wrong = subprocess.run(
         (DEPLOY / "virtual-ip", "move", "a", "b"), capture_output=True, text=True
     )
@@ -62,12 +62,12 @@ def test_the_address_s_script_tells_how_it_is_used() -> None:
     assert "add|del ADDRESS/BITS DEVICE" in wrong.stderr
 
 
-def test_neighbours_are_told_who_has_the_address_now() -> None:
-    apart = ("unshare", "--mount", "--net", *(("--map-root-user",) if os.geteuid() else ()))
+def test_moving_the_virtual_ip_updates_the_neighbours_arp_caches() -> None:
+    unshare = ("unshare", "--mount", "--net", *(("--map-root-user",) if os.geteuid() else ()))
     script = ("sh", "-c", NEIGHBOURS, "sh", str(DEPLOY / "virtual-ip"))
-    told = subprocess.run((*apart, *script), capture_output=True, text=True)
-    assert told.stdout.splitlines() == [
+    result = subprocess.run((*unshare, *script), capture_output=True, text=True)
+    assert result.stdout.splitlines() == [
         "the client knows the old one",
         "the client does not know by itself",
-        "the client was told",
-    ], told.stderr
+        "the client knows the new one",
+    ], result.stderr

@@ -1,4 +1,4 @@
-"""What MariaDB and MySQL servers have in common, without any of them."""
+"""Database creation that MariaDB and MySQL share, without a server."""
 
 import socket
 from pathlib import Path
@@ -15,12 +15,14 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.system import SystemClock, SystemRandomSource
 
 
-async def nobody() -> socket.socket:
-    raise AssertionError("nothing has to be run for this")
+async def no_guardian() -> socket.socket:
+    raise AssertionError("this test must start no process")
 
 
 @pytest.mark.parametrize("kind", ["mariadb", "mysql"])
-async def test_a_database_whose_making_broke_off_is_made_anew(tmp_path: Path, kind: str) -> None:
+async def test_an_interrupted_creation_is_discarded_unless_it_was_complete(
+    tmp_path: Path, kind: str
+) -> None:
     common = {
         "data": tmp_path / "data",
         "programs": tmp_path,
@@ -30,9 +32,9 @@ async def test_a_database_whose_making_broke_off_is_made_anew(tmp_path: Path, ki
         "host": "127.0.0.1",
         "port": 1,
         "listen": "",
-        "copies": SynchronousMode.OFF,
+        "synchronous_mode": SynchronousMode.OFF,
     }
-    tools = ("db-1", GuardianClient(SystemClock(), nobody), SystemRandomSource())
+    tools = ("db-1", GuardianClient(SystemClock(), no_guardian), SystemRandomSource())
     server: Server = (
         MariadbServer(Mariadb(**common), *tools)
         if kind == "mariadb"

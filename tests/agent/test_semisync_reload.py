@@ -18,5 +18,5 @@ async def test_only_a_stopped_server_starts_out_unfit(tmp_path, monkeypatch, run
         monkeypatch.chdir(tmp_path)
         (tmp_path / PID_FILE).write_text(str(os.getpid()))
     identity = Identity(group="g", id="a", endpoints=("127.0.0.1:1",))
-    role = MysqlDriver(identity, mysql(tmp_path), None, None, SystemClock())
-    assert bool(role.trouble) is not running
+    driver = MysqlDriver(identity, mysql(tmp_path), None, None, SystemClock())
+    assert bool(driver.trouble) is not running

@@ -1,4 +1,4 @@
-"""agent.toml: everything that is wrong with it, at once, before anything is started."""
+"""Loading agent.toml. All errors are reported at once, before anything is started."""
 
 import os
 import signal
@@ -17,7 +17,7 @@ Loader = Callable[..., MemberConfig]
 
 
 @pytest.fixture
-def planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., AgentConfig]:
+def load_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., AgentConfig]:
     for variable in ("COORD_ENDPOINTS", "STATE_DIRECTORY"):
         monkeypatch.delenv(variable, raising=False)
 
@@ -30,31 +30,31 @@ def planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Ag
 
 
 @pytest.fixture
-def loaded(planned: Callable[..., AgentConfig]) -> Loader:
-    """The only member."""
-    return lambda text, *command: planned(text, *command).members[0]
+def load_member(load_config: Callable[..., AgentConfig]) -> Loader:
+    """Loads a file and returns its only member."""
+    return lambda text, *command: load_config(text, *command).members[0]
 
 
-def test_a_name_is_enough(loaded: Loader, tmp_path: Path) -> None:
-    settings = loaded(MEMBER, "sleep", "1")
+def test_group_and_id_are_enough(load_member: Loader, tmp_path: Path) -> None:
+    settings = load_member(MEMBER, "sleep", "1")
     assert settings.program.command == ("sleep", "1")
     assert settings.program.run == Run.ALWAYS
     assert settings.socket == tmp_path / "payments-a.state" / "agent.sock"
     assert socket_of(tmp_path / "agent.toml") == settings.socket
 
 
-def test_a_program_is_killed_in_drills_only_if_its_agent_was_told_so(loaded: Loader) -> None:
-    assert not loaded(MEMBER, "sleep", "1").member.drillable
-    assert loaded(f"{MEMBER}drillable = true", "sleep", "1").member.drillable
+def test_drillable_is_off_by_default(load_member: Loader) -> None:
+    assert not load_member(MEMBER, "sleep", "1").member.drillable
+    assert load_member(f"{MEMBER}drillable = true", "sleep", "1").member.drillable
 
 
-def test_everything_can_be_said(
-    loaded: Loader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_process_checks_and_hooks_are_read(
+    load_member: Loader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ping = tmp_path / "ping"
     ping.touch(mode=0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    settings = loaded(
+    settings = load_member(
         MEMBER
         + """
         [process]
@@ -83,9 +83,9 @@ def test_everything_can_be_said(
     assert settings.hooks.on_promote == ("sh", "-c", "echo primary")
 
 
-def test_every_mistake_is_told_with_its_line(loaded: Loader) -> None:
+def test_every_error_is_reported_with_its_line(load_member: Loader) -> None:
     with pytest.raises(ConfigError) as refused:
-        loaded(
+        load_member(
             """\
 [member]
 group = "pay ments"
@@ -101,24 +101,24 @@ on_promoted = "true"
 """,
             "/no/such/program",
         )
-    told = str(refused.value)
+    errors = str(refused.value)
     for line, finding in (
         (2, "'pay ments' is not a valid name"),
         (4, "'sometimes' is not one of: always, primary"),
-        (5, "'PLEASE' is no signal"),
+        (5, "'PLEASE' is not a signal"),
         (8, "must be a duration in quotes"),
-        (10, "'/no/such/hook' is not there"),
+        (10, "'/no/such/hook' was not found"),
         (11, "did you mean 'on_promote'?"),
     ):
-        assert any(f"line {line}:" in one and finding in one for one in told.splitlines()), told
-    assert "member.id: is missing" in told
-    assert "check[#1].url: is missing" in told
-    assert "COORD_ENDPOINTS must name coord nodes" in told
-    assert "'/no/such/program' is not there" in told
+        assert any(f"line {line}:" in one and finding in one for one in errors.splitlines()), errors
+    assert "member.id: is missing" in errors
+    assert "check[#1].url: is missing" in errors
+    assert "COORD_ENDPOINTS must name coord nodes" in errors
+    assert "'/no/such/program' was not found" in errors
 
 
-def test_a_witness_alone_needs_no_name(planned: Callable[..., AgentConfig]) -> None:
-    assert planned('[member]\nendpoints = ["127.0.0.1:7101"]\n').members == ()
+def test_a_witness_only_agent_needs_no_group_or_id(load_config: Callable[..., AgentConfig]) -> None:
+    assert load_config('[member]\nendpoints = ["127.0.0.1:7101"]\n').members == ()
 
 
 SEVERAL = """\
@@ -141,25 +141,25 @@ command = "sleep 2"
 """
 
 
-def test_one_agent_keeps_several_members_each_in_its_own_way(
-    planned: Callable[..., AgentConfig], tmp_path: Path
+def test_several_members_have_separate_settings(
+    load_config: Callable[..., AgentConfig], tmp_path: Path
 ) -> None:
-    plan = planned(SEVERAL)
-    payments, mail = plan.members
+    config = load_config(SEVERAL)
+    payments, mail = config.members
     assert (payments.name, mail.name) == ("payments/a", "mail/a")
     assert payments.program.run == Run.PRIMARY
     assert mail.program.run == Run.ALWAYS
     assert (len(payments.checks), len(mail.checks)) == (1, 0)
     assert payments.member.endpoints == mail.member.endpoints == ("127.0.0.1:7101",)
     assert payments.state != mail.state
-    assert payments.socket == mail.socket == plan.socket == socket_of(tmp_path / "agent.toml")
+    assert payments.socket == mail.socket == config.socket == socket_of(tmp_path / "agent.toml")
 
 
-def test_what_several_members_must_not_share_is_told_with_its_line(
-    planned: Callable[..., AgentConfig],
+def test_conflicts_between_members_are_reported_with_their_lines(
+    load_config: Callable[..., AgentConfig],
 ) -> None:
     with pytest.raises(ConfigError) as refused:
-        planned(
+        load_config(
             SEVERAL
             + """\
 [[member]]
@@ -170,48 +170,48 @@ address = "10.0.0.1:9001"
 on_promoted = "true"
 """
         )
-    told = str(refused.value).splitlines()
+    errors = str(refused.value).splitlines()
     for line, finding in (
         (19, "there are two members payments/a"),
-        (20, "is the address of payments/a, too"),
+        (20, "is also the address of payments/a"),
         (22, "did you mean 'on_promote'?"),
         (17, "needs [member.process] command"),
     ):
-        assert any(f"line {line}:" in one and finding in one for one in told), "\n".join(told)
+        assert any(f"line {line}:" in one and finding in one for one in errors), "\n".join(errors)
 
 
-def test_two_members_of_a_group_on_one_host_are_doubtful(
-    planned: Callable[..., AgentConfig],
+def test_two_members_of_a_group_on_one_host_cause_a_warning(
+    load_config: Callable[..., AgentConfig],
 ) -> None:
-    (warning,) = planned(SEVERAL.replace('"mail"\nid = "a"', '"payments"\nid = "b"')).warnings
-    assert "payments/a and payments/b are on one host" in warning
+    (warning,) = load_config(SEVERAL.replace('"mail"\nid = "a"', '"payments"\nid = "b"')).warnings
+    assert "payments/a and payments/b share a host" in warning
 
 
-def test_a_program_is_named_once(loaded: Loader) -> None:
+def test_the_command_cannot_be_given_twice(load_member: Loader) -> None:
     text = MEMBER + '[process]\ncommand = "sleep 5"\n'
-    assert loaded(text).program.command == ("sleep", "5")
-    with pytest.raises(ConfigError, match="there is one after '--', too"):
-        loaded(text, "sleep", "6")
+    assert load_member(text).program.command == ("sleep", "5")
+    with pytest.raises(ConfigError, match="a command is also given after '--'"):
+        load_member(text, "sleep", "6")
 
 
-def test_two_checks_of_one_name_are_told_apart_by_nobody(loaded: Loader) -> None:
+def test_duplicate_check_names_are_rejected(load_member: Loader) -> None:
     with pytest.raises(ConfigError, match="two checks 'process'"):
-        loaded(MEMBER + '[[check]]\nkind = "process"\n' * 2, "sleep")
+        load_member(MEMBER + '[[check]]\nkind = "process"\n' * 2, "sleep")
 
 
-def test_a_socket_s_path_must_fit_the_kernel(loaded: Loader) -> None:
-    with pytest.raises(ConfigError, match="the longest path of a socket"):
-        loaded(f'{MEMBER}[witness]\nsocket = "/run/{"x" * 120}"\n', "sleep")
+def test_a_socket_path_that_is_too_long_is_rejected(load_member: Loader) -> None:
+    with pytest.raises(ConfigError, match="the limit for a socket path"):
+        load_member(f'{MEMBER}[witness]\nsocket = "/run/{"x" * 120}"\n', "sleep")
 
 
-def test_a_file_that_is_not_there_is_told_as_such(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="cannot read the configuration"):
         load(tmp_path / "agent.toml")
 
 
-def test_mariadb_s_programs_are_not_taken_for_mysql_s(loaded: Loader, tmp_path: Path) -> None:
+def test_mariadb_binaries_are_not_accepted_as_mysql(load_member: Loader, tmp_path: Path) -> None:
     for ours, theirs in (("mariadbd", "mysqld"), ("mariadb-admin", "mysqladmin")):
         (tmp_path / ours).touch(mode=0o755)
         (tmp_path / theirs).symlink_to(ours)
     with pytest.raises(ConfigError, match=r"the table is called \[mariadb\]"):
-        loaded(f'{MEMBER}[mysql]\nprograms = "{tmp_path}"\n')
+        load_member(f'{MEMBER}[mysql]\nprograms = "{tmp_path}"\n')

@@ -20,17 +20,17 @@ async def test_a_second_slot_is_released_and_the_first_is_still_served(tmp_path,
     clock, stop = SystemClock(), asyncio.Event()
     connection = SharedConnection(endpoints=cluster.endpoints, clock=clock)
     async with guarded(tmp_path) as (processes, _):
-        role = create_driver(settings, processes)
-        agent = ManagedMember(settings, role, processes, None, connection=connection, clock=clock)
+        hooks = create_driver(settings, processes)
+        agent = ManagedMember(settings, hooks, processes, None, connection=connection, clock=clock)
         running = asyncio.create_task(agent.run(stop))
         try:
             await until(lambda: agent.status()["role"] == "primary")
             before, driver = agent.status(), agent._member._driver
             # As a node of the previous release does in a switchover.
-            keeper, owned = driver._tracker, {0: before["term"], 1: 99}
-            driver._run_actions(keeper.roles(clock.member_ms(), keeper.session, 1 << 40, owned))
+            tracker, owned = driver._tracker, {0: before["term"], 1: 99}
+            driver._run_actions(tracker.roles(clock.member_ms(), tracker.session, 1 << 40, owned))
             assert agent.status()["role"] == "primary"
-            await until(lambda: 1 in keeper._releases)
+            await until(lambda: 1 in tracker._releases)
             after = agent.status()
             assert (after["role"], after["slot"], after["pid"]) == ("primary", 0, before["pid"])
         finally:

@@ -1,5 +1,7 @@
-"""Agents, their parents and guardians are killed, in every combination: never two programs, and
-where somebody is left to go on, the same one."""
+"""Agents, parents and guardians are killed in every combination.
+
+Two programs never run at once, and the same program keeps running if an agent can take over.
+"""
 
 import os
 import signal
@@ -21,8 +23,8 @@ def kill(*pids: int) -> None:
         os.kill(pid, signal.SIGKILL)
 
 
-def kill_unseen(parent: int, agent: int) -> None:
-    """Ends an agent and the copy that waits to go on for it, before their parent can notice."""
+def kill_with_spare(parent: int, agent: int) -> None:
+    """Kills an agent and its spare before the parent can react."""
     os.kill(parent, signal.SIGSTOP)
     kill(agent, *children(agent))
     os.kill(parent, signal.SIGCONT)
@@ -32,12 +34,12 @@ def children(pid: int) -> list[int]:
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-async def replaced(kept: Any, before: dict[str, Any]) -> dict[str, Any]:
-    """Kills the agent process; what the next one says."""
+async def replaced(running: Any, before: dict[str, Any]) -> dict[str, Any]:
+    """Kills the agent, and returns its successor's status."""
     kill(before["agent"])
 
     async def back() -> dict[str, Any]:
-        state: dict[str, Any] = await kept.status()
+        state: dict[str, Any] = await running.status()
         other = state.get("agent") not in (None, before["agent"])
         return state if other and state["role"] == before["role"] else {}
 
@@ -45,87 +47,87 @@ async def replaced(kept: Any, before: dict[str, Any]) -> dict[str, Any]:
     return after
 
 
-async def test_a_killed_agent_is_replaced_and_the_program_runs_on_under_its_term(
-    stage: Any, until: Any
+async def test_a_killed_agent_is_replaced_and_the_program_keeps_its_term(
+    agent_group: Any, until: Any
 ) -> None:
-    async with stage() as world:
-        kept = await world.agent("a", PRIMARY_ONLY)
-        before = await kept.until(role="primary")
-        await until(world.begun)
-        first, second = before, await replaced(kept, before)
-        third = await replaced(kept, second)
+    async with agent_group() as agents:
+        running = await agents.agent("a", PRIMARY_ONLY)
+        before = await running.until(role="primary")
+        await until(agents.has_output)
+        first, second = before, await replaced(running, before)
+        third = await replaced(running, second)
         for after in (second, third):
             assert (after["pid"], after["term"]) == (first["pid"], first["term"])
-        # It is really looked after: the lease is renewed, a crash is mended, and it can be ended.
+        # The new agent supervises it: it renews the lease, restarts it after a crash and stops it.
         kill(before["pid"])
-        mended = await until(lambda: _another(kept, before["pid"]))
-        assert mended["term"] == before["term"]
-        kept.process.terminate()
-        assert await kept.process.wait() == 0
-    world.check()
+        restarted = await until(lambda: _another(running, before["pid"]))
+        assert restarted["term"] == before["term"]
+        running.process.terminate()
+        assert await running.process.wait() == 0
+    agents.check()
 
 
-async def _another(kept: Any, pid: int) -> dict[str, Any]:
-    state: dict[str, Any] = await kept.status()
+async def _another(running: Any, pid: int) -> dict[str, Any]:
+    state: dict[str, Any] = await running.status()
     return state if state.get("pid") not in (None, pid) and state["role"] == "primary" else {}
 
 
-async def test_an_agent_is_replaced_that_was_killed_together_with_its_copy(
-    stage: Any, until: Any
+async def test_an_agent_that_was_killed_with_its_spare_is_replaced(
+    agent_group: Any, until: Any
 ) -> None:
-    async with stage() as world:
-        kept = await world.agent("a", PRIMARY_ONLY)
-        before = await kept.until(role="primary")
-        await until(world.begun)
-        kill_unseen(kept.process.pid, before["agent"])
-        after = await kept.until(role="primary", pid=before["pid"], term=before["term"])
+    async with agent_group() as agents:
+        running = await agents.agent("a", PRIMARY_ONLY)
+        before = await running.until(role="primary")
+        await until(agents.has_output)
+        kill_with_spare(running.process.pid, before["agent"])
+        after = await running.until(role="primary", pid=before["pid"], term=before["term"])
         assert after["agent"] != before["agent"]
-    world.check()
+    agents.check()
 
 
-def test_a_copy_that_died_unnoticed_is_not_counted_on() -> None:
+def test_a_dead_spare_is_not_used() -> None:
     dead = subprocess.Popen(("true",))
     dead.wait()
     parent = Parent(["/bin/true"])
     near, far = socket.socketpair()
     with near, far:
         parent._spare, parent._crashes = AgentProcess(dead.pid, near, 0, ready=True), 1
-        parent._replace()
+        parent._replace_agent()
         assert parent._next is not None
         assert parent._next.pid != dead.pid
         os.waitpid(parent._next.pid, 0)
         parent._next.socket.close()
 
 
-async def test_an_agent_that_cannot_come_back_leaves_no_program_when_its_lease_ends(
-    stage: Any, until: Any, lives: Any
+async def test_the_program_is_dead_by_the_end_of_the_lease_if_no_agent_can_start(
+    agent_group: Any, until: Any, is_alive: Any
 ) -> None:
-    async with stage("2s") as world:
-        kept = await world.agent("a", PRIMARY_ONLY)
-        before = await kept.until(role="primary")
-        await until(world.begun)
-        other = await world.agent("b", PRIMARY_ONLY)
+    async with agent_group("2s") as agents:
+        running = await agents.agent("a", PRIMARY_ONLY)
+        before = await running.until(role="primary")
+        await until(agents.has_output)
+        other = await agents.agent("b", PRIMARY_ONLY)
         await other.until(role="standby")
-        (kept.folder / "agent.toml").write_text("nonsense")
-        kill_unseen(kept.process.pid, before["agent"])  # Whoever comes then must read the file.
+        (running.folder / "agent.toml").write_text("nonsense")
+        kill_with_spare(running.process.pid, before["agent"])  # A new agent has to read the file.
         after = await other.until(role="primary")
-        assert not lives(before["pid"])
+        assert not is_alive(before["pid"])
         assert after["term"] > before["term"]
-    world.check()
+    agents.check()
 
 
-async def test_a_program_is_begun_anew_when_its_guardian_was_killed(
-    stage: Any, until: Any, lives: Any
+async def test_the_program_is_restarted_after_its_guardian_was_killed(
+    agent_group: Any, until: Any, is_alive: Any
 ) -> None:
-    async with stage() as world:
-        kept = await world.agent("a", PRIMARY_ONLY)
-        before = await kept.until(role="primary")
-        await until(world.begun)
+    async with agent_group() as agents:
+        running = await agents.agent("a", PRIMARY_ONLY)
+        before = await running.until(role="primary")
+        await until(agents.has_output)
         kill(before["guardian"])
-        after = await until(lambda: _another(kept, before["pid"]))
+        after = await until(lambda: _another(running, before["pid"]))
         assert (after["term"], after["agent"]) == (before["term"], before["agent"])
-        assert not lives(before["pid"])
-    world.check()
+        assert not is_alive(before["pid"])
+    agents.check()
 
 
 @pytest.mark.parametrize(
@@ -133,22 +135,22 @@ async def test_a_program_is_begun_anew_when_its_guardian_was_killed(
     [("agent", "guardian"), ("parent", "agent", "guardian")],
     ids="+".join,
 )
-async def test_whoever_is_killed_at_once_there_are_never_two_programs(
-    stage: Any, lives: Any, until: Any, killed: tuple[str, ...]
+async def test_killing_several_processes_at_once_never_leaves_two_programs(
+    agent_group: Any, is_alive: Any, until: Any, killed: tuple[str, ...]
 ) -> None:
-    async with stage("2s") as world:
-        kept = await world.agent("a", PRIMARY_ONLY)
-        before = await kept.until(role="primary")
-        await until(world.begun)
-        other = await world.agent("b", PRIMARY_ONLY)
+    async with agent_group("2s") as agents:
+        running = await agents.agent("a", PRIMARY_ONLY)
+        before = await running.until(role="primary")
+        await until(agents.has_output)
+        other = await agents.agent("b", PRIMARY_ONLY)
         await other.until(role="standby")
-        before["parent"] = kept.process.pid
+        before["parent"] = running.process.pid
         kill(*(before[name] for name in killed))
-        await until(lambda: not lives(before["pid"]))
+        await until(lambda: not is_alive(before["pid"]))
 
         async def served() -> bool:
-            roles = [(await one.status()).get("role") for one in (kept, other)]
+            roles = [(await one.status()).get("role") for one in (running, other)]
             return "primary" in roles
 
         await until(served)
-    world.check()
+    agents.check()

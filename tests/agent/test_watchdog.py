@@ -1,4 +1,4 @@
-"""The watchdog device gets its writes only while a reset would come in time."""
+"""The watchdog device is fed only while a reset would come before the lease expires."""
 
 import fcntl
 import os
@@ -16,7 +16,7 @@ from coord.daemon.local import spawn
 
 @pytest.fixture
 def device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A file in its place; the clocks stand still at 0."""
+    """A regular file stands in for the device. The clocks stay at 0."""
     monkeypatch.setattr(watchdog, "steady_ns", lambda: (0, 0))
     monkeypatch.setattr(fcntl, "ioctl", lambda file, request, seconds: seconds)
     path = tmp_path / "watchdog"
@@ -27,34 +27,34 @@ def device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 MARGIN_MS = 300
 
 
-def fuse(lease_left_ms: int) -> tuple[int, int]:
+def kill_at(lease_left_ms: int) -> tuple[int, int]:
     ends_ns = (lease_left_ms - MARGIN_MS) * 1_000_000
     return ends_ns, ends_ns
 
 
-def test_it_is_fed_only_while_it_would_bite_before_the_lease_ends(device: Path) -> None:
-    dog = Watchdog(str(device))
+def test_it_is_fed_only_while_a_reset_would_precede_the_end_of_the_lease(device: Path) -> None:
+    feeder = Watchdog(str(device))
     for lease_left_ms in (3000, 1000, 999, 500):
-        dog.feed(fuse(lease_left_ms), MARGIN_MS, armed=True)
+        feeder.feed(kill_at(lease_left_ms), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0\0"
-    assert dog.timeout_ms() == [100]
+    assert feeder.timeout_ms() == [100]
 
 
-def test_it_is_put_to_sleep_when_nothing_is_left_to_end(device: Path) -> None:
-    dog = Watchdog(str(device))
-    dog.feed(fuse(3000), MARGIN_MS, armed=True)
-    dog.feed(None, 0, armed=False)
+def test_it_is_disarmed_when_no_process_works_under_a_lease(device: Path) -> None:
+    feeder = Watchdog(str(device))
+    feeder.feed(kill_at(3000), MARGIN_MS, armed=True)
+    feeder.feed(None, 0, armed=False)
     assert device.read_bytes() == b"\0V"
-    assert dog.timeout_ms() == []
+    assert feeder.timeout_ms() == []
 
 
-def test_one_that_is_too_slow_for_the_lease_is_not_used_and_required_it_ends_all(
+def test_a_device_that_is_too_slow_is_not_used_and_is_fatal_if_required(
     device: Path,
 ) -> None:
-    Watchdog(str(device)).feed(fuse(900), MARGIN_MS, armed=True)
+    Watchdog(str(device)).feed(kill_at(900), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"V"
     with pytest.raises(SystemExit):
-        Watchdog(str(device), required=True).feed(fuse(900), MARGIN_MS, armed=True)
+        Watchdog(str(device), required=True).feed(kill_at(900), MARGIN_MS, armed=True)
 
 
 WITH_A_FAKE_DEVICE = """
@@ -63,53 +63,53 @@ fcntl.ioctl = lambda file, request, seconds: seconds
 from coord.agent.parent import main
 main(json.dumps(sys.argv[1:]))
 """
-"""An agent's parent, to whom a file is a device."""
+"""A parent that accepts a regular file as the device."""
 
 
-async def test_an_agent_s_device_is_fed_until_a_guardian_hangs(
-    stage: Any, tmp_path: Path, until: Any, lives: Any
+async def test_the_device_is_fed_until_a_guardian_hangs(
+    agent_group: Any, tmp_path: Path, until: Any, is_alive: Any
 ) -> None:
     device = tmp_path / "watchdog"
     device.touch()
-    async with stage("2s") as world:
+    async with agent_group("2s") as agents:
         config = tmp_path / "agent.toml"
         config.write_text(
-            f'[member]\ngroup = "{world.group}"\nid = "a"\n[agent]\nstate = "state"\n'
+            f'[member]\ngroup = "{agents.group}"\nid = "a"\n[agent]\nstate = "state"\n'
             f'[process]\nrun = "primary"\n[watchdog]\nmode = "required"\ndevice = "{device}"\n'
         )
         agent = (sys.executable, "-m", "coord.agent.main", "--config", str(config))
         process = await spawn(
             *(sys.executable, "-c", WITH_A_FAKE_DEVICE, *agent, "--", "sleep", "1000"),
             log=tmp_path / "log",
-            endpoints=world.endpoints,
+            endpoints=agents.endpoints,
         )
-        kept = world.watch("a", tmp_path, process)
-        state = await kept.until(role="primary")
+        running = agents.watch("a", tmp_path, process)
+        state = await running.until(role="primary")
         await until(lambda: len(device.read_bytes()) > 20)  # Longer than one lease.
 
         os.kill(state["guardian"], signal.SIGSTOP)
         fed = len(device.read_bytes())
         await until(lambda: b"V" in device.read_bytes()[fed:])
-        assert not lives(state["pid"]), "it is disarmed only when the program is dead"
-        await until(lambda: "missed its deadline" in kept.log())
+        assert not is_alive(state["pid"]), "it is disarmed only when the program is dead"
+        await until(lambda: "missed its deadline" in running.log())
         process.terminate()
         await process.wait()
         assert device.read_bytes().endswith(b"V")
 
 
-async def test_a_required_device_that_is_not_there_keeps_the_program_from_starting(
-    stage: Any,
+async def test_a_missing_required_device_prevents_the_start(
+    agent_group: Any,
 ) -> None:
-    async with stage() as world:
+    async with agent_group() as agents:
         missing = '[watchdog]\nmode = "required"\ndevice = "/no/such/device"\n'
-        kept = await world.agent("a", missing)
-        assert await kept.process.wait() == 2
-        assert "a watchdog is required, but /no/such/device is not there" in kept.log()
-        assert not world.book.exists()
+        running = await agents.agent("a", missing)
+        assert await running.process.wait() == 2
+        assert "a watchdog is required, but /no/such/device is missing" in running.log()
+        assert not agents.book.exists()
 
 
 def test_a_new_agent_does_not_disarm_it(device):
-    dog = Watchdog(str(device))
-    dog.feed(fuse(3000), MARGIN_MS, armed=True)
-    dog.reconfigured(str(device), required=False).feed(fuse(500), MARGIN_MS, armed=True)
+    feeder = Watchdog(str(device))
+    feeder.feed(kill_at(3000), MARGIN_MS, armed=True)
+    feeder.reconfigured(str(device), required=False).feed(kill_at(500), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0"

@@ -1,4 +1,4 @@
-"""Processes of this host are seen to end: really, or not at all."""
+"""The witness reports a member's exit only when the kernel confirms it."""
 
 import errno
 import hashlib
@@ -17,7 +17,7 @@ import pytest
 import coord
 from coord.agent.control_socket import ControlSocket
 from coord.agent.process import procfs
-from coord.agent.witness import registry as wards
+from coord.agent.witness import registry
 from coord.agent.witness.monitor import Witness
 from coord.agent.witness.registry import MonitoredMember
 from coord.client.witness import register, register_child
@@ -47,13 +47,13 @@ class Sleepers:
         self.all: list[subprocess.Popen[bytes]] = []
 
     def start(self) -> dict[int, int]:
-        """pid -> birth"""
+        """Returns {pid: start time}."""
         sleeper = subprocess.Popen(["sleep", "1000"])
         self.all.append(sleeper)
         return {sleeper.pid: process_start_time(sleeper.pid) or 0}
 
     def kill(self, holder: dict[int, int]) -> None:
-        """Reaps it only at the end: a zombie has ended as well."""
+        """The process is reaped only at teardown: a zombie must count as exited too."""
         next(one for one in self.all if one.pid in holder).kill()
 
 
@@ -66,25 +66,25 @@ def sleepers() -> Iterator[Sleepers]:
         sleeper.wait()
 
 
-class Watch(Witness):
-    """A witness that notes whom it saw end."""
+class RecordingWitness(Witness):
+    """A witness that records the members whose exit it detected."""
 
     def __init__(self, folder: Path) -> None:
         self.ended: list[str] = []
-        super().__init__(folder, SystemRandomSource(), self._note)
+        super().__init__(folder, SystemRandomSource(), self._record)
 
-    def _note(self, ward: MonitoredMember) -> None:
-        self.ended.append(ward.member)
+    def _record(self, entry: MonitoredMember) -> None:
+        self.ended.append(entry.member)
 
 
-async def test_a_member_has_ended_when_all_who_hold_its_authority_have(
+async def test_a_member_has_exited_when_all_holders_of_its_authority_have(
     tmp_path: Path, sleepers: Sleepers, until: Any
 ) -> None:
-    witness = Watch(tmp_path)
+    witness = RecordingWitness(tmp_path)
     parent, child = sleepers.start(), sleepers.start()
-    named = witness.register("payments", "forking", parent)
+    witness_id = witness.register("payments", "forking", parent)
     witness.register("payments", "simple", parent)
-    witness.entrust(named, *parent, *child, *child.values())
+    witness.entrust(witness_id, *parent, *child, *child.values())
     sleepers.kill(parent)
     await until(lambda: witness.ended == ["simple"])
     sleepers.kill(child)
@@ -92,36 +92,34 @@ async def test_a_member_has_ended_when_all_who_hold_its_authority_have(
     witness.close()
 
 
-async def test_only_who_holds_authority_can_share_it(tmp_path: Path, sleepers: Sleepers) -> None:
-    witness = Watch(tmp_path)
-    parent, stranger = sleepers.start(), sleepers.start()
-    named = witness.register("payments", "a", parent)
+async def test_only_a_holder_can_add_another_holder(tmp_path: Path, sleepers: Sleepers) -> None:
+    witness = RecordingWitness(tmp_path)
+    parent, outsider = sleepers.start(), sleepers.start()
+    witness_id = witness.register("payments", "a", parent)
     with pytest.raises(Conflict):
-        witness.entrust(named, *stranger, *stranger, *stranger.values())
+        witness.entrust(witness_id, *outsider, *outsider, *outsider.values())
     witness.close()
 
 
-async def test_a_pid_that_was_given_anew_deceives_nobody(
-    tmp_path: Path, sleepers: Sleepers
-) -> None:
-    witness = Watch(tmp_path)
+async def test_a_reused_pid_is_detected(tmp_path: Path, sleepers: Sleepers) -> None:
+    witness = RecordingWitness(tmp_path)
     (pid,) = sleepers.start()
     with pytest.raises(NotFound):
         witness.register("payments", "a", {pid: 1})
     witness.close()
 
 
-async def test_the_next_agent_tells_who_ended_while_there_was_none(
+async def test_the_next_agent_reports_members_that_exited_while_no_agent_ran(
     tmp_path: Path, sleepers: Sleepers, until: Any
 ) -> None:
-    first = Watch(tmp_path)
+    first = RecordingWitness(tmp_path)
     dead, alive = sleepers.start(), sleepers.start()
     first.register("payments", "dead", dead)
     first.register("payments", "alive", alive)
     await first.saved()
     first.close()
     sleepers.kill(dead)
-    second = Watch(tmp_path)
+    second = RecordingWitness(tmp_path)
     await until(lambda: procfs.alive(*dead, *dead.values()) is False)
     second.resume()
     await until(lambda: second.ended == ["dead"])
@@ -132,15 +130,15 @@ async def test_the_next_agent_tells_who_ended_while_there_was_none(
 
 async def stored(folder, holder):
     """The file of an agent that watched this process."""
-    witness = Watch(folder)
+    witness = RecordingWitness(folder)
     witness.register("payments", "a", holder)
     await witness.saved()
     witness.close()
-    return json.loads((folder / wards.FILE).read_text())
+    return json.loads((folder / registry.FILE).read_text())
 
 
 def reported(folder):
-    witness = Watch(folder)
+    witness = RecordingWitness(folder)
     witness.resume()
     witness.close()
     return witness.ended
@@ -148,25 +146,25 @@ def reported(folder):
 
 @pytest.mark.parametrize("other", ["boot", "namespace", "folder", "release"])
 async def test_state_that_may_be_a_copy_proves_no_death(tmp_path, sleepers, other):
-    kept = await stored(tmp_path, sleepers.start())
+    contents = await stored(tmp_path, sleepers.start())
     sleepers.all[0].kill()  # On a clone, the original's processes do not exist.
     sleepers.all[0].wait()
     if other == "folder":
         tmp_path = shutil.copytree(tmp_path, tmp_path / "copy")
     elif other == "release":
-        del kept["origin"]
+        del contents["origin"]
     else:
-        kept[other] = "another"
-    (tmp_path / wards.FILE).write_text(json.dumps(kept))
+        contents[other] = "another"
+    (tmp_path / registry.FILE).write_text(json.dumps(contents))
     assert reported(tmp_path) == []
 
 
 async def test_live_processes_in_an_older_file_stay_watched(tmp_path, sleepers, until):
     holder = sleepers.start()
-    kept = await stored(tmp_path, holder)
-    del kept["origin"]
-    (tmp_path / wards.FILE).write_text(json.dumps(kept))
-    witness = Watch(tmp_path)
+    contents = await stored(tmp_path, holder)
+    del contents["origin"]
+    (tmp_path / registry.FILE).write_text(json.dumps(contents))
+    witness = RecordingWitness(tmp_path)
     witness.resume()
     sleepers.kill(holder)
     await until(lambda: witness.ended == ["a"])
@@ -193,22 +191,22 @@ async def test_a_process_hidden_in_proc_is_not_dead(tmp_path, sleepers, monkeypa
 
 async def test_a_child_that_cannot_be_recorded_is_refused(tmp_path, sleepers):
     """The next agent would read the old file, and report a death while the child works."""
-    witness, socket = Watch(tmp_path), tmp_path / "s"
+    witness, socket = RecordingWitness(tmp_path), tmp_path / "s"
     server = ControlSocket(socket, witness, dict, lambda: None)
     await server.open()
-    named = await register(str(socket), "payments", "a")
+    witness_id = await register(str(socket), "payments", "a")
     await witness.saved()
-    (tmp_path / f"{wards.FILE}.new").mkdir()
+    (tmp_path / f"{registry.FILE}.new").mkdir()
     with pytest.raises(Unavailable, match="cannot write"):
-        await register_child(str(socket), named, *sleepers.start())
+        await register_child(str(socket), witness_id, *sleepers.start())
     await server.close()
     witness.close()
 
 
 async def test_a_stalled_disk_does_not_stall_the_witness(tmp_path, sleepers, monkeypatch, until):
     resumed, writes = threading.Event(), []
-    monkeypatch.setattr(wards, "write", lambda *_: writes.append(resumed.wait(10)))
-    witness, holder = Watch(tmp_path), sleepers.start()
+    monkeypatch.setattr(registry, "write", lambda *_: writes.append(resumed.wait(10)))
+    witness, holder = RecordingWitness(tmp_path), sleepers.start()
     witness.register("payments", "a", holder)
     sleepers.kill(holder)
     await until(lambda: witness.ended)
@@ -217,41 +215,43 @@ async def test_a_stalled_disk_does_not_stall_the_witness(tmp_path, sleepers, mon
     await witness.saved()
 
 
-async def test_a_program_whose_guardian_said_nothing_may_be_alive(
+async def test_a_program_whose_guardian_did_not_report_may_be_alive(
     tmp_path: Path, sleepers: Sleepers
 ) -> None:
     agent = sleepers.start()
-    first = Watch(tmp_path)
+    first = RecordingWitness(tmp_path)
     first.guard("payments", "a", agent)
     await first.saved()
     first.close()
     sleepers.kill(agent)
-    second = Watch(tmp_path)
+    second = RecordingWitness(tmp_path)
     second.resume()
     assert not second.ended
     second.close()
 
 
-async def test_unless_it_is_known_to_have_ended(tmp_path: Path, sleepers: Sleepers) -> None:
+async def test_a_program_with_an_empty_cgroup_is_reported(
+    tmp_path: Path, sleepers: Sleepers
+) -> None:
     agent = sleepers.start()
-    first = Watch(tmp_path)
+    first = RecordingWitness(tmp_path)
     first.guard("payments", "a", agent)
     await first.saved()
     first.close()
     sleepers.kill(agent)
-    second = Watch(tmp_path)
+    second = RecordingWitness(tmp_path)
     second.resume({"payments/a"})
     assert second.ended == ["a"]
     second.close()
 
 
 async def test_the_secret_stays_with_the_witness(tmp_path: Path, sleepers: Sleepers) -> None:
-    witness = Watch(tmp_path)
-    named = witness.register("payments", "a", sleepers.start())
+    witness = RecordingWitness(tmp_path)
+    witness_id = witness.register("payments", "a", sleepers.start())
     await witness.saved()
-    (ward,) = wards.read(tmp_path)
-    assert named == hashlib.sha256(bytes.fromhex(ward.secret)).hexdigest()
-    assert (tmp_path / wards.FILE).stat().st_mode & 0o077 == 0
+    (entry,) = registry.read(tmp_path)
+    assert witness_id == hashlib.sha256(bytes.fromhex(entry.secret)).hexdigest()
+    assert (tmp_path / registry.FILE).stat().st_mode & 0o077 == 0
     witness.close()
 
 
@@ -260,19 +260,19 @@ async def test_without_an_agent_a_member_starts_without_a_witness(tmp_path: Path
 
 
 async def test_a_killed_service_is_replaced_at_once_but_not_before_its_child_is_dead(
-    tmp_path: Path, stage: Any, lives: Any
+    tmp_path: Path, agent_group: Any, is_alive: Any
 ) -> None:
-    async with stage() as world:  # Its lease is a minute.
-        witness = await world.agent("w", "", witness_only=True)
+    async with agent_group() as agents:  # Its lease is a minute.
+        witness = await agents.agent("w", "", witness_only=True)
         await witness.until(role="none")
 
         async def service(name: str) -> tuple[int, int]:
             process = await spawn(
                 *("/usr/bin/env", f"COORD_WITNESS={witness.socket}"),
-                *(sys.executable, "-c", MEMBER, world.group, name),
+                *(sys.executable, "-c", MEMBER, agents.group, name),
                 log=tmp_path / "services.log",
                 pipe=True,
-                endpoints=world.endpoints,
+                endpoints=agents.endpoints,
             )
             assert process.stdout is not None
             pid, child = (await process.stdout.readline()).split()
@@ -280,9 +280,9 @@ async def test_a_killed_service_is_replaced_at_once_but_not_before_its_child_is_
 
         parent, child = await service("parent")
         await witness.until(watched=1)
-        async with coord.Member(world.group, "standby", endpoints=world.endpoints) as standby:
+        async with coord.Member(agents.group, "standby", endpoints=agents.endpoints) as standby:
             os.kill(parent, 9)
-            assert lives(child)
+            assert is_alive(child)
             assert not standby.is_primary()
             os.kill(child, 9)
             assert (await standby.until_primary()).term > 1

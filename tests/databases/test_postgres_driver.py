@@ -230,7 +230,7 @@ def test_strict_stops_a_primary_whose_setting_cannot_be_restored(make_cluster):
     conf.write_text(original + "a syntax error makes the server ignore every reload\n")
     os.kill(agent, signal.SIGCONT)
     wait_for(lambda: "commits wait for no standby" in a.log() and not a.writable())
-    assert a.log().rpartition("who may follow: ")[2].startswith("nobody")
+    assert a.log().rpartition("(who may follow): ")[2].startswith("none")
     conf.write_text(original)
     assert cluster.primary() is a
     assert a.value(NAMES)

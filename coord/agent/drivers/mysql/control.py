@@ -131,7 +131,7 @@ class Control(ABC):
     # ---- replication ----
 
     async def reconnect(self, endpoint: str) -> None:
-        """Restart replication from its present source, `endpoint`. Keeps the relay log, which MariaDB
+        """Restart replication from its source, `endpoint`. Keeps the relay log, which MariaDB
         does only while one thread runs."""
         await self.execute(
             "START REPLICA SQL_THREAD", "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"

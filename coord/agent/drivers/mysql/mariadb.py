@@ -94,8 +94,8 @@ class MariadbControl(Control):
         applied = position(str((await self.read()).applied))
         await self.execute(
             f"SET GLOBAL gtid_slave_pos = {quoted(applied)}",
-            f"CHANGE MASTER TO {self.server.source_options(endpoint)}, MASTER_USE_GTID = slave_pos, "
-            "MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 2",
+            f"CHANGE MASTER TO {self.server.source_options(endpoint)}, "
+            "MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 2",
             "START SLAVE",
         )
 

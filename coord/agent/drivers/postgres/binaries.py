@@ -58,7 +58,7 @@ def version_problem(data: Path, postgres: Path) -> str:
         return f"PostgreSQL {version} is not supported: upgrade to {OLDEST} or newer"
     if stored and binary and stored != binary:
         return (
-            f"{data} belongs to PostgreSQL {stored} (PG_VERSION), but {postgres} is version {binary}: "
+            f"{data} is from PostgreSQL {stored} (PG_VERSION), but {postgres} is version {binary}: "
             f"set [postgres] programs to the binaries of version {stored}, or run pg_upgrade"
         )
     return ""

@@ -202,4 +202,7 @@ class Primary(Monitor):
         self._warnings[topic] = warning
 
     def _log_promotable(self) -> None:
-        log.info("promotable standbys: %s", ", ".join(self._sync.promotable[1:]) or "none")
+        log.info(
+            "promotable standbys (who may follow): %s",
+            ", ".join(self._sync.promotable[1:]) or "none",
+        )
