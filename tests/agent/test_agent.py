@@ -12,7 +12,7 @@ import pytest
 
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
-from tests.agent.test_survival import children
+from tests.agent.test_parent import children
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 

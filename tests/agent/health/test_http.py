@@ -20,7 +20,7 @@ from coord.daemon.local import _reserve_ports, spawn
 from coord.errors import ConfigError, InvalidArgument
 from tests.web.raw_client import MALFORMED_HTTP, exchange
 
-HAPROXY = Path(__file__).parents[2] / "deploy/haproxy/agents.cfg"
+HAPROXY = Path(__file__).parents[3] / "deploy/haproxy/agents.cfg"
 WRITES = {"", "primary", "master", "read-write", "leader"}
 READS = {"read-only", "health", "readiness"}
 PATHS = WRITES | READS | {"replica", "sync", "async", "read-only-sync", "standby-leader"}

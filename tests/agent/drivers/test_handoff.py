@@ -12,7 +12,7 @@ import pytest
 
 from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.errors import StorageError
-from tests.agent.test_survival import kill_with_spare
+from tests.agent.test_parent import kill_with_spare
 from tools.harness.mysql import NO_MYSQL, find_mysql_bin_dir
 from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps

@@ -8,7 +8,7 @@ from coord.agent.config.member import Identity
 from coord.agent.drivers.mysql.configuration import INIT_FILE, PID_FILE
 from coord.agent.drivers.mysql.mysql import MysqlDriver
 from coord.system import SystemClock
-from tests.agent.test_mysql_configuration import mysql
+from tests.agent.drivers.mysql.test_configuration import mysql
 
 
 @pytest.mark.parametrize("running", [True, False])

@@ -7,7 +7,7 @@ from pathlib import Path
 from coord.agent.drivers.data_directory import DISK_FULL, check_disk_space
 from tools.chaos.namespaces import REAPER, UNSUPPORTED, build_namespace_prefix
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_full() -> None:
