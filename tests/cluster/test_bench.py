@@ -1,4 +1,4 @@
-"""scripts/bench: what it would count against a system, it does notice."""
+"""scripts/bench detects the failures that it counts against a system."""
 
 import asyncio
 import signal
@@ -13,40 +13,42 @@ from coord.client.channel import Tls, metadata_for
 from coord.daemon.local import LocalCluster
 from coord.errors import Unavailable
 from tools.bench.cases import overload
-from tools.bench.cases.members import Plan, start_crowd
-from tools.bench.cluster import three_nodes
+from tools.bench.cases.members import Plan, start_generators
+from tools.bench.cluster import start_cluster
 from tools.bench.generators.grpc_client import open_channel
-from tools.bench.kills import fault_of, smallest
-from tools.bench.report import Samples, scale_table
-from tools.bench.systems.registry import System, ours
-from tools.bench.timing import LADDER, USUAL
+from tools.bench.kills import find_failure, find_smallest_stable
+from tools.bench.report import Samples, format_scale_table
+from tools.bench.systems.registry import System, configure_coord
+from tools.bench.timing import CANDIDATES, FAILOVER_TIMING
 
 
-async def test_the_smallest_setting_is_the_first_that_holds() -> None:
-    async def fault(system: System) -> str:
+async def test_the_smallest_setting_is_the_first_stable_one() -> None:
+    async def check(system: System) -> str:
         return "role lost" if system.lease_ms < 300 else ""
 
-    ladder = [ours(LADDER[0]._replace(lease=ms)) for ms in (220, 250, 300, 350)]
-    found, failed = await smallest(ladder, fault)
+    candidates = [configure_coord(CANDIDATES[0]._replace(lease=ms)) for ms in (220, 250, 300, 350)]
+    found, failed = await find_smallest_stable(candidates, check)
     assert (found.lease_ms, failed) == (300, ["220 ms: role lost", "250 ms: role lost"])
-    with pytest.raises(Unavailable, match="no setting holds"):
-        await smallest(ladder[:2], fault)
+    with pytest.raises(Unavailable, match="no setting is stable"):
+        await find_smallest_stable(candidates[:2], check)
 
 
-async def test_a_role_that_a_leader_takes_with_it_is_noticed() -> None:
-    alone = ours(USUAL)._replace(make=partial(LocalCluster, nodes=1, settings=USUAL.settings))
-    assert await fault_of(alone, kills=2) == "role lost at kill 1"
+async def test_a_role_lost_with_the_leader_is_detected() -> None:
+    single_node = configure_coord(FAILOVER_TIMING)._replace(
+        make=partial(LocalCluster, nodes=1, settings=FAILOVER_TIMING.settings)
+    )
+    assert await find_failure(single_node, kills=2) == "role lost at kill 1"
 
 
-async def test_members_are_lost_when_their_lease_ends_though_no_node_says_so() -> None:
+async def test_members_count_as_lost_when_their_lease_expires_locally() -> None:
     plan = Plan(members=6, streams=3, seconds=0, lease_ms=3000)
     settings = '[[group]]\nname = "group-0"\n'
-    async with three_nodes(settings=settings) as cluster, AsyncExitStack() as ending:
-        seen = await start_crowd(cluster, plan, "coord", ending)
+    async with start_cluster(settings=settings) as cluster, AsyncExitStack() as stack:
+        reports = await start_generators(cluster, plan, "coord", stack)
 
         async def until(held: int, lost: int) -> None:
             async with asyncio.timeout(30):
-                while (seen.held.total(), seen.lost.total()) != (held, lost):  # noqa: ASYNC110
+                while (reports.held.total(), reports.lost.total()) != (held, lost):  # noqa: ASYNC110
                     await asyncio.sleep(0.05)
 
         await until(held=6, lost=0)
@@ -55,7 +57,7 @@ async def test_members_are_lost_when_their_lease_ends_though_no_node_says_so() -
         await until(held=0, lost=6)
 
 
-async def test_overload_reconnects_every_member_beside_reads() -> None:
+async def test_overload_reconnects_every_member_during_reads() -> None:
     figures = await overload.measure(quick=True, members=8, seconds=4, lease_ms=6000, streams=8)
     assert (figures["roles_lost"], figures["primaries"], figures["reconnected"]) == (0, 2, 8)
     assert figures["connections"] >= 16
@@ -87,11 +89,13 @@ async def test_overload_counts_closed_sessions_and_expired_leases() -> None:
         assert (figures["roles_lost"], figures["primaries_lost"]) == (8, 2)
 
 
-def test_the_best_is_bold_whoever_it_is() -> None:
+def test_the_best_value_is_bold_even_if_it_is_not_coords() -> None:
     samples = Samples("coord")
     for took_ms in (40, 90, 50):
         samples.add({"ack_p50_ms": took_ms})
-    table = scale_table({"many": {"coord": samples.figures(), "etcd": {"ack_p50_ms": 2}}})
-    *_, own, other = table.splitlines()
+    format_table = format_scale_table(
+        {"many": {"coord": samples.figures(), "etcd": {"ack_p50_ms": 2}}}
+    )
+    *_, own, other = format_table.splitlines()
     assert "| 50 ms (40-90) |" in own
     assert "| **2 ms** |" in other

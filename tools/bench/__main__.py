@@ -1,7 +1,7 @@
-"""Measures one thing on three real nodes. Every file measure_*.py here is one measurement: its
-docstring says what is measured, its `measure(quick)` returns the figures by name."""
+"""Run one benchmark on this machine. Unless it says otherwise, it starts a three-node cluster."""
 
 import argparse
+import ast
 import asyncio
 import importlib
 import inspect
@@ -11,92 +11,124 @@ import resource
 import signal
 import sys
 from collections.abc import Mapping
+from pathlib import Path
 from types import ModuleType
 
 from coord.errors import CoordError
 from tools.bench import cases
-from tools.bench.timing import Times
+from tools.bench.timing import Timing
 
 OPTIONS = ("peers", "times", "minutes", "members", "streams", "seconds", "lease_ms", "tls")
-"""Some measurements take these."""
+"""Options that are passed to the benchmarks whose `measure` has a parameter of that name."""
 
 
-def measurements() -> dict[str, str]:
-    """Name -> module, as found beside this file."""
+def find_benchmarks() -> dict[str, str]:
+    """Map each benchmark's name to its module."""
     return {
         module.name.replace("_", "-"): f"{cases.__name__}.{module.name}"
         for module in pkgutil.iter_modules(cases.__path__)
     }
 
 
-def table(figures: Mapping[str, object]) -> str:
+def format_summaries(benchmarks: Mapping[str, str]) -> str:
+    """List the benchmarks. They are parsed, not imported: some need optional libraries."""
+    lines = ["benchmarks:"]
+    for name, module in benchmarks.items():
+        source = Path(cases.__file__).with_name(f"{module.rpartition('.')[2]}.py").read_text()
+        summary = (ast.get_docstring(ast.parse(source)) or "").partition("\n")[0]
+        lines.append(f"  {name:<17}{summary}")
+    return "\n".join(lines)
+
+
+def format_table(figures: Mapping[str, object]) -> str:
     width = max(map(len, figures)) + 2
     return "\n".join(f"{name:<{width}}{figure:>10}" for name, figure in figures.items())
 
 
 async def run(module: ModuleType, **options: object) -> Mapping[str, object]:
-    running = asyncio.current_task()
-    assert running is not None
+    task = asyncio.current_task()
+    assert task is not None
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        asyncio.get_running_loop().add_signal_handler(number, running.cancel)
+        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
     figures: Mapping[str, object] = await module.measure(**options)
     return figures
 
 
 def main() -> None:
-    found = measurements()
-    options = argparse.ArgumentParser(prog="./scripts/bench", description=__doc__)
-    options.add_argument("name", choices=found, nargs="?", help="with --peers: `peers`, if none")
-    options.add_argument("--json", action="store_true", help="one JSON object; the table on stderr")
-    options.add_argument(
-        "--quick", action="store_true", help="fewer rounds: most take under a minute"
+    benchmarks = find_benchmarks()
+    options = argparse.ArgumentParser(
+        prog="./scripts/bench",
+        description=__doc__,
+        epilog=format_summaries(benchmarks),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    options.add_argument("--peers", help="beside these, such as etcd,zookeeper")
+    options.add_argument(
+        "name",
+        choices=benchmarks,
+        nargs="?",
+        metavar="NAME",
+        help="the benchmark; with --peers the default is `peers`",
+    )
+    options.add_argument(
+        "--json", action="store_true", help="print the results as JSON, and the table on stderr"
+    )
+    options.add_argument(
+        "--quick",
+        action="store_true",
+        help="run fewer rounds; most benchmarks then take under a minute",
+    )
+    options.add_argument(
+        "--peers",
+        help="systems to compare with, separated by commas: etcd, zookeeper, sentinel, patroni",
+    )
     options.add_argument(
         "--times",
-        type=Times.read,
-        help="for failovers: lease, heartbeat, and elections from and to, such as 300,75,100,130",
+        type=Timing.parse,
+        metavar="MS,MS,MS,MS",
+        help="for the failover benchmarks: lease, heartbeat interval, and minimum and maximum "
+        "election timeout, such as 300,75,100,130",
     )
-    options.add_argument("--minutes", type=float, help="for `soak`: so long")
+    options.add_argument("--minutes", type=float, help="duration of `soak`")
     options.add_argument(
-        "--members", type=int, help="for `soak`, `members` and `overload`: so many"
+        "--members", type=int, help="number of members in `soak`, `members` and `overload`"
     )
     options.add_argument(
-        "--streams", type=int, help="for `members` and `overload`: connections they share"
+        "--streams", type=int, help="number of connections in `members` and `overload`"
     )
     options.add_argument(
         "--no-tls",
         dest="tls",
         action="store_false",
         default=None,
-        help="for `overload`: without TLS and tokens",
+        help="run `overload` without TLS and tokens",
     )
-    options.add_argument("--seconds", type=float, help="for `members` and `overload`: so long")
+    options.add_argument("--seconds", type=float, help="duration of `members` and `overload`")
     options.add_argument(
-        "--lease", type=int, dest="lease_ms", help="for `members` and `overload`: in ms"
+        "--lease", type=int, dest="lease_ms", help="lease in `members` and `overload`, in ms"
     )
-    chosen = options.parse_args()
-    if not chosen.name:
-        if not chosen.peers:
-            options.error("say what to measure")
-        chosen.name = "peers"
-    module = importlib.import_module(found[chosen.name])
-    only = {name: value for name in OPTIONS if (value := getattr(chosen, name)) is not None}
-    if unknown := only.keys() - inspect.signature(module.measure).parameters.keys():
-        options.error(f"`{chosen.name}` does not know --{unknown.pop()}")
-    # For nodes and crowds: the usual 1,024 open files are too few.
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    args = options.parse_args()
+    if not args.name:
+        if not args.peers:
+            options.error("name a benchmark; --help lists them")
+        args.name = "peers"
+    module = importlib.import_module(benchmarks[args.name])
+    given = {name: value for name in OPTIONS if (value := getattr(args, name)) is not None}
+    if unknown := given.keys() - inspect.signature(module.measure).parameters.keys():
+        option = unknown.pop()
+        flag = {"lease_ms": "lease", "tls": "no-tls"}.get(option, option)
+        options.error(f"`{args.name}` does not accept --{flag}")
+    # The usual limit of 1,024 open files is too low for the nodes and load generators.
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     try:
-        figures = asyncio.run(run(module, quick=chosen.quick, **only))
+        figures = asyncio.run(run(module, quick=args.quick, **given))
     except asyncio.CancelledError:
         sys.exit(130)
     except (CoordError, TimeoutError) as error:
-        sys.exit(f"nothing was measured: {error!r}")
-    # A measurement may have a table of its own.
-    told = getattr(module, "table", table)(figures)
-    print(told, file=sys.stderr if chosen.json else sys.stdout, flush=True)
-    if chosen.json:
+        sys.exit(f"the benchmark failed: {error!r}")
+    output = getattr(module, "format_table", format_table)(figures)
+    print(output, file=sys.stderr if args.json else sys.stdout, flush=True)
+    if args.json:
         print(json.dumps(figures))
 
 

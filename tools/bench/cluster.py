@@ -1,4 +1,4 @@
-"""Three real nodes, and members in processes of their own: what failover is measured with."""
+"""Start a three-node cluster and a group of member processes for the failover benchmarks."""
 
 import asyncio
 import json
@@ -19,13 +19,12 @@ from coord.errors import Unavailable
 
 GROUP = "bench"
 TIMEOUT_S = 45.0
-"""For what takes a second or two on an idle machine. Sentinel alone looks at a replica that came
-back only every ten seconds."""
+"""Most steps take a second or two, but Sentinel checks a restarted replica only every 10 s."""
 POLL_S = 0.005
 
 
-class Change(NamedTuple):
-    """What an actor told: it was "promoted" or "demoted"."""
+class RoleChange(NamedTuple):
+    """An event that a member printed: "joined", "promoted" or "demoted"."""
 
     event: str
     term: int
@@ -33,126 +32,133 @@ class Change(NamedTuple):
 
 
 @dataclass(slots=True)
-class Actor:
+class MemberProcess:
     name: str
     process: asyncio.subprocess.Process
-    changes: list[Change] = field(default_factory=list)
+    changes: list[RoleChange] = field(default_factory=list)
 
     @property
     def primary(self) -> bool:
         return bool(self.changes) and self.changes[-1].event == "promoted"
 
     @property
-    def told(self) -> str:
-        """How it is, for people."""
+    def description(self) -> str:
+        """The member's state, for error messages."""
         if self.process.returncode is not None:
             return "is dead"
-        return f"was {self.changes[-1].event} last" if self.changes else "was told nothing"
+        return f"was {self.changes[-1].event} last" if self.changes else "reported no event"
 
-    async def listen(self) -> None:
+    async def read_changes(self) -> None:
         assert self.process.stdout is not None
         async for line in self.process.stdout:
-            self.changes.append(Change(**json.loads(line)))
+            self.changes.append(RoleChange(**json.loads(line)))
 
 
-class Troupe:
+class MemberGroup:
     """The cluster and the members of one group."""
 
     def __init__(self, cluster: LocalCluster, names: Sequence[str]) -> None:
         self.cluster = cluster
         self.names = names
         self.witness = ""
-        """The socket of the agent that sees members end, if there is one."""
-        self.actors: dict[str, Actor] = {}
-        self._listening: dict[str, asyncio.Task[None]] = {}
+        """The socket of the agent that reports member exits, if there is one."""
+        self.members: dict[str, MemberProcess] = {}
+        self._readers: dict[str, asyncio.Task[None]] = {}
 
-    def program(self, name: str) -> Sequence[str]:
-        """What a member runs."""
+    def member_command(self, name: str) -> Sequence[str]:
+        """Return the command that runs a member."""
         return (sys.executable, "-m", "tools.bench.systems.coord.member", GROUP, name)
 
-    async def enter(self, name: str) -> None:
-        """Starts a member, anew if it was killed."""
+    async def start_member(self, name: str) -> None:
+        """Start a member, or restart it after a kill."""
         log = self.cluster.folder / f"{name}.log"
         process = await spawn(
-            *self.program(name),
+            *self.member_command(name),
             log=log,
             pipe=True,
             endpoints=self.cluster.endpoints,
             variables={VARIABLE: self.witness} if self.witness else None,
         )
-        self.actors[name] = Actor(name, process)
-        self._listening[name] = asyncio.create_task(self.actors[name].listen())
+        self.members[name] = MemberProcess(name, process)
+        self._readers[name] = asyncio.create_task(self.members[name].read_changes())
 
     async def kill(self, name: str) -> None:
-        """SIGKILL, at once; returns when the process is gone."""
-        process = self.actors[name].process
+        """Send SIGKILL and wait for the process to exit."""
+        process = self.members[name].process
         process.kill()
         await process.wait()
 
     @asynccontextmanager
-    async def patience(self, for_what: str) -> AsyncIterator[None]:
-        """Whoever waits too long learns what for, and what the members had to say."""
+    async def deadline(self, awaited: str) -> AsyncIterator[None]:
+        """A timeout whose error names what was awaited and each member's state."""
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 yield
         except TimeoutError:
-            told = "; ".join(f"{name} {actor.told}" for name, actor in self.actors.items())
-            who = f"{type(self.cluster).__name__}, {for_what}"
-            raise Unavailable(f"{who}: not within {TIMEOUT_S:g} s ({told})") from None
+            states = "; ".join(
+                f"{name} {member.description}" for name, member in self.members.items()
+            )
+            subject = f"{awaited} on {type(self.cluster).__name__}"
+            raise Unavailable(
+                f"timed out after {TIMEOUT_S:g} s waiting for {subject} ({states})"
+            ) from None
 
-    async def primary(self, after_ns: int = 0) -> tuple[Actor, Change]:
-        """Waits for a living member that was promoted after this instant, and returns its word."""
-        async with self.patience("a new primary"):
+    async def primary(self, after_ns: int = 0) -> tuple[MemberProcess, RoleChange]:
+        """Wait for a running member promoted after `after_ns`. Return it and its promotion."""
+        async with self.deadline("a new primary"):
             while True:
-                for actor in self.actors.values():
-                    if actor.process.returncode is None and actor.primary:
-                        change = actor.changes[-1]
+                for member in self.members.values():
+                    if member.process.returncode is None and member.primary:
+                        change = member.changes[-1]
                         if change.at_ns > after_ns:
-                            return actor, change
+                            return member, change
                 await asyncio.sleep(POLL_S)
 
-    async def complete(self) -> Actor:
-        """Waits until all nodes and members are there and agree. Then lets a random part of a
-        heartbeat pass, since what is measured depends on when in it the blow falls."""
+    async def wait_until_healthy(self) -> MemberProcess:
+        """Wait until all nodes and members are up and agree, and return the primary.
+
+        A random delay follows, because failover time depends on where in the heartbeat interval the
+        kill happens.
+        """
         await self.cluster.ready()
-        async with self.patience("one primary, and all others its standbys"):
-            while not await self.settled():
-                for actor in self.actors.values():
-                    if (code := actor.process.returncode) not in (None, -signal.SIGKILL):
-                        log = (self.cluster.folder / f"{actor.name}.log").read_text()
-                        raise Unavailable(f"{actor.name} ended with {code}: {log[-200:]}")
+        async with self.deadline("a primary and all standbys"):
+            while not await self.is_settled():
+                for member in self.members.values():
+                    if (code := member.process.returncode) not in (None, -signal.SIGKILL):
+                        log = (self.cluster.folder / f"{member.name}.log").read_text()
+                        raise Unavailable(f"{member.name} exited with {code}: {log[-200:]}")
                 await asyncio.sleep(POLL_S)
-        actor, _ = await self.primary()
+        member, _ = await self.primary()
         await asyncio.sleep(random.uniform(0.3, 0.7))
-        return actor
+        return member
 
-    async def settled(self) -> bool:
-        """Whether there are a primary and its standbys."""
-        wanted = sorted(["primary", *["standby"] * (len(self.names) - 1)])
+    async def is_settled(self) -> bool:
+        """Return whether there is one primary and all other members are standbys."""
+        expected = sorted(["primary", *["standby"] * (len(self.names) - 1)])
         async with coord.Client(self.cluster.endpoints) as client:
-            return sorted(one.role for one in await client.members(GROUP)) == wanted
+            return sorted(one.role for one in await client.members(GROUP)) == expected
 
     async def close(self) -> None:
-        for task in self._listening.values():
+        for task in self._readers.values():
             task.cancel()
-        for actor in self.actors.values():
-            if actor.process.returncode is None:
-                await self.kill(actor.name)
+        for member in self.members.values():
+            if member.process.returncode is None:
+                await self.kill(member.name)
 
 
 @asynccontextmanager
-async def three_nodes(lease_ms: int = 1000, *, settings: str = "") -> AsyncIterator[LocalCluster]:
-    """A cluster with one group. `settings`: instead of the usual ones."""
+async def start_cluster(lease_ms: int = 1000, *, settings: str = "") -> AsyncIterator[LocalCluster]:
+    """Start three nodes with one group, or with `settings` if given."""
     settings = settings or f'[[group]]\nname = "{GROUP}"\nlease = "{lease_ms}ms"\n'
-    # Unlike /tmp, /var/tmp is on a disk everywhere, and what fdatasync costs shall be measured too.
+    # Unlike /tmp, /var/tmp is always on a disk, so the cost of fdatasync is included.
     with tempfile.TemporaryDirectory(prefix="coord-bench-", dir="/var/tmp") as folder:
         async with LocalCluster(Path(folder), settings=settings) as cluster:
             yield cluster
 
 
 @asynccontextmanager
-async def witness(cluster: LocalCluster) -> AsyncIterator[str]:
-    """An agent on this host that sees members end. Yields the socket where they register."""
+async def start_witness(cluster: LocalCluster) -> AsyncIterator[str]:
+    """Start an agent that reports member exits. Yield the socket where members register."""
     config = cluster.folder / "agent.toml"
     socket = str(cluster.folder / "agent.sock")
     config.write_text(f'[witness]\nsocket = "{socket}"\n')
@@ -175,17 +181,17 @@ async def witness(cluster: LocalCluster) -> AsyncIterator[str]:
 
 
 @asynccontextmanager
-async def troupe(
+async def start_group(
     members: int = 3, lease_ms: int = 1000, *, witnessed: bool = False, settings: str = ""
-) -> AsyncIterator[Troupe]:
-    """Three nodes, and a group with a primary and its standbys."""
-    async with AsyncExitStack() as ending:
-        cluster = await ending.enter_async_context(three_nodes(lease_ms, settings=settings))
-        company = Troupe(cluster, [f"member-{number}" for number in range(1, members + 1)])
+) -> AsyncIterator[MemberGroup]:
+    """Start three nodes and a group with a primary and standbys."""
+    async with AsyncExitStack() as stack:
+        cluster = await stack.enter_async_context(start_cluster(lease_ms, settings=settings))
+        group = MemberGroup(cluster, [f"member-{number}" for number in range(1, members + 1)])
         if witnessed:
-            company.witness = await ending.enter_async_context(witness(cluster))
-        ending.push_async_callback(company.close)
-        for name in company.names:
-            await company.enter(name)
-        await company.complete()
-        yield company
+            group.witness = await stack.enter_async_context(start_witness(cluster))
+        stack.push_async_callback(group.close)
+        for name in group.names:
+            await group.start_member(name)
+        await group.wait_until_healthy()
+        yield group

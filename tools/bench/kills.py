@@ -1,70 +1,72 @@
-"""Kills of primaries and of coordinators' leaders, the same for every system."""
+"""Kill primaries and cluster leaders, in the same way for every system."""
 
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from coord.errors import Unavailable
-from tools.bench.cluster import Troupe
-from tools.bench.report import tell
+from tools.bench.cluster import MemberGroup
+from tools.bench.report import print_progress
 from tools.bench.systems.registry import System
 
 
-async def failover_ms(company: Troupe, *, with_leader: bool = False) -> float:
-    """Kills the primary, returns the time until the next one, and brings the dead back."""
-    await company.complete()
-    leader = await company.cluster.leader()
-    victim, _ = await company.primary()
+async def measure_failover_ms(group: MemberGroup, *, with_leader: bool = False) -> float:
+    """Kill the primary and return the time until the next promotion. Restart what was killed."""
+    await group.wait_until_healthy()
+    leader = await group.cluster.leader()
+    victim, _ = await group.primary()
     at_ns = time.monotonic_ns()
     await asyncio.gather(
-        company.kill(victim.name), *([company.cluster.kill(leader)] if with_leader else [])
+        group.kill(victim.name), *([group.cluster.kill(leader)] if with_leader else [])
     )
-    _, promoted = await company.primary(after_ns=at_ns)
-    await company.enter(victim.name)
-    await company.cluster.start(leader)
+    _, promoted = await group.primary(after_ns=at_ns)
+    await group.start_member(victim.name)
+    await group.cluster.start(leader)
     return (promoted.at_ns - at_ns) / 1e6
 
 
-async def costs_a_role(company: Troupe, lease_ms: int) -> bool:
-    """Kills the leader of a complete company, and brings it back. Did any role change meanwhile?"""
+async def kill_leader(group: MemberGroup, lease_ms: int) -> bool:
+    """Kill and restart the leader of a healthy cluster. Return whether any role changed."""
 
-    def changes() -> int:
-        actors = company.actors.values()
-        return sum(change.event != "joined" for actor in actors for change in actor.changes)
+    def count_changes() -> int:
+        members = group.members.values()
+        return sum(change.event != "joined" for member in members for change in member.changes)
 
-    before, leader = changes(), await company.cluster.leader()
-    await company.cluster.kill(leader)
-    # A role that is lost is lost within the lease: nothing renews it after that.
+    before, leader = count_changes(), await group.cluster.leader()
+    await group.cluster.kill(leader)
+    # A role that is not renewed is lost within one lease.
     await asyncio.sleep(2 * lease_ms / 1000)
-    await company.cluster.start(leader)
-    await company.complete()
-    return changes() != before
+    await group.cluster.start(leader)
+    await group.wait_until_healthy()
+    return count_changes() != before
 
 
-async def fault_of(system: System, kills: int) -> str:
-    """What goes wrong first in so many kills of its leader; empty: nothing."""
+async def find_failure(system: System, kills: int) -> str:
+    """Kill the leader `kills` times. Describe the first failure, or return "" if there is none."""
     try:
-        async with system.standing() as company:
-            await company.complete()
+        async with system.start_group() as group:
+            await group.wait_until_healthy()
             for number in range(1, kills + 1):
-                if await costs_a_role(company, system.lease_ms):
+                if await kill_leader(group, system.lease_ms):
                     return f"role lost at kill {number}"
     except Unavailable as error:
-        tell(str(error))
-        return "never steady"
+        print_progress(str(error))
+        return "never became healthy"
     return ""
 
 
-async def smallest(
-    ladder: Sequence[System], fault: Callable[[System], Awaitable[str]]
+async def find_smallest_stable(
+    candidates: Sequence[System], check: Callable[[System], Awaitable[str]]
 ) -> tuple[System, list[str]]:
-    """The first setting without a `fault`, and what became of those before it. Raises Unavailable
-    if there is none."""
+    """Return the first candidate for which `check` reports no failure, and the earlier failures.
+
+    Raises Unavailable if all candidates fail.
+    """
     failed: list[str] = []
-    for system in ladder:
-        found = await fault(system)
-        tell(f"{system.lease_ms} ms, {system.settings}: {found or 'holds'}")
-        if not found:
+    for system in candidates:
+        failure = await check(system)
+        print_progress(f"{system.lease_ms} ms, {system.settings}: {failure or 'stable'}")
+        if not failure:
             return system, failed
-        failed.append(f"{system.lease_ms} ms: {found}")
-    raise Unavailable(f"no setting holds ({'; '.join(failed)}); try it on an idle machine")
+        failed.append(f"{system.lease_ms} ms: {failure}")
+    raise Unavailable(f"no setting is stable ({'; '.join(failed)}); try it on an idle machine")

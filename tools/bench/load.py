@@ -1,4 +1,4 @@
-"""What a thousand members that only heartbeat cost the nodes of a system, all nodes together."""
+"""Run a load generator against a cluster, and measure the cost for all its nodes together."""
 
 import asyncio
 import json
@@ -13,70 +13,70 @@ from tools.bench.process_stats import cpu_ms, rss_mb
 
 MEMBERS = 1000
 TIMEOUT_S = 180.0
-LOAD_PATIENCE_S = 60.0
-"""It takes fifteen seconds."""
+WRITES_TIMEOUT_S = 60.0
+"""The write benchmark normally takes 15 s."""
 
 
 class Cost(NamedTuple):
     cpu_ms_per_heartbeat: float
     kib_per_member: float
-    """What the nodes' memory grew by."""
+    """Growth of the nodes' resident memory."""
     lost: int
 
 
-async def measure_crowd(cluster: LocalCluster, program: Sequence[str], seconds: float) -> Cost:
-    """`program` is a crowd, as in telling.py."""
+async def measure_heartbeats(cluster: LocalCluster, program: Sequence[str], seconds: float) -> Cost:
+    """Run a system's `heartbeats` generator and measure the nodes for `seconds`."""
     pids = [node.process.pid for node in cluster.running if node.process]
     before_mb = sum(map(rss_mb, pids))
-    crowd = await spawn(
+    generator = await spawn(
         *(*program, str(MEMBERS)),
-        log=cluster.folder / "crowd.log",
+        log=cluster.folder / "heartbeats.log",
         pipe=True,
         endpoints=cluster.endpoints,
     )
-    assert crowd.stdout is not None
+    assert generator.stdout is not None
     count = {"acks": 0, "lost": 0}
 
-    async def listen(stream: asyncio.StreamReader) -> None:
+    async def read_counts(stream: asyncio.StreamReader) -> None:
         async for line in stream:
             count.update(json.loads(line))
 
-    listening = asyncio.create_task(listen(crowd.stdout))
+    reader = asyncio.create_task(read_counts(generator.stdout))
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            while count["acks"] < 2 * MEMBERS:  # noqa: ASYNC110 -- told by another process
+            while count["acks"] < 2 * MEMBERS:  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
         await asyncio.sleep(LEASE_S)
         used_ms, acks = -sum(map(cpu_ms, pids)), -count["acks"]
         await asyncio.sleep(seconds)
         used_ms, acks = used_ms + sum(map(cpu_ms, pids)), acks + count["acks"]
-        if crowd.returncode is not None:
-            raise Unavailable((cluster.folder / "crowd.log").read_text()[-1000:])
+        if generator.returncode is not None:
+            raise Unavailable((cluster.folder / "heartbeats.log").read_text()[-1000:])
         grown_mb = sum(map(rss_mb, pids)) - before_mb
         return Cost(used_ms / max(acks, 1), grown_mb * 1e6 / 1024 / MEMBERS, count["lost"])
     finally:
-        listening.cancel()
-        if crowd.returncode is None:
-            crowd.kill()
-        await crowd.wait()
+        reader.cancel()
+        if generator.returncode is None:
+            generator.kill()
+        await generator.wait()
 
 
-async def measure_load(cluster: LocalCluster, program: Sequence[str]) -> dict[str, float]:
-    """`program` is a load, as in loads.py. Nothing, if it does not come to an end."""
+async def measure_writes(cluster: LocalCluster, program: Sequence[str]) -> dict[str, float]:
+    """Run a system's `writes` generator and return its results, or {} if it times out."""
     log = cluster.folder / "load.log"
-    # Changes go to the first node. Whether that one leads must not be left to chance.
+    # The generator writes to the first endpoint. For a fair comparison that is always the leader.
     leader = cluster.nodes[await cluster.leader()].api
     endpoints = sorted(cluster.endpoints, key=lambda endpoint: endpoint != leader)
     load = await spawn(*program, log=log, pipe=True, endpoints=endpoints)
     try:
-        async with asyncio.timeout(LOAD_PATIENCE_S):
-            told, _ = await load.communicate()
+        async with asyncio.timeout(WRITES_TIMEOUT_S):
+            output, _ = await load.communicate()
         if load.returncode:
             raise Unavailable(log.read_text()[-1000:])
-        figures: dict[str, float] = json.loads(told)
+        figures: dict[str, float] = json.loads(output)
         return figures
     except TimeoutError:
-        print(f"{program[-1]} did not come to an end, and is left out", file=sys.stderr)
+        print(f"{program[-1]} timed out; its results are omitted", file=sys.stderr)
         return {}
     finally:
         if load.returncode is None:

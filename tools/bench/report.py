@@ -1,4 +1,4 @@
-"""What was measured of several systems, as tables in Markdown: the best of a row is bold."""
+"""Collect benchmark results and format them as Markdown tables, with the best value in bold."""
 
 import sys
 from collections.abc import Mapping, Sequence
@@ -14,13 +14,13 @@ TITLES = {
 }
 
 
-def tell(progress: str) -> None:
-    """For whoever waits, and for what is known if it ends early."""
+def print_progress(progress: str) -> None:
+    """Print to stderr, so that partial results remain if the run ends early."""
     print(progress, file=sys.stderr, flush=True)
 
 
 class Samples:
-    """What was measured of one system, several times."""
+    """Repeated measurements of one system."""
 
     def __init__(self, system: str) -> None:
         self._system = system
@@ -29,10 +29,10 @@ class Samples:
     def add(self, figures: Mapping[str, float]) -> None:
         for name, value in figures.items():
             self._values.setdefault(name, []).append(value)
-            tell(f"{self._system}: {name} {short(value)}")
+            print_progress(f"{self._system}: {name} {format_number(value)}")
 
     def figures(self) -> dict[str, Any]:
-        """Medians, each with its least and greatest value (..._spread) and their number (..._n)."""
+        """Return the medians, each with its range (NAME_spread) and sample count (NAME_n)."""
         found: dict[str, Any] = {}
         for name, values in self._values.items():
             found[name] = round(median(values), 4)
@@ -42,101 +42,109 @@ class Samples:
 
 
 class Row(NamedTuple):
-    """`name`: of a figure. Its spread is beside it, as ..._spread."""
+    """A table row that shows the result `name` and its range, `name`_spread."""
 
     title: str
     name: str
     unit: str = ""
-    most_wins: bool = False
+    higher_is_better: bool = False
 
-    def cells(self, systems: Sequence[Mapping[str, object]]) -> list[str]:
+    def format_cells(self, systems: Sequence[Mapping[str, object]]) -> list[str]:
         values = [value for one in systems if isinstance(value := one.get(self.name), int | float)]
-        best = (max if self.most_wins else min)(values, default=None) if self.unit else None
-        return [self.cell(one, best) for one in systems]
+        best = (max if self.higher_is_better else min)(values, default=None) if self.unit else None
+        return [self.format_cell(one, best) for one in systems]
 
-    def cell(self, one: Mapping[str, object], best: float | None) -> str:
+    def format_cell(self, one: Mapping[str, object], best: float | None) -> str:
         value, spread = one.get(self.name, ""), one.get(f"{self.name}_spread")
         if not isinstance(value, int | float):
             return str(value)
-        told = f"{short(value)} {self.unit}".strip()
+        text = f"{format_number(value)} {self.unit}".strip()
         if best is not None and value == best:
-            told = f"**{told}**"
-        if isinstance(spread, list) and short(spread[0]) != short(spread[1]):
-            told += f" ({short(spread[0])}-{short(spread[1])})"
-        return told
+            text = f"**{text}**"
+        if isinstance(spread, list) and format_number(spread[0]) != format_number(spread[1]):
+            text += f" ({format_number(spread[0])}-{format_number(spread[1])})"
+        return text
 
 
 ROWS = (
-    Row("a primary may be silent for", "lease"),
-    Row("... and other settings", "settings"),
-    Row("... the next smaller setting", "too_short"),
-    Row("a primary that is cut off", "cut_off"),
-    Row("primary killed: nobody is primary for", "failover_ms", "ms"),
-    Row("... and the coordinators' leader with it", "failover_leader_ms", "ms"),
-    Row("that leader alone killed: primaries replaced", "lost_of"),
-    Row("no way back to a primary, set up anew", "stuck"),
-    Row("CPU of all nodes for a heartbeat, 1,000 members", "cpu_ms_per_heartbeat", "ms"),
-    Row("... members that lost their session", "lost"),
-    Row("memory of all nodes for a member", "kib_per_member", "KiB"),
-    Row("three idle nodes", "idle_mb", "MB"),
-    Row("three nodes started, until they agree", "start_s", "s"),
-    Row("a small change, one after the other: p50", "write_p50_ms", "ms"),
-    Row("... p99", "write_p99_ms", "ms"),
-    Row("small changes a second, 64 at a time", "writes_per_s", "/s", most_wins=True),
-    Row("a change, until 1,000 watchers were told", "told_ms", "ms"),
+    Row("lease", "lease"),
+    Row("other settings", "settings"),
+    Row("next shorter lease (unstable)", "too_short"),
+    Row("partitioned primary", "cut_off"),
+    Row("failover time, primary killed", "failover_ms", "ms"),
+    Row("failover time, primary and cluster leader killed", "failover_leader_ms", "ms"),
+    Row("failovers when only the cluster leader is killed", "lost_of"),
+    Row("clusters that did not recover and were rebuilt", "stuck"),
+    Row("CPU per heartbeat, all nodes, 1,000 members", "cpu_ms_per_heartbeat", "ms"),
+    Row("sessions lost, 1,000 members", "lost"),
+    Row("memory per member, all nodes", "kib_per_member", "KiB"),
+    Row("memory of three idle nodes", "idle_mb", "MB"),
+    Row("cluster startup time", "start_s", "s"),
+    Row("write latency, p50", "write_p50_ms", "ms"),
+    Row("write latency, p99", "write_p99_ms", "ms"),
+    Row("write throughput, 64 concurrent writers", "writes_per_s", "/s", higher_is_better=True),
+    Row("time to notify 1,000 watchers", "told_ms", "ms"),
 )
-DATABASES = (
+POSTGRES_ROWS = (
     Row("settings", "settings"),
-    Row("the primary's host is lost: nobody can pay for", "host_s", "s"),
-    Row("... and the coordinators' leader with it", "host_leader_s", "s"),
-    Row("its server alone is killed", "server_s", "s"),
-    Row("that leader alone killed: primaries replaced", "lost_of"),
-    Row("acknowledged payments lost (asynchronous replication)", "lost_transactions"),
+    Row("write downtime, primary's host killed", "host_s", "s"),
+    Row("write downtime, primary's host and cluster leader killed", "host_leader_s", "s"),
+    Row("write downtime, only the server killed", "server_s", "s"),
+    Row("failovers when only the cluster leader is killed", "lost_of"),
+    Row("acknowledged commits lost (asynchronous replication)", "lost_transactions"),
 )
-CROWDS = (
-    Row("members that a node held", "held_per_node"),
-    Row("lost", "lost"),
-    Row("CPU of all nodes for a heartbeat", "cpu_ms_per_heartbeat", "ms"),
-    Row("memory for a member", "kib_per_member", "KiB"),
+SCALE_ROWS = (
+    Row("sessions per node", "held_per_node"),
+    Row("sessions lost", "lost"),
+    Row("CPU per heartbeat, all nodes", "cpu_ms_per_heartbeat", "ms"),
+    Row("memory per member", "kib_per_member", "KiB"),
     Row("ack p50", "ack_p50_ms", "ms"),
     Row("ack p99", "ack_p99_ms", "ms"),
 )
 
 
-def table(figures: Mapping[str, Any]) -> str:
-    """The systems beside each other; their crowds; and PostgreSQL, if it was measured."""
+def format_table(figures: Mapping[str, Any]) -> str:
+    """Format the comparison of systems, the scale results and, if measured, PostgreSQL."""
     systems = {name: one for name, one in figures.items() if isinstance(one, dict)}
     postgres, scale = systems.pop(POSTGRES, None), systems.pop(SCALE)
-    told = [f"On {figures['machine']}:", markdown("", systems, ROWS), scale_table(scale)]
-    return "\n\n".join([*told, postgres_table(postgres)] if postgres else told)
+    text = [
+        f"On {figures['machine']}:",
+        format_comparison("", systems, ROWS),
+        format_scale_table(scale),
+    ]
+    return "\n\n".join([*text, format_postgres_table(postgres)] if postgres else text)
 
 
-def postgres_table(figures: Mapping[str, Any]) -> str:
-    return markdown("PostgreSQL", {who: figures[who] for who in ("coord", "patroni")}, DATABASES)
+def format_postgres_table(figures: Mapping[str, Any]) -> str:
+    return format_comparison(
+        "PostgreSQL", {system: figures[system] for system in ("coord", "patroni")}, POSTGRES_ROWS
+    )
 
 
-def scale_table(crowds: Mapping[str, Mapping[str, Mapping[str, object]]]) -> str:
-    """A line for each crowd and system."""
-    lines = [["members", "", *(row.title for row in CROWDS)]]
-    for crowd, systems in crowds.items():
-        columns = [row.cells(list(systems.values())) for row in CROWDS]
-        for place, (name, *cells) in enumerate(zip(systems, *columns, strict=True)):
-            lines.append(["" if place else crowd, TITLES.get(name, name), *cells])
-    return ruled(lines)
+def format_scale_table(scenarios: Mapping[str, Mapping[str, Mapping[str, object]]]) -> str:
+    """Format one row for each scenario and system."""
+    lines = [["members", "", *(row.title for row in SCALE_ROWS)]]
+    for scenario, systems in scenarios.items():
+        columns = [row.format_cells(list(systems.values())) for row in SCALE_ROWS]
+        for index, (name, *cells) in enumerate(zip(systems, *columns, strict=True)):
+            lines.append(["" if index else scenario, TITLES.get(name, name), *cells])
+    return _format_rows(lines)
 
 
-def markdown(title: str, systems: Mapping[str, Mapping[str, object]], rows: Sequence[Row]) -> str:
+def format_comparison(
+    title: str, systems: Mapping[str, Mapping[str, object]], rows: Sequence[Row]
+) -> str:
     lines = [[title, *(TITLES.get(name, name) for name in systems)]]
-    cells = {row.title: row.cells(list(systems.values())) for row in rows}
-    lines += [[title, *told] for title, told in cells.items() if any(told)]
-    return ruled(lines)
+    cells = {row.title: row.format_cells(list(systems.values())) for row in rows}
+    lines += [[title, *text] for title, text in cells.items() if any(text)]
+    return _format_rows(lines)
 
 
-def ruled(lines: Sequence[Sequence[str]]) -> str:
+def _format_rows(lines: Sequence[Sequence[str]]) -> str:
     head, *rest = lines
     return "\n".join(f"| {' | '.join(cells)} |" for cells in (head, ["---"] * len(head), *rest))
 
 
-def short(value: float) -> str:
-    """Three digits are as much as such measurements are worth."""
+def format_number(value: float) -> str:
+    """Round to three digits, which is all the precision that these measurements have."""
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"

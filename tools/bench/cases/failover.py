@@ -1,19 +1,19 @@
-"""From SIGKILL of the primary to the standby's own promote callback."""
+"""Failover time, from SIGKILL of the primary to on_promote."""
 
 from statistics import median
 
-from tools.bench.cluster import troupe
-from tools.bench.kills import failover_ms
-from tools.bench.timing import USUAL, Times
+from tools.bench.cluster import start_group
+from tools.bench.kills import measure_failover_ms
+from tools.bench.timing import FAILOVER_TIMING, Timing
 
 
 async def measure(
-    quick: bool, times: Times = USUAL, *, with_leader: bool = False
+    quick: bool, times: Timing = FAILOVER_TIMING, *, with_leader: bool = False
 ) -> dict[str, float]:
     delays_ms = []
-    async with troupe(settings=times.settings) as company:
+    async with start_group(settings=times.settings) as group:
         for _ in range(5 if quick else 20):
-            delays_ms.append(await failover_ms(company, with_leader=with_leader))
+            delays_ms.append(await measure_failover_ms(group, with_leader=with_leader))
     return {
         "lease_ms": times.lease,
         "n": len(delays_ms),

@@ -1,8 +1,8 @@
-"""As `failover`, but the Raft leader is killed in the same instant."""
+"""Failover time when the Raft leader is killed too."""
 
 from tools.bench.cases import failover
-from tools.bench.timing import USUAL, Times
+from tools.bench.timing import FAILOVER_TIMING, Timing
 
 
-async def measure(quick: bool, times: Times = USUAL) -> dict[str, float]:
+async def measure(quick: bool, times: Timing = FAILOVER_TIMING) -> dict[str, float]:
     return await failover.measure(quick, times, with_leader=True)

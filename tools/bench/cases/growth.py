@@ -1,6 +1,8 @@
-"""What becomes dearer as a cluster grows: one node, its real log and disk, with ten and a hundred
-times the sessions, groups and failovers in its history. No clients and no other nodes: a hundred
-thousand of them fit on no machine that measures them, too."""
+"""Cost of one node with 1,000 to 100,000 sessions.
+
+Groups and failover history grow in proportion. The node has its real journal and disk, but no
+clients or peers, because 100,000 clients do not fit on the same machine.
+"""
 
 import asyncio
 import json
@@ -16,50 +18,50 @@ from tools.bench.programs import build_command
 
 SIZES = (1_000, 10_000, 100_000)
 DECADE = 12
-"""Characters in the plot for ten times as much."""
+"""Width of a factor of ten in the plot, in characters."""
 
 
 async def measure(quick: bool) -> dict[str, dict[str, float]]:
-    """By the number of sessions."""
-    found = {}
+    """Return the results by number of sessions."""
+    results = {}
     # Unlike /tmp, /var/tmp is on a disk everywhere.
     with tempfile.TemporaryDirectory(prefix="coord-bench-", dir="/var/tmp") as folder:
         for sessions in SIZES[:-1] if quick else SIZES:
-            place = Path(folder) / str(sessions)
-            grown = await run(place, sessions)
-            found[str(sessions)] = grown | await run(place, sessions)
-    return found
+            directory = Path(folder) / str(sessions)
+            grown = await run(directory, sessions)
+            results[str(sessions)] = grown | await run(directory, sessions)
+    return results
 
 
-async def run(place: Path, sessions: int) -> dict[str, float]:
-    log = place.with_suffix(".log")
-    began_ns = time.monotonic_ns()
-    arguments = (str(place), str(sessions), str(began_ns))
+async def run(directory: Path, sessions: int) -> dict[str, float]:
+    log = directory.with_suffix(".log")
+    started_ns = time.monotonic_ns()
+    arguments = (str(directory), str(sessions), str(started_ns))
     process = await spawn(*build_command("coord", "growth_node"), *arguments, log=log, pipe=True)
     try:
-        told, _ = await process.communicate()
+        output, _ = await process.communicate()
     except asyncio.CancelledError:
         process.kill()
         await process.wait()
         raise
     if process.returncode:
         raise Unavailable(log.read_text()[-1000:])
-    figures: dict[str, float] = json.loads(told)
+    figures: dict[str, float] = json.loads(output)
     return {name: round(figure, 3 if figure < 10 else 1) for name, figure in figures.items()}
 
 
-def table(found: Mapping[str, Mapping[str, float]]) -> str:
-    """The figures, and how they grow: a bar is as long as the figure is times the first one."""
-    names = list(next(iter(found.values())))
+def format_table(results: Mapping[str, Mapping[str, float]]) -> str:
+    """Format the results, and plot each relative to the smallest size on a log scale."""
+    names = list(next(iter(results.values())))
     width = max(map(len, names)) + 2
-    lines = [f"{'sessions':<{width}}" + "".join(f"{size:>12}" for size in found)]
+    lines = [f"{'sessions':<{width}}" + "".join(f"{size:>12}" for size in results)]
     for name in names:
-        figures = [one[name] for one in found.values()]
+        figures = [one[name] for one in results.values()]
         lines.append(f"{name:<{width}}" + "".join(f"{figure:>12}" for figure in figures))
-    lines += ["", f"{'how often the first':<{width + 10}}1{'10':>{DECADE}}{'100':>{DECADE}}"]
+    lines += ["", f"{'relative to smallest':<{width + 10}}1{'10':>{DECADE}}{'100':>{DECADE}}"]
     for name in names:
-        for size, one in list(found.items())[1:]:
-            times = one[name] / next(iter(found.values()))[name]
-            bar = "#" * max(1, round(1 + DECADE * log10(max(times, 1))))
-            lines.append(f"{name:<{width}}{size:>9} {bar} {times:.3g}")
+        for size, one in list(results.items())[1:]:
+            factor = one[name] / next(iter(results.values()))[name]
+            bar = "#" * max(1, round(1 + DECADE * log10(max(factor, 1))))
+            lines.append(f"{name:<{width}}{size:>9} {bar} {factor:.3g}")
     return "\n".join(lines)

@@ -1,13 +1,13 @@
-"""How many primaries lose their role when only the Raft leader is killed."""
+"""Roles lost when only the Raft leader is killed."""
 
-from tools.bench.cluster import troupe
-from tools.bench.kills import costs_a_role
-from tools.bench.timing import USUAL, Times
+from tools.bench.cluster import start_group
+from tools.bench.kills import kill_leader
+from tools.bench.timing import FAILOVER_TIMING, Timing
 
 
-async def measure(quick: bool, times: Times = USUAL) -> dict[str, float]:
+async def measure(quick: bool, times: Timing = FAILOVER_TIMING) -> dict[str, float]:
     trials, lost = 5 if quick else 20, 0
-    async with troupe(settings=times.settings) as company:
+    async with start_group(settings=times.settings) as group:
         for _ in range(trials):
-            lost += await costs_a_role(company, times.lease)
+            lost += await kill_leader(group, times.lease)
     return {"lease_ms": times.lease, "trials": trials, "roles_lost": lost}

@@ -1,6 +1,8 @@
-"""A thousand members (or --members) heartbeat, each on a connection of its own (or on --streams),
-spread over the nodes: how fast is a heartbeat acknowledged, and what does it cost all nodes
-together? With --peers etcd,zookeeper: and what does the same cost them?"""
+"""Heartbeat latency and cost with many members.
+
+1,000 members (--members) are spread over the nodes, each on its own connection (or on --streams
+connections). With --peers etcd,zookeeper those systems get the same load.
+"""
 
 import asyncio
 import json
@@ -12,22 +14,22 @@ from statistics import quantiles
 from typing import NamedTuple
 
 from coord.daemon.local import LocalCluster, spawn
-from tools.bench.cluster import three_nodes
+from tools.bench.cluster import start_cluster
 from tools.bench.process_stats import cpu_ms, rss_mb
 from tools.bench.programs import build_command
-from tools.bench.report import CROWDS, Samples, markdown, tell
-from tools.bench.systems.base import Rival
+from tools.bench.report import SCALE_ROWS, Samples, format_comparison, print_progress
+from tools.bench.systems.base import PeerCluster
 from tools.bench.systems.coord.sessions import GROUP_SIZE
-from tools.bench.systems.registry import COORD, chosen, theirs
+from tools.bench.systems.registry import COORD, configure_peer, install_peers
 
 LEASE_MS = 3000
-STREAMS_EACH = 5000
-"""Connections of one process of members: it may not have more files open than others."""
+STREAMS_PER_PROCESS = 5000
+"""Connections per generator process, to stay within the usual limit on open files."""
 JOINING_PER_S = 200
 TIMEOUT_S = 30.0
-"""For the last ones to join. Who has not by then counts as lost."""
-PARTS = 3
-"""Of the time, each measured by itself: so there is a spread."""
+"""Extra time for the last members to join. Those that have not joined by then count as lost."""
+INTERVALS = 3
+"""The run is measured in this many intervals, which gives a range."""
 PEERS = ("etcd", "zookeeper")
 
 
@@ -38,14 +40,14 @@ class Plan(NamedTuple):
     lease_ms: int
 
     @property
-    def told(self) -> str:
+    def description(self) -> str:
         each = self.members // self.streams
         times = f"lease {self.lease_ms / 1000:g} s, for {self.seconds:g} s"
         return f"{self.members:,}, {each} a connection, {times}"
 
 
-class Seen:
-    """What all processes of members have told."""
+class Reports:
+    """The combined reports of all generator processes."""
 
     def __init__(self) -> None:
         self.held: Counter[int] = Counter()
@@ -54,12 +56,12 @@ class Seen:
         self.lost: Counter[str] = Counter()
         """By reason."""
 
-    async def listen(self, number: int, told: asyncio.StreamReader) -> None:
-        async for line in told:
-            news = json.loads(line)
-            self.held[number], self.acks[number] = news["held"], news["acks"]
-            self.ack_ms += news["ack_ms"]
-            self.lost.update(news["lost"])
+    async def read(self, number: int, output: asyncio.StreamReader) -> None:
+        async for line in output:
+            report = json.loads(line)
+            self.held[number], self.acks[number] = report["held"], report["acks"]
+            self.ack_ms += report["ack_ms"]
+            self.lost.update(report["lost"])
 
 
 async def measure(
@@ -70,86 +72,90 @@ async def measure(
     lease_ms: int = LEASE_MS,
     peers: str = "",
 ) -> dict[str, object]:
-    """`streams`: connections, 0: one for each member."""
+    """`streams` is the number of connections; 0 means one for each member."""
     plan = Plan(members, streams or members, seconds or (20 if quick else 60), lease_ms)
-    found = await compare(plan, chosen(peers, *PEERS))
+    found = await compare(plan, install_peers(peers, *PEERS))
     return {**plan._asdict(), **(found if peers else found[COORD])}
 
 
-async def compare(plan: Plan, rivals: Mapping[str, type[Rival]]) -> dict[str, dict[str, object]]:
-    """By system. ZooKeeper is left out where sessions would have to share connections."""
+async def compare(
+    plan: Plan, peer_clusters: Mapping[str, type[PeerCluster]]
+) -> dict[str, dict[str, object]]:
+    """Return the results by system. ZooKeeper is skipped if sessions have to share connections."""
     groups = "".join(
         f'[[group]]\nname = "group-{number}"\nlease = "{plan.lease_ms}ms"\n'
         for number in range(ceil(plan.members / GROUP_SIZE))
     )
-    async with three_nodes(settings=groups) as cluster:
-        found = {COORD: await _watch(cluster, plan, COORD)}
-    for name, rival in rivals.items():
+    async with start_cluster(settings=groups) as cluster:
+        found = {COORD: await _measure_system(cluster, plan, COORD)}
+    for name, peer in peer_clusters.items():
         if name != "zookeeper" or plan.streams == plan.members:
-            async with theirs(rival, rival.usual).nodes() as cluster:
-                found[name] = await _watch(cluster, plan, name)
+            async with configure_peer(peer, peer.default_timing).start_nodes() as cluster:
+                found[name] = await _measure_system(cluster, plan, name)
     return found
 
 
-def table(figures: Mapping[str, object]) -> str:
-    """A column for each system."""
+def format_table(figures: Mapping[str, object]) -> str:
+    """Format one column for each system."""
     systems = {name: found for name, found in figures.items() if isinstance(found, dict)}
     plan = Plan._make(figures[name] for name in Plan._fields)
-    return markdown(plan.told, systems if COORD in systems else {COORD: figures}, CROWDS)
+    return format_comparison(
+        plan.description, systems if COORD in systems else {COORD: figures}, SCALE_ROWS
+    )
 
 
-async def _watch(cluster: LocalCluster, plan: Plan, name: str) -> dict[str, object]:
-    async with AsyncExitStack() as ending:
+async def _measure_system(cluster: LocalCluster, plan: Plan, name: str) -> dict[str, object]:
+    async with AsyncExitStack() as stack:
         pids = [node.process.pid for node in cluster.running if node.process]
         before_mb = sum(map(rss_mb, pids))
-        seen, samples = await start_crowd(cluster, plan, name, ending), Samples(name)
+        reports, samples = await start_generators(cluster, plan, name, stack), Samples(name)
         with suppress(TimeoutError):
             async with asyncio.timeout(TIMEOUT_S + plan.members / JOINING_PER_S):
-                while seen.held.total() + seen.lost.total() < plan.members:  # noqa: ASYNC110
+                while reports.held.total() + reports.lost.total() < plan.members:  # noqa: ASYNC110
                     await asyncio.sleep(0.1)
         await asyncio.sleep(plan.lease_ms / 1000)
-        seen.ack_ms.clear()
-        for _ in range(PARTS):
-            used_ms, acks = -sum(map(cpu_ms, pids)), -seen.acks.total()
-            await asyncio.sleep(plan.seconds / PARTS)
-            used_ms, acks = used_ms + sum(map(cpu_ms, pids)), acks + seen.acks.total()
+        reports.ack_ms.clear()
+        for _ in range(INTERVALS):
+            used_ms, acks = -sum(map(cpu_ms, pids)), -reports.acks.total()
+            await asyncio.sleep(plan.seconds / INTERVALS)
+            used_ms, acks = used_ms + sum(map(cpu_ms, pids)), acks + reports.acks.total()
             if acks:
-                per_s = acks * PARTS / plan.seconds
+                per_s = acks * INTERVALS / plan.seconds
                 samples.add({"cpu_ms_per_heartbeat": used_ms / acks, "heartbeats_per_s": per_s})
-        held = seen.held.total()
+        held = reports.held.total()
         found: dict[str, object] = {"lost": plan.members - held, "held_per_node": held // len(pids)}
-        found["lost_by"] = dict(seen.lost)
-        if len(seen.ack_ms) > 1:
-            percentiles = quantiles(seen.ack_ms, n=100)
+        found["lost_by"] = dict(reports.lost)
+        if len(reports.ack_ms) > 1:
+            percentiles = quantiles(reports.ack_ms, n=100)
             grown_mb = sum(map(rss_mb, pids)) - before_mb
             found |= samples.figures() | {
                 "ack_p50_ms": round(percentiles[49], 1),
                 "ack_p99_ms": round(percentiles[98], 1),
                 "kib_per_member": round(grown_mb * 1e6 / 1024 / plan.members, 1),
             }
-        tell(f"{name}, {plan.told}: {found}")
+        print_progress(f"{name}, {plan.description}: {found}")
         return found
 
 
-async def start_crowd(
-    cluster: LocalCluster, plan: Plan, system: str, ending: AsyncExitStack
-) -> Seen:
-    """Begins to join, in as many processes as it takes."""
-    seen = Seen()
-    processes = ceil(plan.streams / STREAMS_EACH)
+async def start_generators(
+    cluster: LocalCluster, plan: Plan, system: str, stack: AsyncExitStack
+) -> Reports:
+    """Start as many generator processes as the plan needs, without waiting for members to join."""
+    reports = Reports()
+    processes = ceil(plan.streams / STREAMS_PER_PROCESS)
     for number in range(processes):
         first, last = (plan.members * part // processes for part in (number, number + 1))
-        crowd = await spawn(
+        generator = await spawn(
             *build_command(system, "sessions"),
             *(str(first), str(last - first), str(ceil(plan.streams / processes))),
             *(str(plan.members / JOINING_PER_S), str(plan.lease_ms / 1000)),
-            log=cluster.folder / f"crowd-{number}.log",
+            log=cluster.folder / f"sessions-{number}.log",
             pipe=True,
             endpoints=cluster.endpoints,
         )
-        assert crowd.stdout is not None
-        ending.push_async_callback(crowd.wait)
-        ending.callback(crowd.kill)
-        listening = asyncio.create_task(seen.listen(number, crowd.stdout))
-        ending.callback(listening.cancel)
-    return seen
+        assert generator.stdout is not None
+        stack.push_async_callback(generator.wait)
+        stack.callback(generator.kill)
+        reader = asyncio.create_task(reports.read(number, generator.stdout))
+        stack.callback(reader.cancel)
+    return reports

@@ -1,6 +1,9 @@
-"""A thousand members (--members), with a stream each on 100 TLS connections (--streams), heartbeat
+"""Roles lost and memory growth under read overload.
+
+1,000 members (--members), with a stream each on 100 TLS connections (--streams), send heartbeats
 while a viewer reads from the leader 2,000 times a second. Halfway through, all members reconnect at
-once. Does any member lose its role, and how much does a node's memory grow?"""
+once.
+"""
 
 import asyncio
 import json
@@ -21,7 +24,7 @@ from tools.bench.systems.coord.overload_members import GROUP_SIZE, JOINING_PER_S
 from tools.harness.secure_cluster import SecureCluster
 
 READS_PER_S = 2000
-"""Limits apply to each node by itself, so all of them go to the same node."""
+"""Rate limits apply per node, so all reads go to the same node."""
 CONNECTIONS = 100
 JOIN_TIMEOUT_S = 30.0
 SAMPLE_S = 0.05
@@ -175,7 +178,7 @@ async def measure(
         run.reconnect()
         peak_mb |= await run.peak_rss_mb(seconds / 2)
         used_ms = {name: ms - before_ms[name] for name, ms in run.sample_cpu_ms().items()}
-        # A lease that the last moment of the overload cost ends only now.
+        # A lease lost in the last moment of the overload expires only after it.
         peak_mb |= await run.peak_rss_mb(1.5 * lease_s)
         reads = json.loads(await run.read_line(reader))
         used_ms["reader"] = reads["cpu_ms"]
@@ -222,6 +225,6 @@ def summarize_reads(codes: Mapping[str, Mapping[str, int]], seconds: float) -> d
     }
 
 
-def table(figures: Mapping[str, object]) -> str:
+def format_table(figures: Mapping[str, object]) -> str:
     width = max(map(len, figures)) + 2
     return "\n".join(f"{name:<{width}}{figure}" for name, figure in figures.items())

@@ -1,10 +1,13 @@
-"""coord beside etcd, ZooKeeper and Redis Sentinel, taking turns in one run on this machine: three
-nodes each, and three members. How long is nobody primary when the primary dies, alone or together
-with the coordinators' leader? Does a healthy primary lose its role when only that leader dies? What
-does a heartbeat cost, and a member? How fast are changes written, and told? Each system fails
-over at the smallest setting at which 20 kills of its leader cost no primary its role, which is
-searched for first (--times: coord's is given). `scale` is part of it; with `patroni` among the
-peers, `postgres` is, too. All of it takes about an hour."""
+"""Comparison with etcd, ZooKeeper and Sentinel (1 hour).
+
+The systems take turns on this machine, each with three nodes and three members. Measured are
+failover time with and without the loss of the cluster leader, roles lost when only that leader
+dies, the cost of a heartbeat and a member, write latency and throughput, and watch latency.
+
+Failover is measured at each system's shortest setting at which 20 leader kills cost no primary its
+role. That setting is searched for first; --times fixes coord's. The run includes `scale`, and
+`postgres` if `patroni` is among the peers.
+"""
 
 import os
 import platform
@@ -16,102 +19,128 @@ from pathlib import Path
 
 from coord.errors import Unavailable
 from tools.bench.cases import members, scale
-from tools.bench.cluster import Troupe
-from tools.bench.kills import failover_ms, fault_of, smallest
-from tools.bench.load import measure_crowd, measure_load
+from tools.bench.cluster import MemberGroup
+from tools.bench.kills import find_failure, find_smallest_stable, measure_failover_ms
 from tools.bench.process_stats import rss_mb
 from tools.bench.programs import build_client_command
-from tools.bench.report import POSTGRES, SCALE, Samples, tell
-from tools.bench.report import table as table
-from tools.bench.systems.base import Rival
-from tools.bench.systems.registry import COORD, RIVALS, System, chosen, ours, theirs
-from tools.bench.timing import DEFAULT, LADDER, Times
+from tools.bench.report import POSTGRES, SCALE, Samples, print_progress
+from tools.bench.report import format_table as format_table
+from tools.bench.systems.base import PeerCluster
+from tools.bench.systems.registry import (
+    COORD,
+    PEER_CLUSTERS,
+    System,
+    configure_coord,
+    configure_peer,
+    install_peers,
+)
+from tools.bench.timing import CANDIDATES, DEFAULT_TIMING, Timing
+from tools.bench.load import measure_heartbeats, measure_writes
 
 PATRONI = "patroni"
 WITNESSED = "coord, agent"
-"""As people run it: the usual times, and an agent on the primary's host."""
-BLOWS = {"failover_ms": False, "failover_leader_ms": True}
-"""A figure -> whether the coordinators' leader dies with the primary."""
+"""The recommended setup: default timing, and an agent on the primary's host."""
+KILLS = {"failover_ms": False, "failover_leader_ms": True}
+"""For each result, whether the cluster leader is killed together with the primary."""
 
 
 async def compare_failovers(
     systems: Mapping[str, System], samples: Mapping[str, Samples], rounds: int
 ) -> dict[str, int]:
-    """All systems stand ready all the time, and are hit in turn. Returns how often each did not
-    get up again, and was set up anew."""
+    """Keep all systems running and kill their primaries in turn.
+
+    Return how often each system failed to recover and was rebuilt.
+    """
     stuck: dict[str, int] = {}
-    async with AsyncExitStack() as ending:
-        endings = {name: await ending.enter_async_context(AsyncExitStack()) for name in systems}
-        companies: dict[str, Troupe] = {}
+    async with AsyncExitStack() as stack:
+        stacks = {name: await stack.enter_async_context(AsyncExitStack()) for name in systems}
+        groups: dict[str, MemberGroup] = {}
         for _ in range(rounds):
-            for figure, with_leader in BLOWS.items():
+            for figure, with_leader in KILLS.items():
                 for name, system in systems.items():
                     try:
-                        if name not in companies:
-                            standing = system.standing()
-                            companies[name] = await endings[name].enter_async_context(standing)
-                        delay_ms = await failover_ms(companies[name], with_leader=with_leader)
+                        if name not in groups:
+                            standing = system.start_group()
+                            groups[name] = await stacks[name].enter_async_context(standing)
+                        delay_ms = await measure_failover_ms(groups[name], with_leader=with_leader)
                         samples[name].add({figure: delay_ms})
-                        # Or the next system would be measured while this one's processes start.
-                        await companies[name].complete()
+                        # Otherwise the next system would be measured while these processes start.
+                        await groups[name].wait_until_healthy()
                     except Unavailable as error:
-                        tell(str(error))
+                        print_progress(str(error))
                         stuck[name] = stuck.get(name, 0) + 1
-                        companies.pop(name, None)
-                        await endings[name].aclose()
+                        groups.pop(name, None)
+                        await stacks[name].aclose()
     return stuck
 
 
 async def compare_loads(
-    rivals: Mapping[str, type[Rival]], samples: Mapping[str, Samples], rounds: int, seconds: float
+    peer_clusters: Mapping[str, type[PeerCluster]],
+    samples: Mapping[str, Samples],
+    rounds: int,
+    seconds: float,
 ) -> None:
-    """One after the other, since each wants the whole machine; and again."""
-    loaded = {COORD: ours(DEFAULT)} | {
-        name: theirs(rival, rival.usual)
-        for name, rival in rivals.items()
-        if rival.has_load_generators
+    """Load one system at a time, because each needs the whole machine. Repeat `rounds` times."""
+    systems = {COORD: configure_coord(DEFAULT_TIMING)} | {
+        name: configure_peer(peer, peer.default_timing)
+        for name, peer in peer_clusters.items()
+        if peer.has_load_generators
     }
     for _ in range(rounds):
-        for name, system in loaded.items():
-            crowd, load = (build_client_command(name, one) for one in ("heartbeats", "writes"))
-            began_s = time.monotonic()
-            async with system.nodes() as cluster:
-                samples[name].add({"start_s": time.monotonic() - began_s})
+        for name, system in systems.items():
+            heartbeats, writes = (
+                build_client_command(name, one) for one in ("heartbeats", "writes")
+            )
+            started_s = time.monotonic()
+            async with system.start_nodes() as cluster:
+                samples[name].add({"start_s": time.monotonic() - started_s})
                 pids = [node.process.pid for node in cluster.running if node.process]
                 samples[name].add({"idle_mb": sum(map(rss_mb, pids))})
-                samples[name].add(await measure_load(cluster, load))
-            # On new nodes: members would fit into the memory that the watchers have left.
-            async with system.nodes() as cluster:
-                samples[name].add((await measure_crowd(cluster, crowd, seconds))._asdict())
+                samples[name].add(await measure_writes(cluster, writes))
+            # Use new nodes: the members would reuse the memory that the watchers freed.
+            async with system.start_nodes() as cluster:
+                samples[name].add(
+                    (await measure_heartbeats(cluster, heartbeats, seconds))._asdict()
+                )
 
 
 async def measure(
-    quick: bool, peers: str = ",".join(RIVALS), times: Times | None = None
+    quick: bool, peers: str = ",".join(PEER_CLUSTERS), times: Timing | None = None
 ) -> dict[str, object]:
-    rivals = chosen(peers, *RIVALS, PATRONI)
-    ladders = {COORD: [ours(one) for one in ([times] if times else LADDER)]} | {
-        name: [theirs(rival, pace) for pace in rival.ladder] for name, rival in rivals.items()
+    peer_clusters = install_peers(peers, *PEER_CLUSTERS, PATRONI)
+    candidates_by_system = {
+        COORD: [configure_coord(one) for one in ([times] if times else CANDIDATES)]
+    } | {
+        name: [configure_peer(peer, timing) for timing in peer.candidates]
+        for name, peer in peer_clusters.items()
     }
     kills = 1 if quick else 20
-    systems = {COORD: ladders[COORD][0], WITNESSED: ours(DEFAULT, witnessed=True)}
-    found: dict[str, dict[str, object]] = {name: {} for name in (*systems, *rivals)}
-    for name, ladder in ladders.items():
-        systems[name], failed = await smallest(ladder, partial(fault_of, kills=kills))
+    systems = {
+        COORD: candidates_by_system[COORD][0],
+        WITNESSED: configure_coord(DEFAULT_TIMING, witnessed=True),
+    }
+    found: dict[str, dict[str, object]] = {name: {} for name in (*systems, *peer_clusters)}
+    for name, candidates in candidates_by_system.items():
+        systems[name], failed = await find_smallest_stable(
+            candidates, partial(find_failure, kills=kills)
+        )
         found[name] = {"lost_of": f"0 of {kills}", "too_short": failed[-1] if failed else ""}
     samples = {name: Samples(name) for name in systems}
     stuck = await compare_failovers(systems, samples, rounds=1 if quick else 5)
-    await compare_loads(rivals, samples, rounds=1 if quick else 3, seconds=3 if quick else 10)
+    await compare_loads(
+        peer_clusters, samples, rounds=1 if quick else 3, seconds=3 if quick else 10
+    )
     for name, system in systems.items():
         found[name] |= samples[name].figures() | {
             "lease": f"{system.lease_ms} ms",
             "settings": system.settings,
-            "cut_off": system.cut_off,
+            "cut_off": system.when_partitioned,
             "stuck": stuck.get(name, ""),
         }
-    tell(str(found))
-    crowds = ",".join(name for name in rivals if name in members.PEERS)
-    figures: dict[str, object] = {"machine": machine(), **found}
-    figures[SCALE] = await scale.measure(quick, crowds)
+    print_progress(str(found))
+    scale_peers = ",".join(name for name in peer_clusters if name in members.PEERS)
+    figures: dict[str, object] = {"machine": describe_machine(), **found}
+    figures[SCALE] = await scale.measure(quick, scale_peers)
     if PATRONI in peers.split(","):
         from tools.bench.cases import postgres  # Needs PostgreSQL's client library.
 
@@ -119,7 +148,7 @@ async def measure(
     return figures
 
 
-def machine() -> str:
+def describe_machine() -> str:
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     models = [line.partition(": ")[2] for line in lines if line.startswith("model name")]
     model = models[0] if models else platform.machine()

@@ -1,6 +1,8 @@
-"""The failover controller alone, over a thousand groups of five members: what does a pass cost when
-every group needs a look, when all primaries have died, and when one group has changed? In ms of
-CPU; no nodes take part."""
+"""CPU time of the planner for 1,000 groups, without nodes.
+
+Each group has five members. A pass is measured when every group has to be evaluated, when all
+primaries have died, and when one group has changed.
+"""
 
 import time
 
@@ -19,19 +21,19 @@ LEASE_MS = 1_000
 
 
 class Leader:
-    """The rules as a leader runs them, without a network."""
+    """The state machine and planner as a leader runs them, without a network."""
 
     def __init__(self) -> None:
         self.state, self.leases, self.planner = State(), LeaseClock(0), Planner()
         self.now_ms = 0
         self.passes_ms: list[float] = []
-        self.do(Found(settings=Settings(cluster_id="bench", lease_default_ms=LEASE_MS)))
+        self.commit(Found(settings=Settings(cluster_id="bench", lease_default_ms=LEASE_MS)))
 
     @property
     def view(self) -> View:
         return View(state=self.state, leases=self.leases)
 
-    def do(self, command: Command) -> None:
+    def commit(self, command: Command) -> None:
         events = apply(self.state, LogIndex(self.state.applied + 1), command)
         for event in events:
             match event:
@@ -46,20 +48,20 @@ class Leader:
                     pass
         self.planner.observe(self.view, events)
 
-    def wait(self, ms: int) -> None:
+    def advance_clock(self, ms: int) -> None:
         for _ in range(0, ms, 100):
             self.now_ms += 100
             self.leases.read(self.now_ms)
 
-    def work(self) -> float:
-        """Passes until there is nothing left to decide; returns what they cost together."""
+    def plan_until_idle(self) -> float:
+        """Plan until nothing is left to decide, and return the total CPU time in ms."""
         first = len(self.passes_ms)
         while True:
-            began = time.process_time()
+            started = time.process_time()
             decisions: list[Decision] = self.planner.plan(self.view)
-            self.passes_ms.append((time.process_time() - began) * 1000)
+            self.passes_ms.append((time.process_time() - started) * 1000)
             for decision in decisions:
-                self.do(decision.command)
+                self.commit(decision.command)
             due_ms = self.planner.next_due_ms()
             if not decisions and (due_ms is None or due_ms > self.leases.now_ms):
                 return sum(self.passes_ms[first:])
@@ -69,26 +71,26 @@ async def measure(quick: bool) -> dict[str, float]:
     leader = Leader()
     for number in range(GROUPS):
         group = GroupName(f"group-{number}")
-        leader.do(PutGroup(request_id="", name=group, spec=GroupSpec()))
+        leader.commit(PutGroup(request_id="", name=group, spec=GroupSpec()))
         for member in range(MEMBERS):
             session = SessionId(f"{number}/{member}".encode())
             opening = Opening(id=session, group=group, member=MemberId(f"member-{member}"))
-            leader.do(Open(request_id="", opening=opening))
-    leader.work()
+            leader.commit(Open(request_id="", opening=opening))
+    leader.plan_until_idle()
     leader.passes_ms.clear()
     tune_gc()  # As every node does.
 
     leader.planner.start(leader.view)
-    whole_ms = leader.work()
+    whole_ms = leader.plan_until_idle()
     leader.planner.touch(GroupName("group-1"))
-    changed_ms = leader.work()
+    changed_ms = leader.plan_until_idle()
     for _ in range(1 if quick else 3):
         dying = {group.slots[0].owner for group in leader.state.groups.values()}
-        leader.wait(LEASE_MS // 2)
+        leader.advance_clock(LEASE_MS // 2)
         living: list[Handle] = [handle for handle in leader.state.sessions if handle not in dying]
-        leader.do(Renew(handles=tuple(living), sequences=(1,) * len(living)))
-        leader.wait(LEASE_MS * 6 // 10)
-        leader.work()
+        leader.commit(Renew(handles=tuple(living), sequences=(1,) * len(living)))
+        leader.advance_clock(LEASE_MS * 6 // 10)
+        leader.plan_until_idle()
     return {
         "groups": GROUPS,
         "members": MEMBERS,

@@ -1,6 +1,9 @@
-"""PostgreSQL: from the end of a primary to the first payment on the next one, beside Patroni with
-etcd, in turns. Killed are: the server alone; all processes of its host in one stroke; those and the
-coordinators' leader; that leader alone."""
+"""PostgreSQL write downtime, compared with Patroni.
+
+Downtime runs from the kill to the first commit on the next primary. The two systems take turns.
+Each round kills the server alone, all processes of its host, the host and the cluster leader, and
+the cluster leader alone.
+"""
 
 import asyncio
 import random
@@ -10,23 +13,23 @@ import psycopg
 
 from coord.agent.drivers.postgres.settings import newest_programs
 from coord.errors import Unavailable
-from tools.bench.report import Samples, postgres_table
+from tools.bench.report import Samples, format_postgres_table
 from tools.bench.systems.patroni.cluster import SETTINGS, PatroniGroup, install
 from tools.harness.postgres import FIRST_SQL, PostgresGroup
 from tools.harness.workload import PaymentClient
 
 LEASE_S = 3
 
-table = postgres_table
+format_table = format_postgres_table
 
 
 async def measure(quick: bool) -> dict[str, object]:
-    programs = newest_programs()
-    if programs is None:
+    bin_dir = newest_programs()
+    if bin_dir is None:
         raise Unavailable("PostgreSQL's server is not installed")
     install()
     rounds = 1 if quick else 3
-    async with PostgresGroup(lease=f"{LEASE_S}s") as group, PatroniGroup(programs) as patroni:
+    async with PostgresGroup(lease=f"{LEASE_S}s") as group, PatroniGroup(bin_dir) as patroni:
         async with await psycopg.AsyncConnection.connect(patroni.dsn()) as server:
             await server.execute(FIRST_SQL)
         both = Database("coord", group, LEASE_S), Database("patroni", patroni, SETTINGS["ttl"])
@@ -36,27 +39,28 @@ async def measure(quick: bool) -> dict[str, object]:
                     await database.kill_primary(figure)
             for database in both:
                 await database.kill_leader()
-    ours, theirs = (
+    coord_results, patroni_results = (
         one.samples.figures()
         | {"lost_transactions": one.lost, "lost_of": f"{one.replaced} of {rounds}"}
         for one in both
     )
     return {
-        "coord_s": ours["host_s"],
-        "patroni_s": theirs["host_s"],
-        "ratio": round(theirs["host_s"] / ours["host_s"], 1),
-        "lost_transactions": ours["lost_transactions"],
-        "patroni_lost_transactions": theirs["lost_transactions"],
-        "coord_restart_s": ours["server_s"],
-        "patroni_restart_s": theirs["server_s"],
-        "restart_ratio": round(theirs["server_s"] / ours["server_s"], 1),
-        "coord": ours | {"settings": f"lease {LEASE_S} s"},
-        "patroni": theirs | {"settings": "ttl {ttl} s, loop_wait {loop_wait} s".format(**SETTINGS)},
+        "coord_s": coord_results["host_s"],
+        "patroni_s": patroni_results["host_s"],
+        "ratio": round(patroni_results["host_s"] / coord_results["host_s"], 1),
+        "lost_transactions": coord_results["lost_transactions"],
+        "patroni_lost_transactions": patroni_results["lost_transactions"],
+        "coord_restart_s": coord_results["server_s"],
+        "patroni_restart_s": patroni_results["server_s"],
+        "restart_ratio": round(patroni_results["server_s"] / coord_results["server_s"], 1),
+        "coord": coord_results | {"settings": f"lease {LEASE_S} s"},
+        "patroni": patroni_results
+        | {"settings": "ttl {ttl} s, loop_wait {loop_wait} s".format(**SETTINGS)},
     }
 
 
 class Database:
-    """Three servers, and what became of them."""
+    """A group of three servers and its measurements."""
 
     def __init__(self, name: str, group: PostgresGroup | PatroniGroup, lease_s: int) -> None:
         self.samples = Samples(name)
@@ -64,12 +68,12 @@ class Database:
         self._group, self._lease_s = group, lease_s
 
     async def kill_primary(self, figure: str) -> None:
-        """While a customer pays. Returns when all is whole again."""
+        """Kill the primary while a client writes, and wait until the group has recovered."""
         group, payer = self._group, PaymentClient(self._group.dsn(), first=time.monotonic_ns())
         victim, leader = await group.wait_until_healthy(), await group.cluster.ready()
         payer.start()
         await payer.paid_after(0)
-        # Not always in the same phase of its rhythm.
+        # Vary the point in the heartbeat interval at which the kill happens.
         await asyncio.sleep(random.uniform(0, self._lease_s / 2))
         at_s = time.monotonic()
         await (group.kill_server if figure == "server_s" else group.kill_host)(victim)
@@ -86,7 +90,7 @@ class Database:
     async def kill_leader(self) -> None:
         group = self._group
         primary, leader = await group.wait_until_healthy(), await group.cluster.ready()
-        before = group.server_pid(primary)  # A primary that steps down ends its server.
+        before = group.server_pid(primary)  # A primary that steps down stops its server.
         await group.cluster.kill(leader)
         await asyncio.sleep(self._lease_s + 1)
         await group.cluster.start(leader)

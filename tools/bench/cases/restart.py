@@ -1,6 +1,9 @@
-"""A program that coord-agent keeps is killed: until its new process is there, and until that is
-ready, under the same term. Then the agent itself is killed: until another one keeps the same
-process."""
+"""Restart time of a supervised program and of its agent.
+
+The program is killed, and the time is measured until a new process exists and until it is ready
+under the same term. Then the agent is killed, and the time is measured until a new agent has
+adopted the running program.
+"""
 
 import asyncio
 import os
@@ -15,7 +18,7 @@ from typing import Any
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
-from tools.bench.cluster import GROUP, TIMEOUT_S, three_nodes
+from tools.bench.cluster import GROUP, TIMEOUT_S, start_cluster
 
 LEASE_MS = 10_000
 SETTINGS = """
@@ -34,32 +37,33 @@ address = "127.0.0.1:{port}"
 SERVER = "import socket, sys; one = socket.create_server(('127.0.0.1', int(sys.argv[1])))\n"
 SERVER += "while True: one.accept()"
 STEADY_S = {"pid": 1.2, "agent": 5.5}
-"""Each crash shall be the first in a row, as `within` has it, and the agent's parent."""
-LOOK_S = 0.002
+"""Long enough that each crash counts as the first in a series: longer than `within` for the
+program, and than the parent's equivalent for the agent."""
+POLL_S = 0.002
 
 
 async def measure(quick: bool) -> dict[str, float]:
-    async with three_nodes(LEASE_MS) as cluster:
+    async with start_cluster(LEASE_MS) as cluster:
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
         agent = await _start(cluster, port)
         try:
-            place = str(cluster.folder / "kept/agent.sock")
-            first = await _until(place, lambda state: bool(state["program"] == "ready"))
+            agent_socket = str(cluster.folder / "kept/agent.sock")
+            first = await _until(agent_socket, lambda state: bool(state["program"] == "ready"))
             term, programs, agents = first["term"], [], []
             for _ in range(5 if quick else 20):
-                programs.append(await _kill(place, "pid"))
+                programs.append(await _kill(agent_socket, "pid"))
             for _ in range(3 if quick else 6):
-                agents.append(await _kill(place, "agent"))
-            last = await _until(place, lambda state: True)
+                agents.append(await _kill(agent_socket, "agent"))
+            last = await _until(agent_socket, lambda state: True)
         finally:
             agent.terminate()
             await agent.wait()
     return {
         "lease_ms": LEASE_MS,
         "n": len(programs),
-        "there_median_ms": round(median(there for there, _ in programs), 1),
-        "there_worst_ms": round(max(there for there, _ in programs), 1),
+        "there_median_ms": round(median(started for started, _ in programs), 1),
+        "there_worst_ms": round(max(started for started, _ in programs), 1),
         "median_ms": round(median(ready for _, ready in programs), 1),
         "worst_ms": round(max(ready for _, ready in programs), 1),
         "agent_median_ms": round(median(ready for _, ready in agents), 1),
@@ -79,34 +83,36 @@ async def _start(cluster: LocalCluster, port: int) -> asyncio.subprocess.Process
     )
 
 
-async def _kill(place: str, whom: str) -> tuple[float, float]:
-    """Kills the program ("pid") or the agent, and returns the ms until there is another one, and
-    until all is well again."""
-    await asyncio.sleep(STEADY_S[whom])
-    before = await _until(place, lambda state: bool(state["program"] == "ready"))
-    began = time.monotonic()
-    os.kill(before[whom], signal.SIGKILL)
-    await _until(place, lambda state: state[whom] not in (None, before[whom]))
-    there_ms = (time.monotonic() - began) * 1000
+async def _kill(agent_socket: str, target: str) -> tuple[float, float]:
+    """Kill the program ("pid") or the "agent".
+
+    Return the ms until a new process exists, and until the member is a ready primary again.
+    """
+    await asyncio.sleep(STEADY_S[target])
+    before = await _until(agent_socket, lambda state: bool(state["program"] == "ready"))
+    started = time.monotonic()
+    os.kill(before[target], signal.SIGKILL)
+    await _until(agent_socket, lambda state: state[target] not in (None, before[target]))
+    started_ms = (time.monotonic() - started) * 1000
     after = await _until(
-        place,
+        agent_socket,
         lambda state: (
-            state[whom] not in (None, before[whom])
+            state[target] not in (None, before[target])
             and (state["role"], state["program"]) == ("primary", "ready")
         ),
     )
-    ready_ms = (time.monotonic() - began) * 1000
-    if whom == "agent" and after["pid"] != before["pid"]:
-        raise Unavailable("the program did not outlive its agent: is this machine very busy?")
-    return there_ms, ready_ms
+    ready_ms = (time.monotonic() - started) * 1000
+    if target == "agent" and after["pid"] != before["pid"]:
+        raise Unavailable("the program exited with its agent; retry on an idle machine")
+    return started_ms, ready_ms
 
 
-async def _until(place: str, reached: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
+async def _until(agent_socket: str, reached: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
     async with asyncio.timeout(TIMEOUT_S):
         while True:
             try:
-                if reached(state := await ask(place, "status")):
+                if reached(state := await ask(agent_socket, "status")):
                     return state
             except (Unavailable, KeyError):
                 pass  # It is starting.
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)

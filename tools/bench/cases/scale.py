@@ -1,9 +1,12 @@
-"""1,000, 5,000 and 20,000 members that heartbeat, each on a connection of its own; and 20,000 for
-five minutes, a hundred on each. With --peers etcd,zookeeper the systems take turns at each size."""
+"""Heartbeat cost with 1,000 to 20,000 members.
+
+1,000, 5,000 and 20,000 members have a connection each. Then 20,000 run for five minutes with 100 on
+each connection. With --peers etcd,zookeeper the systems take turns at each size.
+"""
 
 from tools.bench.cases.members import PEERS, Plan, compare
-from tools.bench.report import scale_table
-from tools.bench.systems.registry import chosen
+from tools.bench.report import format_scale_table
+from tools.bench.systems.registry import install_peers
 
 PLANS = (
     Plan(members=1_000, streams=1_000, seconds=15, lease_ms=3_000),
@@ -13,10 +16,12 @@ PLANS = (
 )
 QUICK = (Plan(300, 300, 3, 3_000), Plan(300, 3, 3, 3_000))
 
-table = scale_table
+format_table = format_scale_table
 
 
 async def measure(quick: bool, peers: str = "") -> dict[str, dict[str, dict[str, object]]]:
-    """By crowd, and then by system."""
-    rivals = chosen(peers, *PEERS)
-    return {plan.told: await compare(plan, rivals) for plan in (QUICK if quick else PLANS)}
+    """Return the results by scenario, then by system."""
+    peer_clusters = install_peers(peers, *PEERS)
+    return {
+        plan.description: await compare(plan, peer_clusters) for plan in (QUICK if quick else PLANS)
+    }

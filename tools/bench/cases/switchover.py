@@ -1,23 +1,23 @@
-"""A planned hand-over: from the old primary's demote callback to the new one's promote callback."""
+"""Switchover gap, from on_demote to the next on_promote."""
 
 from statistics import median
 
 import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
-from tools.bench.cluster import GROUP, troupe
+from tools.bench.cluster import GROUP, start_group
 
 
 async def measure(quick: bool) -> dict[str, float]:
     gaps_ms = []
-    async with troupe() as company:
+    async with start_group() as group:
         for _ in range(10 if quick else 50):
-            old = await company.complete()
-            async with grpc.aio.insecure_channel(company.cluster.endpoints[0]) as channel:
+            old = await group.wait_until_healthy()
+            async with grpc.aio.insecure_channel(group.cluster.endpoints[0]) as channel:
                 await admin_pb2_grpc.AdminServiceStub(channel).Switchover(
                     admin_pb2.SwitchoverRequest(group=GROUP, reason="measured"), timeout=30
                 )
-            _, promoted = await company.primary(after_ns=old.changes[-1].at_ns)
+            _, promoted = await group.primary(after_ns=old.changes[-1].at_ns)
             demoted = old.changes[-1]
             assert demoted.event == "demoted"
             gaps_ms.append((promoted.at_ns - demoted.at_ns) / 1e6)

@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 
 from coord.client.channel import metadata_for
-from tools.bench.generators.sessions import Connection, Crowd
+from tools.bench.generators.sessions import Connection, Stats
 
 OPTIONS = (
     # Otherwise all channels to one node share a connection.
@@ -56,8 +56,8 @@ class GrpcConnection(Connection):
 
     path: str
 
-    def __init__(self, crowd: Crowd, numbers: Sequence[int]) -> None:
-        super().__init__(crowd, numbers)
+    def __init__(self, stats: Stats, numbers: Sequence[int]) -> None:
+        super().__init__(stats, numbers)
         # A lease has three heartbeats, of at most one message for each member.
         self._unsent: asyncio.Queue[bytes] = asyncio.Queue(5 * len(numbers))
 

@@ -1,5 +1,4 @@
-"""What the members and crowds of other systems print, for troupe.py and crowds.py to read. They run
-without coord."""
+"""Arguments and output of the `member` and `heartbeats` processes, for any system."""
 
 import asyncio
 import json
@@ -12,12 +11,12 @@ from typing import NamedTuple
 
 JOINING_S = 5.0
 LEASE_S, HEARTBEAT_S = 3, 1.0
-"""In a crowd, whatever it is a crowd of."""
+"""The same for every system's `heartbeats` generator."""
 
 
-def tell(event: str, term: int = 0) -> None:
-    """ "joined", "promoted" or "demoted"."""
-    at_ns = time.monotonic_ns()  # first: printing takes time
+def print_event(event: str, term: int = 0) -> None:
+    """Print a "joined", "promoted" or "demoted" event as JSON."""
+    at_ns = time.monotonic_ns()  # before printing, which takes time
     print(json.dumps({"event": event, "term": term, "at_ns": at_ns}), flush=True)
 
 
@@ -25,17 +24,17 @@ class Arguments(NamedTuple):
     group: str
     name: str
     lease_s: float
-    others: list[str]
+    extra: list[str]
 
 
-def arguments() -> Arguments:
-    group, name, lease_ms, *others = sys.argv[1:]
-    return Arguments(group, name, int(lease_ms) / 1000, others)
+def parse_arguments() -> Arguments:
+    group, name, lease_ms, *extra = sys.argv[1:]
+    return Arguments(group, name, int(lease_ms) / 1000, extra)
 
 
 @dataclass
 class Count:
-    """What a crowd of members has seen, printed ten times a second."""
+    """Counts for all members of a process, printed ten times a second."""
 
     acks: int = 0
     lost: int = 0
@@ -46,17 +45,19 @@ class Count:
             await asyncio.sleep(0.1)
 
 
-async def gather(live: Callable[[str, int], Coroutine[None, None, None]], count: Count) -> None:
-    """A thousand or so members, each `live(address, number)`, spread over the nodes. They come one
-    after the other, so that their heartbeats are spread evenly from the start.
+async def run_members(
+    run_member: Callable[[str, int], Coroutine[None, None, None]], count: Count
+) -> None:
+    """Run `run_member(address, number)` for each member, spread over the nodes.
 
-    python crowd_SYSTEM.py MEMBERS, with the nodes in COORD_ENDPOINTS.
+    The starts are staggered, so that heartbeats are spread evenly. Arguments: MEMBERS. The nodes
+    are in COORD_ENDPOINTS.
     """
     tasks = [asyncio.create_task(count.report())]
     addresses = os.environ["COORD_ENDPOINTS"].split(",")
     members = int(sys.argv[1])
     for number in range(members):
         address = addresses[number % len(addresses)]
-        tasks.append(asyncio.create_task(live(address, number)))
+        tasks.append(asyncio.create_task(run_member(address, number)))
         await asyncio.sleep(JOINING_S / members)
     await asyncio.gather(*tasks)

@@ -1,5 +1,8 @@
-"""A process of members that only heartbeat, for any system: when they connect, when they send
-heartbeats, and when they count as lost. They never retry."""
+"""The base of every system's `sessions` generator: members that only send heartbeats.
+
+It decides when they connect, when they send heartbeats and when they count as lost. They never
+retry.
+"""
 
 import asyncio
 import json
@@ -10,11 +13,11 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 
 SAMPLES_MAX = 2000
-"""Ack latencies in one line of output, whose length the reader bounds. More are sampled."""
+"""Ack latencies per output line, whose length the reader limits. Larger sets are sampled."""
 
 
-class Crowd:
-    """What all connections of this process have seen."""
+class Stats:
+    """Counts for all connections of this process."""
 
     def __init__(self, lease_s: float) -> None:
         self.lease_s = lease_s
@@ -33,11 +36,14 @@ class Crowd:
 
 
 class Connection:
-    """A connection for the members with these numbers. They are lost when it ends, or when their
-    lease ends by their own clock, whatever the nodes think."""
+    """A connection for the members with these numbers.
 
-    def __init__(self, crowd: Crowd, numbers: Sequence[int]) -> None:
-        self.crowd, self.numbers = crowd, numbers
+    They count as lost when it ends, or when their lease expires by the local clock, even if the
+    nodes still consider them alive.
+    """
+
+    def __init__(self, stats: Stats, numbers: Sequence[int]) -> None:
+        self.stats, self.numbers = stats, numbers
         self.loop = asyncio.get_running_loop()
         self.lost = False
         self._opened = 0
@@ -46,7 +52,7 @@ class Connection:
         """Connects, lets the members join, and handles replies until the connection ends."""
         raise NotImplementedError
 
-    def beat(self) -> None:
+    def send_heartbeats(self) -> None:
         """Sends a heartbeat for each member that has joined."""
         raise NotImplementedError
 
@@ -57,22 +63,22 @@ class Connection:
         """Counts a member that has joined."""
         if self.lost:
             return
-        self.crowd.held += 1
+        self.stats.held += 1
         self._opened += 1
         if self._opened == 1:
             self._renewed_s = time.monotonic()
             self._tick(self._renewed_s)
 
     def renewed(self, sent_s: float) -> None:
-        self.crowd.ack_ms.append(round(1000 * (time.monotonic() - sent_s), 1))
+        self.stats.ack_ms.append(round(1000 * (time.monotonic() - sent_s), 1))
         if self._check_lease():
             self._renewed_s = max(self._renewed_s, sent_s)
 
     def lose(self, reason: str) -> None:
         if not self.lost:
             self.lost = True
-            self.crowd.held -= self._opened
-            self.crowd.lost[reason] += len(self.numbers)
+            self.stats.held -= self._opened
+            self.stats.lost[reason] += len(self.numbers)
             self._serving.cancel()
 
     async def _run(self, address: str) -> None:
@@ -84,29 +90,32 @@ class Connection:
             self.lose("the node ended the stream")
 
     def _check_lease(self) -> bool:
-        if time.monotonic() > self._renewed_s + self.crowd.lease_s:
+        if time.monotonic() > self._renewed_s + self.stats.lease_s:
             self.lose("no ack within the lease")
         return not self.lost
 
     def _tick(self, due_s: float) -> None:
         if self._check_lease():
-            self.beat()
-            due_s += self.crowd.lease_s / 3
+            self.send_heartbeats()
+            due_s += self.stats.lease_s / 3
             self.loop.call_later(due_s - time.monotonic(), self._tick, due_s)
 
 
-async def gather(connection: Callable[[Crowd, Sequence[int]], Connection]) -> None:
-    """python crowd_X.py FIRST MEMBERS STREAMS JOINING_S LEASE_S; nodes in COORD_ENDPOINTS."""
+async def run_members(connection: Callable[[Stats, Sequence[int]], Connection]) -> None:
+    """Start the members and print their counts ten times a second.
+
+    Arguments: FIRST MEMBERS STREAMS JOINING_S LEASE_S. The nodes are in COORD_ENDPOINTS.
+    """
     first, members, streams = map(int, sys.argv[1:4])
     joining_s, lease_s = map(float, sys.argv[4:6])
     addresses = os.environ["COORD_ENDPOINTS"].split(",")
-    crowd, loop = Crowd(lease_s), asyncio.get_running_loop()
-    reporting = loop.create_task(crowd.report())
-    began_s = loop.time()
+    stats, loop = Stats(lease_s), asyncio.get_running_loop()
+    reporting = loop.create_task(stats.report())
+    started_s = loop.time()
     connections = []
     for number in range(streams):
-        # One after the other, so that heartbeats are spread evenly from the start.
-        await asyncio.sleep(began_s + joining_s * number / streams - loop.time())
-        connections.append(connection(crowd, range(first + number, first + members, streams)))
+        # Stagger the connections, so that heartbeats are spread evenly from the start.
+        await asyncio.sleep(started_s + joining_s * number / streams - loop.time())
+        connections.append(connection(stats, range(first + number, first + members, streams)))
         connections[-1].start(addresses[number % len(addresses)])
     await reporting

@@ -1,5 +1,8 @@
-"""Other systems that keep one primary, behind the face of a LocalCluster: three nodes each, on
-loopback and the same disk, and members whose programs tell their roles as ours do."""
+"""The base class for the systems that coord is compared with ("peers"), and their installation.
+
+Each runs as three nodes on loopback with the interface of a LocalCluster. Its members print their
+role changes in the same format as coord's.
+"""
 
 import asyncio
 import shutil
@@ -7,123 +10,148 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import ClassVar, NamedTuple
 
 from coord.daemon.local import POLL_S, START_S, LocalCluster, LocalNode, spawn
 from coord.errors import Unavailable
-from tools.bench.cluster import GROUP, Troupe
+from tools.bench.cluster import GROUP, MemberGroup
 from tools.bench.programs import CLIENTS, ROOT, build_client_command
 
+UNPACKED = ROOT / ".venv/peers/debian"
 LIBRARIES = ("aetcd", "kazoo", "redis")
-"""What members speak with their coordinators through; the ones people use, from PyPI."""
+"""The commonly used client libraries, from PyPI."""
 
 
-class Pace(NamedTuple):
+class PeerTiming(NamedTuple):
     lease_ms: int
-    """How long a primary may be silent."""
+    """How long a primary may be unresponsive before it is replaced."""
     timer_ms: int
-    """The other time that its failovers depend on: see `Rival.timer`."""
+    """The other setting that failover time depends on; see `PeerCluster.timer`."""
 
 
-class Rival(LocalCluster):
-    """Its nodes, their ports, how to start, kill and find them: all but what is its own."""
+class PeerCluster(LocalCluster):
+    """Three nodes of another system. LocalCluster provides the ports and process management."""
 
     name: ClassVar[str]
     """Its package in tools.bench.systems."""
-    package: ClassVar[str]
-    """What Debian calls it."""
+    unpacked_packages: ClassVar[tuple[str, ...]] = ()
+    """Debian packages to unpack into .venv. Installing them would enable and start a service."""
+    system_packages: ClassVar[tuple[str, ...]] = ()
+    """Debian packages to install. They must not contain a service."""
     program: ClassVar[str]
-    """What a node runs."""
+    """The executable that a node runs."""
     file: ClassVar[str] = ""
-    """What else it brings, where others have that program, too."""
+    """A file that must exist too, for a generic executable such as `java`."""
     timer: ClassVar[str]
-    """What it calls `Pace.timer_ms`, with {} for the number."""
-    ladder: ClassVar[Sequence[Pace]]
-    """The settings to try for a quick failover, the smallest first."""
-    usual: ClassVar[Pace]
-    """For everything else: quick timers would cost it CPU, and leaders under load."""
-    cut_off: ClassVar[str]
-    """What a primary does that reaches nobody any more."""
+    """The system's name for `PeerTiming.timer_ms`, with {} for the value."""
+    candidates: ClassVar[Sequence[PeerTiming]]
+    """The settings to try for a fast failover, shortest first."""
+    default_timing: ClassVar[PeerTiming]
+    """The setting for all other benchmarks. Short timers cost CPU and cause elections under
+    load."""
+    when_partitioned: ClassVar[str]
+    """What a primary does when it is partitioned from all nodes."""
     has_load_generators: ClassVar[bool] = True
     """False for a system without client sessions and a replicated log."""
 
-    def __init__(self, folder: Path, pace: Pace) -> None:
+    def __init__(self, folder: Path, timing: PeerTiming) -> None:
         super().__init__(folder, settings="")
-        self.pace = pace
+        self.timing = timing
 
     @classmethod
-    def installed(cls) -> bool:
-        return bool(shutil.which(cls.program)) and Path(cls.file).exists()
+    def is_installed(cls) -> bool:
+        return Path(cls.find_program()).is_absolute() and Path(cls.file).exists()
+
+    @classmethod
+    def find_program(cls) -> str:
+        """Return the executable's path, or its bare name if it is not installed."""
+        unpacked = UNPACKED / "usr/bin" / cls.program
+        return shutil.which(cls.program) or shutil.which(unpacked) or cls.program
 
     def command(self, node: LocalNode) -> Sequence[str]:
-        """Its arguments. Writes its configuration, where it needs one."""
+        """Return a node's arguments, and write its configuration file if it needs one."""
         raise NotImplementedError
 
     async def start(self, name: str) -> None:
         node = self.nodes[name]
         if not node.running:
             log = self.folder / f"{name}.log"
-            program = shutil.which(self.program) or self.program
-            node.process = await spawn(program, *self.command(node), log=log)
+            node.process = await spawn(self.find_program(), *self.command(node), log=log)
 
-    async def agreed(self) -> str | None:
-        """The leader, if all running nodes follow the same and have what it has."""
+    async def find_leader(self) -> str | None:
+        """Return the leader if all running nodes follow it and have caught up."""
         raise NotImplementedError
 
     async def ready(self, timeout_s: float = START_S) -> str:
         try:
             async with asyncio.timeout(timeout_s):
                 while True:
-                    if leader := await self.agreed():
+                    if leader := await self.find_leader():
                         return leader
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            told = f"{self.program} did not agree on a leader within {timeout_s:g} s"
-            raise Unavailable(told) from None
+            message = f"{self.program} did not agree on a leader within {timeout_s:g} s"
+            raise Unavailable(message) from None
 
     async def leader(self, timeout_s: float = START_S) -> str:
         return await self.ready(timeout_s)
 
-    def program_of(self, name: str) -> Sequence[str]:
-        """What a member runs."""
-        return (*build_client_command(self.name, "member"), GROUP, name, str(self.pace.lease_ms))
+    def member_command(self, name: str) -> Sequence[str]:
+        """Return the command that runs a member."""
+        return (*build_client_command(self.name, "member"), GROUP, name, str(self.timing.lease_ms))
 
-    async def sees(self, members: int) -> bool:
-        """Whether it knows of so many, if it has to be asked."""
+    async def has_discovered(self, members: int) -> bool:
+        """Return whether the system has discovered this many members, if it needs to."""
         return True
 
 
-class RivalTroupe(Troupe):
-    """Members of another system: they say themselves when they have joined."""
+class PeerMemberGroup(MemberGroup):
+    """Members of another system. Each reports by itself that it has joined."""
 
-    def program(self, name: str) -> Sequence[str]:
-        assert isinstance(self.cluster, Rival)
-        return self.cluster.program_of(name)
+    def member_command(self, name: str) -> Sequence[str]:
+        assert isinstance(self.cluster, PeerCluster)
+        return self.cluster.member_command(name)
 
-    async def settled(self) -> bool:
-        assert isinstance(self.cluster, Rival)
-        living = [actor for actor in self.actors.values() if actor.process.returncode is None]
+    async def is_settled(self) -> bool:
+        assert isinstance(self.cluster, PeerCluster)
+        running = [member for member in self.members.values() if member.process.returncode is None]
         return (
-            len(living) == len(self.names)
-            and all(actor.changes for actor in living)
-            and sum(actor.primary for actor in living) == 1
-            and await self.cluster.sees(len(living))
+            len(running) == len(self.names)
+            and all(member.changes for member in running)
+            and sum(member.primary for member in running) == 1
+            and await self.cluster.has_discovered(len(running))
         )
 
 
-def install(rivals: Sequence[type[Rival]]) -> None:
-    """Their servers from the system's packages, their clients into an environment of their own."""
+def install(peer_clusters: Sequence[type[PeerCluster]]) -> None:
+    """Install the client libraries and any missing servers, without adding a system service."""
     if not (CLIENTS / "installed").exists():
         print("installing the peers' clients ...", file=sys.stderr)
         subprocess.run((sys.executable, "-m", "venv", "--clear", CLIENTS), check=True)
         pip = (CLIENTS / "bin/python", "-m", "pip", "install", "--quiet", *LIBRARIES)
         subprocess.run(pip, check=True, stdout=sys.stderr)
         (CLIENTS / "installed").touch()
-    missing = [rival for rival in rivals if not rival.installed()]
-    if missing:
-        packages = " ".join(rival.package for rival in missing)
-        script = f"source scripts/setup && install_system_packages {packages}"
-        subprocess.run(("bash", "-c", script), check=True, cwd=ROOT, stdout=sys.stderr)
-    for rival in missing:
-        if not rival.installed():
-            raise Unavailable(f"{rival.program} is not installed (Debian: {rival.package})")
+    missing = [peer for peer in peer_clusters if not peer.is_installed()]
+    for peer in missing:
+        if peer.system_packages:
+            script = 'only_to_run=yes; source scripts/setup && install_system_packages "$@"'
+            command = ("bash", "-c", script, "bash", *peer.system_packages)
+            subprocess.run(command, cwd=ROOT, stdout=sys.stderr)
+        if peer.unpacked_packages and shutil.which("apt-get"):
+            unpack(peer.unpacked_packages, UNPACKED)
+        if not peer.is_installed():
+            packages = " ".join(sorted({*peer.system_packages, *peer.unpacked_packages}))
+            raise Unavailable(f"{peer.name} is missing: install it (on Debian: {packages})")
+
+
+def unpack(packages: Sequence[str], target: Path) -> None:
+    """Download and extract Debian packages. Their maintainer scripts do not run."""
+    print(f"unpacking {' '.join(packages)} into {target} ...", file=sys.stderr)
+    target.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory() as downloads:
+        download = ("apt-get", "-qq", "download", *packages)
+        if subprocess.run(download, cwd=downloads, stdout=sys.stderr).returncode:
+            raise Unavailable(f"cannot download {' '.join(packages)}: run `apt-get update` as root")
+        for archive in Path(downloads).glob("*.deb"):
+            subprocess.run(("dpkg-deb", "--extract", archive, target), check=True)

@@ -1,4 +1,4 @@
-"""coord and its peers behind one face, each at the settings that are tried for it."""
+"""A common interface to coord and its peers, each with a given timing."""
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -9,65 +9,75 @@ from typing import NamedTuple
 
 from coord.daemon.local import LocalCluster
 from coord.errors import ConfigError
-from tools.bench.cluster import Troupe, witness
-from tools.bench.systems.base import Pace, Rival, RivalTroupe, install
+from tools.bench.cluster import MemberGroup, start_witness
+from tools.bench.systems.base import PeerCluster, PeerMemberGroup, PeerTiming, install
 from tools.bench.systems.etcd.cluster import Etcd
 from tools.bench.systems.sentinel.cluster import Sentinel
 from tools.bench.systems.zookeeper.cluster import ZooKeeper
-from tools.bench.timing import Times
+from tools.bench.timing import Timing
 
 COORD = "coord"
-RIVALS: Mapping[str, type[Rival]] = {"etcd": Etcd, "zookeeper": ZooKeeper, "sentinel": Sentinel}
+PEER_CLUSTERS: Mapping[str, type[PeerCluster]] = {
+    "etcd": Etcd,
+    "zookeeper": ZooKeeper,
+    "sentinel": Sentinel,
+}
 MEMBERS = ("member-1", "member-2", "member-3")
 
 
 class System(NamedTuple):
-    """One of them, at one setting."""
+    """One system with one timing."""
 
     make: Callable[[Path], LocalCluster]
     lease_ms: int
     settings: str
-    """But for the lease; for people."""
-    cut_off: str = "stops in time"
+    """A description of the settings other than the lease."""
+    when_partitioned: str = "steps down before failover"
     witnessed: bool = False
 
     @asynccontextmanager
-    async def nodes(self) -> AsyncIterator[LocalCluster]:
+    async def start_nodes(self) -> AsyncIterator[LocalCluster]:
         # Unlike /tmp, /var/tmp is on a disk everywhere.
         with TemporaryDirectory(prefix="coord-bench-", dir="/var/tmp") as folder:
             async with self.make(Path(folder)) as cluster:
                 yield cluster
 
     @asynccontextmanager
-    async def standing(self) -> AsyncIterator[Troupe]:
-        """With three members."""
-        async with self.nodes() as cluster, AsyncExitStack() as ending:
-            company = (RivalTroupe if isinstance(cluster, Rival) else Troupe)(cluster, MEMBERS)
+    async def start_group(self) -> AsyncIterator[MemberGroup]:
+        """Start the nodes and three members."""
+        async with self.start_nodes() as cluster, AsyncExitStack() as stack:
+            group = (PeerMemberGroup if isinstance(cluster, PeerCluster) else MemberGroup)(
+                cluster, MEMBERS
+            )
             if self.witnessed:
-                company.witness = await ending.enter_async_context(witness(cluster))
-            ending.push_async_callback(company.close)
+                group.witness = await stack.enter_async_context(start_witness(cluster))
+            stack.push_async_callback(group.close)
             for member in MEMBERS:
-                await company.enter(member)
-            yield company
+                await group.start_member(member)
+            yield group
 
 
-def ours(times: Times, *, witnessed: bool = False) -> System:
+def configure_coord(times: Timing, *, witnessed: bool = False) -> System:
     make = partial(LocalCluster, settings=times.settings)
-    return System(make, times.lease, times.told, witnessed=witnessed)
+    return System(make, times.lease, times.description, witnessed=witnessed)
 
 
-def theirs(rival: type[Rival], pace: Pace) -> System:
-    told = rival.timer.format(pace.timer_ms)
-    return System(partial(rival, pace=pace), pace.lease_ms, told, rival.cut_off)
+def configure_peer(peer: type[PeerCluster], timing: PeerTiming) -> System:
+    settings = peer.timer.format(timing.timer_ms)
+    return System(partial(peer, timing=timing), timing.lease_ms, settings, peer.when_partitioned)
 
 
-def chosen(peers: str, *known: str) -> dict[str, type[Rival]]:
-    """The coordinators among `peers` ("etcd,zookeeper"), installed. Raises ConfigError for a name
-    that is not `known`, Unavailable for what cannot be installed."""
+def install_peers(peers: str, *supported: str) -> dict[str, type[PeerCluster]]:
+    """Install and return the peer clusters named in `peers` ("etcd,zookeeper").
+
+    Raises ConfigError for a name that is not `supported`, and Unavailable if installation fails.
+    """
     names = [name for name in peers.split(",") if name]
-    if unknown := [name for name in names if name not in known]:
-        raise ConfigError(f"no such peer here: {', '.join(unknown)}; there are {', '.join(known)}")
-    rivals = {name: RIVALS[name] for name in names if name in RIVALS}
-    if rivals:
-        install(list(rivals.values()))
-    return rivals
+    if unknown := [name for name in names if name not in supported]:
+        raise ConfigError(
+            f"unsupported peer: {', '.join(unknown)}; choose from {', '.join(supported)}"
+        )
+    peer_clusters = {name: PEER_CLUSTERS[name] for name in names if name in PEER_CLUSTERS}
+    if peer_clusters:
+        install(list(peer_clusters.values()))
+    return peer_clusters

@@ -1,7 +1,9 @@
-"""One node without its network: the real replica, journal and disk, with more sessions than clients
-on one machine could make. measure_growth.py runs it; the second time in a folder, it only starts.
+"""One node without a network: the real replica, journal and disk, filled through direct calls.
 
-python growth_node.py FOLDER SESSIONS BEGAN_NS
+This creates more sessions than clients on one machine could. A second run in the same directory
+only measures the restart. Used by the `growth` benchmark.
+
+Arguments: DIRECTORY SESSIONS START_NS
 """
 
 import asyncio
@@ -29,27 +31,27 @@ from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
 
 MEMBERS = 10
-"""Of each group."""
+"""Members per group."""
 LEASE_MS = 600_000
-"""Nobody shall die while the node is filled."""
-AT_ONCE = 500
-BEATS_AT_ONCE = 500
-BEATS_PAUSE_S = 0.005
-PULSE_S = 0.002
+"""Long enough that no session expires while the node is filled."""
+COMMAND_BATCH = 500
+HEARTBEAT_BATCH = 500
+HEARTBEAT_PAUSE_S = 0.005
+LAG_INTERVAL_S = 0.002
 FAILOVERS = 100
 NEVER = 1 << 60
 TIMEOUT_S = 300
 
 
-class Nobody:
-    """There are no other nodes."""
+class NoPeers:
+    """The transport of a node that has no peers."""
 
     def send(self, peer: NodeName, envelope: peer_pb2.Envelope) -> bool:
         return False
 
 
-class Filled:
-    """A node, and what fills it."""
+class GrowthNode:
+    """A single node, with methods that fill it with groups and sessions."""
 
     def __init__(self, folder: Path) -> None:
         clock, rng = SystemClock(), SystemRandomSource()
@@ -68,7 +70,7 @@ class Filled:
         self.coordinator = Coordinator(
             replica=self.replica,
             engine=engine,
-            links=Nobody(),
+            links=NoPeers(),
             rng=rng,
             founders=Roster,
             describe=peer_pb2.NodeReport,
@@ -79,7 +81,7 @@ class Filled:
         return self.replica.state
 
     @property
-    def saved(self) -> bool:
+    def has_snapshot(self) -> bool:
         return (self.folder / "snapshot").exists()
 
     @asynccontextmanager
@@ -96,69 +98,69 @@ class Filled:
             self.coordinator.close()
 
     async def fill(self, sessions: int) -> None:
-        """Groups of ten members, and a failover in each: more of everything, in proportion."""
+        """Create groups of ten members with one failover each, so that all state grows evenly."""
         groups = [GroupName(f"group-{number}") for number in range(sessions // MEMBERS)]
         submit = self.coordinator.submit
-        await side_by_side(
+        await run_in_batches(
             submit(PutGroup(request_id=f"put {group}", name=group, spec=GroupSpec()))
             for group in groups
         )
-        await side_by_side(
-            submit(joining(group, number)) for group in groups for number in range(MEMBERS)
+        await run_in_batches(
+            submit(build_open(group, number)) for group in groups for number in range(MEMBERS)
         )
         await until(lambda: all(group.slots[0].owner for group in self.state.groups.values()))
         endings = [
             Ending(handle=group.slots[0].owner, cause=Cause.CLOSED)
             for group in self.state.groups.values()
         ]
-        await side_by_side(
+        await run_in_batches(
             submit(Transfer(request_id=f"end {ending.handle}", endings=(ending,)))
             for ending in endings
         )
-        await side_by_side(submit(joining(group, MEMBERS)) for group in groups)
+        await run_in_batches(submit(build_open(group, MEMBERS)) for group in groups)
 
-    async def beat(self, sequence: int) -> None:
-        """One heartbeat of every session, some at a time."""
+    async def send_heartbeats(self, sequence: int) -> None:
+        """Send one heartbeat for every session, in batches."""
         sessions = iter(list(self.state.handles))
-        while some := list(islice(sessions, BEATS_AT_ONCE)):
-            for session in some:
+        while batch := list(islice(sessions, HEARTBEAT_BATCH)):
+            for session in batch:
                 self.coordinator.heartbeat(session, sequence, NO_REPORT)
-            await asyncio.sleep(BEATS_PAUSE_S)
+            await asyncio.sleep(HEARTBEAT_PAUSE_S)
         renewed = self.state.renewed
-        await until(lambda: all(noted == sequence for _, noted in renewed.values()))
+        await until(lambda: all(last == sequence for _, last in renewed.values()))
 
-    async def save(self) -> None:
-        """A snapshot, now."""
+    async def take_snapshot(self) -> None:
+        """Take a snapshot and wait for it."""
         last = self.replica.snapshot_index
         self.replica.snapshot_every = 1
         await self.coordinator.read_barrier()
         self.replica.snapshot_every = NEVER
         await until(lambda: self.replica.snapshot_index > last)
 
-    def failover_us(self) -> float:
-        """What it takes to apply one: the owner's end and its successor's grant. In a copy."""
+    def measure_apply_us(self) -> float:
+        """Measure the CPU time to apply one failover (session end and grant) to a state copy."""
         state = self.state.copy()
         commands = []
         for name, group in islice(state.groups.items(), FAILOVERS):
             (slot,) = group.slots
             live = [member.session for member in state.members[name].values() if member.session]
-            heir = next(handle for handle in live if handle != slot.owner)
+            successor = next(handle for handle in live if handle != slot.owner)
             ending = Ending(handle=slot.owner, cause=Cause.CLOSED)
             grant = Grant(
                 group=name,
                 slot=SlotIndex(0),
                 judged_term=slot.term,
                 judged_owner=slot.owner,
-                to=heir,
+                to=successor,
             )
             commands.append(Transfer(endings=(ending,), grants=(grant,)))
-        began_ns = time.process_time_ns()
+        started_ns = time.process_time_ns()
         for command in commands:
             apply(state, LogIndex(state.applied + 1), command)
-        return (time.process_time_ns() - began_ns) / 1000 / len(commands)
+        return (time.process_time_ns() - started_ns) / 1000 / len(commands)
 
 
-def joining(group: GroupName, number: int) -> Open:
+def build_open(group: GroupName, number: int) -> Open:
     name = f"{group}-member-{number}"
     return Open(
         request_id=f"open {name}",
@@ -171,82 +173,88 @@ def joining(group: GroupName, number: int) -> Open:
     )
 
 
-async def side_by_side(calls: Iterable[Coroutine[Any, Any, object]]) -> None:
+async def run_in_batches(calls: Iterable[Coroutine[Any, Any, object]]) -> None:
     calls = iter(calls)
-    while some := list(islice(calls, AT_ONCE)):
-        await asyncio.gather(*some)
+    while batch := list(islice(calls, COMMAND_BATCH)):
+        await asyncio.gather(*batch)
 
 
-async def until(true: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(TIMEOUT_S):
-        while not true():  # noqa: ASYNC110 -- told by threads
+        while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
 
-class Pulse:
-    """How late the loop was, at worst, to do what was due, as far as this process kept it waiting:
-    what others on this machine did meanwhile is not counted."""
+class LagMonitor:
+    """Records the worst event loop lag that this process caused.
+
+    The lag is capped at the CPU time used meanwhile, so other load on the machine does not count.
+    """
 
     worst_ms = 0.0
 
-    async def feel(self) -> None:
+    async def run(self) -> None:
         while True:
-            due_s = time.monotonic() + PULSE_S
+            due_s = time.monotonic() + LAG_INTERVAL_S
             used_s = time.process_time()
-            await asyncio.sleep(PULSE_S)
+            await asyncio.sleep(LAG_INTERVAL_S)
             late_s = min(time.monotonic() - due_s, time.process_time() - used_s)
             self.worst_ms = max(self.worst_ms, late_s * 1000)
 
 
 @asynccontextmanager
-async def pulse() -> AsyncIterator[Pulse]:
-    found = Pulse()
-    feeling = asyncio.create_task(found.feel())
+async def monitor_lag() -> AsyncIterator[LagMonitor]:
+    monitor = LagMonitor()
+    task = asyncio.create_task(monitor.run())
     try:
-        yield found
+        yield monitor
     finally:
-        feeling.cancel()
+        task.cancel()
 
 
-async def start(node: Filled, sessions: int, began_ns: int) -> dict[str, float]:
-    """Only that: how long from nothing until the node leads, and knows everybody."""
+async def measure_restart(node: GrowthNode, sessions: int, started_ns: int) -> dict[str, float]:
+    """Measure the time from process start until the node leads with all sessions restored."""
     async with node.running():
-        passed_s = (time.monotonic_ns() - began_ns) / 1e9
+        passed_s = (time.monotonic_ns() - started_ns) / 1e9
         if len(node.state.sessions) != sessions:
-            sys.exit(f"{len(node.state.sessions)} sessions came back, not {sessions}")
+            sys.exit(f"{len(node.state.sessions)} sessions were restored, expected {sessions}")
         return {"restart_s": passed_s, "restart_cpu_s": time.process_time()}
 
 
-async def grow(node: Filled, sessions: int) -> dict[str, float]:
+async def measure_growth(node: GrowthNode, sessions: int) -> dict[str, float]:
     async with node.running():
         base_bytes = resident_bytes()
         await node.fill(sessions)
-        # Snapshots were made meanwhile, as always. None shall be under way from now on.
+        # Wait for the snapshots that filling triggered, then prevent further ones.
         replica = node.replica
         await until(lambda: node.state.applied - replica.snapshot_index < replica.snapshot_every)
         replica.snapshot_every = NEVER
-        await node.beat(1)
+        await node.send_heartbeats(1)
         used_ms = -time.process_time() * 1000
-        await node.beat(2)
+        await node.send_heartbeats(2)
         used_ms += time.process_time() * 1000
-        async with pulse() as felt:
-            began_s = time.monotonic()
-            await node.save()
-            save_s = time.monotonic() - began_s
-        used_bytes = resident_bytes()  # Before `failover_us` makes its copy.
+        async with monitor_lag() as lag:
+            started_s = time.monotonic()
+            await node.take_snapshot()
+            save_s = time.monotonic() - started_s
+        used_bytes = resident_bytes()  # Before `measure_apply_us` copies the state.
         return {
             "cpu_ms_per_heartbeat": used_ms / sessions,
-            "apply_us": node.failover_us(),
+            "apply_us": node.measure_apply_us(),
             "snapshot_ms": save_s * 1000,
-            "stall_ms": felt.worst_ms,
+            "stall_ms": lag.worst_ms,
             "rss_mb": used_bytes / 1e6,
             "kb_per_session": (used_bytes - base_bytes) / 1000 / sessions,
         }
 
 
 if __name__ == "__main__":
-    place, number, began = sys.argv[1:]
-    filled = Filled(Path(place))
+    directory, number, started = sys.argv[1:]
+    node = GrowthNode(Path(directory))
     tune_gc()
-    task = start(filled, int(number), int(began)) if filled.saved else grow(filled, int(number))
+    task = (
+        measure_restart(node, int(number), int(started))
+        if node.has_snapshot
+        else measure_growth(node, int(number))
+    )
     print(json.dumps(asyncio.run(task)))

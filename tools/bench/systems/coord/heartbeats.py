@@ -1,5 +1,8 @@
-"""A thousand members in one process, each on a connection of its own, as a thousand services would
-be: leaner than the SDK, so that the nodes are measured and not the crowd."""
+"""Many coord members in one process that only send heartbeats, each on its own connection.
+
+They use less CPU than the SDK, so that the nodes are the bottleneck. For the arguments, see
+`generators.members.run_members`.
+"""
 
 import asyncio
 import time
@@ -11,36 +14,36 @@ import grpc.aio
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import MEMBER_OPTIONS
 from tools.bench.cluster import GROUP
-from tools.bench.generators.members import Count, gather
+from tools.bench.generators.members import Count, run_members
 
 OPTIONS = (*MEMBER_OPTIONS, ("grpc.use_local_subchannel_pool", 1))
-"""The SDK's; and else all channels to one node would share a connection."""
+"""The SDK's options. Without a local pool, all channels to one node would share a connection."""
 
 
 @dataclass(slots=True)
-class Tally:
-    """What the whole crowd has seen."""
+class Stats:
+    """Counts for all members of this process."""
 
     ack_ms: list[float] = field(default_factory=list)
     lost: list[str] = field(default_factory=list)
-    """Why each session that ended did."""
+    """The reason for each session that ended."""
 
 
-class Extra:
-    """One member that is never to be primary, and heartbeats on time."""
+class IdleMember:
+    """A member that is never promoted and sends heartbeats on schedule."""
 
-    def __init__(self, endpoint: str, group: str, name: str, tally: Tally) -> None:
-        self._endpoint, self._tally = endpoint, tally
+    def __init__(self, endpoint: str, group: str, name: str, stats: Stats) -> None:
+        self._endpoint, self._stats = endpoint, stats
         self._open = member_pb2.Open(group=group, member=name, request_id=name, nofailover=True)
         self._sent: dict[int, float] = {}
         self._opened = asyncio.Event()
         self._session = b""
         self._heartbeat_s = 1.0
 
-    async def live(self) -> None:
-        """Until cancelled, or its session ends."""
+    async def run(self) -> None:
+        """Run until cancelled or until the session ends."""
         async with grpc.aio.insecure_channel(self._endpoint, options=OPTIONS) as channel:
-            stream = member_pb2_grpc.MemberServiceStub(channel).Session(self._say())
+            stream = member_pb2_grpc.MemberServiceStub(channel).Session(self._generate_requests())
             async for response in stream:
                 match response.WhichOneof("kind"):
                     case "opened":
@@ -49,18 +52,18 @@ class Extra:
                         self._opened.set()
                     case "acks":
                         for ack in response.acks.acks:
-                            # A heartbeat may be acknowledged twice: the first time counts.
+                            # A heartbeat may be acknowledged twice. Only the first ack counts.
                             if sent := self._sent.pop(ack.sequence, None):
                                 took_s = time.perf_counter() - sent
-                                self._tally.ack_ms.append(took_s * 1000)
+                                self._stats.ack_ms.append(took_s * 1000)
                     case "closed":
-                        self._tally.lost.append(response.closed.reason)
+                        self._stats.lost.append(response.closed.reason)
                         return
                     case "open_failed":
                         raise RuntimeError(response.open_failed.message)
-        self._tally.lost.append("the node ended the stream")
+        self._stats.lost.append("the node ended the stream")
 
-    async def _say(self) -> AsyncIterator[member_pb2.SessionRequest]:
+    async def _generate_requests(self) -> AsyncIterator[member_pb2.SessionRequest]:
         yield member_pb2.SessionRequest(open=self._open)
         await self._opened.wait()
         due = asyncio.get_running_loop().time()
@@ -74,20 +77,20 @@ class Extra:
             await asyncio.sleep(due - asyncio.get_running_loop().time())
 
 
-tally = Tally()
+stats = Stats()
 
 
-async def live(address: str, number: int) -> None:
-    await Extra(address, GROUP, f"member-{number}", tally).live()
+async def run_member(address: str, number: int) -> None:
+    await IdleMember(address, GROUP, f"member-{number}", stats).run()
 
 
 async def main() -> None:
     count = Count()
-    coming = asyncio.create_task(gather(live, count))
-    while not coming.done():
-        count.acks, count.lost = len(tally.ack_ms), len(tally.lost)
+    running = asyncio.create_task(run_members(run_member, count))
+    while not running.done():
+        count.acks, count.lost = len(stats.ack_ms), len(stats.lost)
         await asyncio.sleep(0.05)
-    await coming
+    await running
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""One member in a process of its own, so that it can be killed. Prints each change of its role.
+"""One member in its own process, so that it can be killed. Prints each role change as JSON.
 
-python actor.py GROUP NAME
+Arguments: GROUP NAME
 """
 
 import asyncio
@@ -11,17 +11,17 @@ import time
 import coord
 
 
-def tell(event: str, tenure: coord.Grant) -> None:
-    at_ns = time.monotonic_ns()  # first: printing takes time
-    print(json.dumps({"event": event, "term": tenure.term, "at_ns": at_ns}), flush=True)
+def print_event(event: str, grant: coord.Grant) -> None:
+    at_ns = time.monotonic_ns()  # before printing, which takes time
+    print(json.dumps({"event": event, "term": grant.term, "at_ns": at_ns}), flush=True)
 
 
 async def main(group: str, name: str) -> None:
     async with coord.Member(
         group,
         name,
-        on_promote=lambda tenure: tell("promoted", tenure),
-        on_demote=lambda tenure: tell("demoted", tenure),
+        on_promote=lambda grant: print_event("promoted", grant),
+        on_demote=lambda grant: print_event("demoted", grant),
     ):
         await asyncio.Event().wait()
 

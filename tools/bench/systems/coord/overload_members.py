@@ -1,8 +1,8 @@
-"""Members with a stream each, which retry and change nodes as the SDK does, for less CPU.
+"""Members with a stream each that retry and change nodes as the SDK does, but use less CPU.
 
-python overload_members.py MEMBERS CONNECTIONS, with COORD_ENDPOINTS, and for TLS COORD_CA and
-COORD_TOKEN. On SIGUSR1 all members close their connections and open new ones.
-Prints its counts ten times a second.
+Arguments: MEMBERS CONNECTIONS. Reads COORD_ENDPOINTS, and for TLS COORD_CA and COORD_TOKEN. On
+SIGUSR1 all members close their connections and open new ones. Counts are printed ten times a
+second.
 """
 
 import asyncio
@@ -191,7 +191,7 @@ class Member:
 
     def _resume(self) -> None:
         if self._session:
-            self._beat(self._main)
+            self._send_heartbeat(self._main)
         elif self._main and not self._lost:
             group, name = f"group-{self.number // GROUP_SIZE}", f"member-{self.number}"
             request = member_pb2.Open(group=group, member=name, request_id=name)
@@ -200,10 +200,10 @@ class Member:
     def _tick(self) -> None:
         self._check_lease()
         if self._session:
-            self._beat(self._main)
+            self._send_heartbeat(self._main)
             self._loop.call_later(self._heartbeat_s, self._tick)
 
-    def _beat(self, stream: Stream | None) -> None:
+    def _send_heartbeat(self, stream: Stream | None) -> None:
         if stream is None:
             return
         self._sequence += 1
@@ -236,7 +236,7 @@ class Member:
         elif self._main and self._session:
             self._hedge_in(self._heartbeat_s)
             self._spare = self._spare or Stream(self, self._main.node + 1)
-            self._beat(self._spare)
+            self._send_heartbeat(self._spare)
         else:
             self._hedge = None
 
@@ -280,7 +280,7 @@ class Member:
         elif term and not self._term and not self._lost:
             self._term, self._taken_from = term, self._sequence + 1
             self.shared.counts["primaries"] += 1
-            self._beat(self._main)
+            self._send_heartbeat(self._main)
 
     def _check_lease(self) -> None:
         if self._deadline_s and time.monotonic() >= self._deadline_s:
@@ -301,16 +301,16 @@ async def main(count: int, connections: int) -> None:
     def reconnect_all() -> None:
         for member in members:
             member.reconnect()
-        # This one process does the handshakes of all members. That time is no node's silence.
+        # This process does all members' handshakes. That time must not count against the nodes.
         shared.answered_s = [time.monotonic() + RECONNECT_GRACE_S] * len(shared.endpoints)
         shared.disconnect()  # Before the new streams start, in the next iteration of the loop.
 
     loop.add_signal_handler(signal.SIGUSR1, reconnect_all)
     reporting = asyncio.create_task(shared.report())
     # For at least a second, so that heartbeats are spread evenly.
-    began_s, per_s = loop.time(), min(count, JOINING_PER_S)
+    started_s, per_s = loop.time(), min(count, JOINING_PER_S)
     for number in range(count):
-        await asyncio.sleep(began_s + number / per_s - loop.time())
+        await asyncio.sleep(started_s + number / per_s - loop.time())
         members.append(Member(shared, number))
     await reporting
 

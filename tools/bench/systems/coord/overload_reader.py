@@ -1,8 +1,7 @@
-"""A viewer that reads from one node at a fixed rate, whatever the node answers.
+"""A viewer that reads from one node at a fixed rate, regardless of the replies.
 
-python overload_reader.py CALLS_PER_S SECONDS GROUPS, with COORD_ENDPOINTS (one node), and for TLS
-COORD_CA and COORD_TOKEN. Prints a line when it starts, and its counts when it ends. Replies are not
-parsed.
+Arguments: CALLS_PER_S SECONDS GROUPS. Reads COORD_ENDPOINTS (one node), and for TLS COORD_CA and
+COORD_TOKEN. Prints a line when it starts and its counts when it ends. Replies are not parsed.
 """
 
 import asyncio
@@ -65,10 +64,10 @@ async def main(per_s: float, seconds: float, groups: int) -> None:
         ]
         await channel.channel_ready()
         print("started", flush=True)
-        began_s, cpu_s, scheduled = loop.time(), time.process_time(), 0
+        started_s, cpu_s, scheduled = loop.time(), time.process_time(), 0
         while scheduled < int(per_s * seconds):
             await asyncio.sleep(BATCH_S)
-            due = int(per_s * min(seconds, loop.time() - began_s))
+            due = int(per_s * min(seconds, loop.time() - started_s))
             for _ in range(min(due - scheduled, OUTSTANDING_MAX - len(outstanding))):
                 task = asyncio.create_task(read(*random.choice(calls)))
                 outstanding.add(task)

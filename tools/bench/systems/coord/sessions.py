@@ -1,6 +1,6 @@
-"""Members of coord that only heartbeat, some or all of them on each connection.
+"""Members of coord that only send heartbeats, one or several on each connection.
 
-Arguments: see `crowd_connections.gather`.
+For the arguments, see `generators.sessions.run_members`.
 """
 
 import time
@@ -12,17 +12,17 @@ import uvloop
 
 from coord.api.v1 import member_pb2
 from tools.bench.generators.grpc_client import GrpcConnection
-from tools.bench.generators.sessions import Crowd, gather
+from tools.bench.generators.sessions import Stats, run_members
 
 GROUP_SIZE = 100
-"""Members of a group: more would be unusual."""
+"""Members per group. Larger groups are unusual."""
 
 
 class Stream(GrpcConnection):
     path = "/coord.api.v1.MemberService/Session"
 
-    def __init__(self, crowd: Crowd, numbers: Sequence[int]) -> None:
-        super().__init__(crowd, numbers)
+    def __init__(self, stats: Stats, numbers: Sequence[int]) -> None:
+        super().__init__(stats, numbers)
         self._sessions: list[bytes] = []
         self._sequence = 0
         self._sent: dict[int, float] = {}
@@ -32,9 +32,9 @@ class Stream(GrpcConnection):
             self._open(f"group-{number // GROUP_SIZE}", f"member-{number}")
 
     def _open(self, group: str, name: str) -> None:
-        self._ask(open=member_pb2.Open(group=group, member=name, request_id=name))
+        self._send_request(open=member_pb2.Open(group=group, member=name, request_id=name))
 
-    def _ask(self, **kind: Any) -> None:
+    def _send_request(self, **kind: Any) -> None:
         if not self.lost:
             self.send(member_pb2.SessionRequest(**kind).SerializeToString())
 
@@ -43,8 +43,8 @@ class Stream(GrpcConnection):
         match response.WhichOneof("kind"):
             case "acks":
                 acks = response.acks.acks
-                self.crowd.acks += len(acks)
-                # Those of one message were sent together.
+                self.stats.acks += len(acks)
+                # The heartbeats acknowledged in one message were sent together.
                 if sent := self._sent.pop(acks[0].sequence, None):
                     self.renewed(sent)
             case "opened":
@@ -53,18 +53,18 @@ class Stream(GrpcConnection):
             case "closed":
                 self.lose("expired")
             case "open_failed":
-                # Too many at once for the nodes: the same wish again.
+                # The nodes are overloaded. Retry with the same request ID.
                 failed = response.open_failed
                 self.loop.call_later(1.0, self._open, failed.group, failed.member)
 
-    def beat(self) -> None:
+    def send_heartbeats(self) -> None:
         self._sequence += 1
         self._sent[self._sequence] = time.monotonic()
         self._sent.pop(self._sequence - 100, None)
         number = self._sequence
         beats = [member_pb2.Beat(session_id=one, sequence=number) for one in self._sessions]
-        self._ask(beats=member_pb2.Beats(beats=beats))
+        self._send_request(beats=member_pb2.Beats(beats=beats))
 
 
 if __name__ == "__main__":
-    uvloop.run(gather(Stream))
+    uvloop.run(run_members(Stream))

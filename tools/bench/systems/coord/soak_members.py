@@ -1,8 +1,9 @@
-"""Thousands of members with the SDK, in groups of ten, for as long as it takes. A hundred of them
-share a connection, as on one host. Every second one of them leaves and comes back, as services are
-deployed. Prints what it has seen, once a second.
+"""Thousands of SDK members in groups of ten, for the `soak` benchmark.
 
-python soak_members.py MEMBERS
+A hundred members share each connection, as on one host. Once a second, one member leaves and
+rejoins, as in a deployment. Counts are printed once a second.
+
+Arguments: MEMBERS
 """
 
 import asyncio
@@ -14,32 +15,32 @@ from dataclasses import asdict, dataclass
 import coord
 from coord.errors import CoordError
 
-IN_A_GROUP = 10
-ON_A_HOST = 100
+GROUP_SIZE = 10
+MEMBERS_PER_HOST = 100
 JOINING_S = 0.005
-"""Between two members that come for the first time."""
-AWAY_S = 0.5
+"""The interval between members at the first join."""
+REJOIN_S = 0.5
 
 
 @dataclass
-class Seen:
-    here: int = 0
+class Counts:
+    joined: int = 0
     primaries: int = 0
     lost: int = 0
-    """Roles that were taken from members that had done nothing wrong."""
+    """Roles taken from healthy members."""
     failed: int = 0
-    """Members that found no node to join."""
+    """Failed attempts to join."""
 
 
-seen = Seen()
+counts = Counts()
 
 
 def group_of(number: int) -> str:
-    return f"soak-{number // IN_A_GROUP}"
+    return f"soak-{number // GROUP_SIZE}"
 
 
 class Service:
-    """One member. It comes back whatever happens."""
+    """One member that always rejoins."""
 
     def __init__(self, host: coord.SharedConnection, number: int) -> None:
         self._host = host
@@ -49,14 +50,14 @@ class Service:
     def leave(self) -> None:
         self._leaving.set()
 
-    def _promoted(self, tenure: coord.Grant) -> None:
-        seen.primaries += 1
+    def _promoted(self, grant: coord.Grant) -> None:
+        counts.primaries += 1
 
-    def _demoted(self, tenure: coord.Grant) -> None:
-        seen.primaries -= 1
-        seen.lost += not self._leaving.is_set()
+    def _demoted(self, grant: coord.Grant) -> None:
+        counts.primaries -= 1
+        counts.lost += not self._leaving.is_set()
 
-    async def live(self) -> None:
+    async def run(self) -> None:
         while True:
             member = self._host.member(
                 group_of(self._number),
@@ -66,30 +67,33 @@ class Service:
             )
             try:
                 async with member:
-                    seen.here += 1
+                    counts.joined += 1
                     await self._leaving.wait()
-                    seen.here -= 1
+                    counts.joined -= 1
             except CoordError:
-                seen.failed += 1
+                counts.failed += 1
             self._leaving.clear()
-            await asyncio.sleep(AWAY_S)
+            await asyncio.sleep(REJOIN_S)
 
 
 async def main(members: int) -> None:
-    hosts = [coord.SharedConnection() for _ in range(ON_A_HOST, members + ON_A_HOST, ON_A_HOST)]
-    # Members of a group are on different hosts.
+    hosts = [
+        coord.SharedConnection()
+        for _ in range(MEMBERS_PER_HOST, members + MEMBERS_PER_HOST, MEMBERS_PER_HOST)
+    ]
+    # Put the members of a group on different hosts.
     services = [Service(hosts[number % len(hosts)], number) for number in range(members)]
 
     async def join() -> None:
         async with asyncio.TaskGroup() as group:
             for service in services:
-                group.create_task(service.live())
+                group.create_task(service.run())
                 await asyncio.sleep(JOINING_S)
 
     joining = asyncio.create_task(join())
     while not joining.done():
-        print(json.dumps(asdict(seen)), flush=True)
-        if seen.here == members:
+        print(json.dumps(asdict(counts)), flush=True)
+        if counts.joined == members:
             random.choice(services).leave()
         await asyncio.sleep(1)
     await joining

@@ -1,4 +1,4 @@
-"""Small changes of one group of coord, and watchers of it."""
+"""Write load for coord: small changes to one group, and watchers of it."""
 
 import asyncio
 import os
@@ -9,10 +9,10 @@ import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, discovery_pb2_grpc
 from tools.bench.cluster import GROUP
-from tools.bench.generators.writes import loaded
+from tools.bench.generators.writes import run_benchmark
 
 
-class Groups:
+class CoordStore:
     def __init__(self, channels: list[grpc.aio.Channel]) -> None:
         self._admin = admin_pb2_grpc.AdminServiceStub(channels[0])
         self._nodes = [discovery_pb2_grpc.DiscoveryServiceStub(channel) for channel in channels]
@@ -29,16 +29,16 @@ class Groups:
 
 
 @asynccontextmanager
-async def groups() -> AsyncIterator[Groups]:
+async def open_store() -> AsyncIterator[CoordStore]:
     channels = [
         grpc.aio.insecure_channel(address) for address in os.environ["COORD_ENDPOINTS"].split(",")
     ]
     try:
-        yield Groups(channels)
+        yield CoordStore(channels)
     finally:
         for channel in channels:
             await channel.close()
 
 
 if __name__ == "__main__":
-    asyncio.run(loaded(groups))
+    asyncio.run(run_benchmark(open_store))

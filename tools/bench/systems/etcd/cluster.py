@@ -1,4 +1,4 @@
-"""etcd: members hold a lease each and queue up for a key, as its own election recipe does."""
+"""An etcd cluster. Members hold a lease each and queue for a key, as in etcd's election recipe."""
 
 import asyncio
 import json
@@ -8,20 +8,25 @@ from collections.abc import Sequence
 from typing import Any
 
 from coord.daemon.local import LocalNode
-from tools.bench.systems.base import Pace, Rival
+from tools.bench.systems.base import PeerCluster, PeerTiming
 
 HEARTBEATS = 10
-"""In the time until an election, as by default."""
+"""Heartbeats per election timeout, as in etcd's defaults."""
 
 
-class Etcd(Rival):
+class Etcd(PeerCluster):
     name = "etcd"
-    package = "etcd-server"
+    unpacked_packages = ("etcd-server",)
     program = "etcd"
-    ladder = (Pace(1000, 100), Pace(1000, 200), Pace(2000, 200), Pace(3000, 500))
+    candidates = (
+        PeerTiming(1000, 100),
+        PeerTiming(1000, 200),
+        PeerTiming(2000, 200),
+        PeerTiming(3000, 500),
+    )
     """Leases are whole seconds."""
-    usual = Pace(3000, 1000)
-    cut_off = "stops, if it minds its clock"
+    default_timing = PeerTiming(3000, 1000)
+    when_partitioned = "steps down if the client checks its clock"
     timer = "election {} ms"
 
     def command(self, node: LocalNode) -> Sequence[str]:
@@ -34,33 +39,35 @@ class Etcd(Rival):
             "listen-client-urls": f"http://{node.api}",
             "advertise-client-urls": f"http://{node.api}",
             "initial-cluster": peers,
-            "heartbeat-interval": str(self.pace.timer_ms // HEARTBEATS),
-            "election-timeout": str(self.pace.timer_ms),
+            "heartbeat-interval": str(self.timing.timer_ms // HEARTBEATS),
+            "election-timeout": str(self.timing.timer_ms),
             "log-level": "warn",
         }
         return [f"--{key}={value}" for key, value in options.items()]
 
-    async def agreed(self) -> str | None:
+    async def find_leader(self) -> str | None:
         nodes = self.running
-        told = await asyncio.gather(*(asyncio.to_thread(status, node.api) for node in nodes))
-        if not all(told):
+        statuses = await asyncio.gather(
+            *(asyncio.to_thread(get_status, node.api) for node in nodes)
+        )
+        if not all(statuses):
             return None
         names = {
             one["header"]["member_id"]: node.name
-            for one, node in zip(told, nodes, strict=True)
+            for one, node in zip(statuses, nodes, strict=True)
             if one
         }
-        leaders = {one.get("leader", "") for one in told if one}
-        revisions = {one["header"]["revision"] for one in told if one}
+        leaders = {one.get("leader", "") for one in statuses if one}
+        revisions = {one["header"]["revision"] for one in statuses if one}
         return names.get(leaders.pop()) if len(leaders) == len(revisions) == 1 else None
 
 
-def status(address: str) -> dict[str, Any] | None:
-    """What one node says of the cluster."""
+def get_status(address: str) -> dict[str, Any] | None:
+    """Return one node's view of the cluster, or None if it does not answer."""
     request = urllib.request.Request(f"http://{address}/v3/maintenance/status", data=b"{}")
     try:
-        with urllib.request.urlopen(request, timeout=1) as answer:
-            found: dict[str, Any] = json.load(answer)
+        with urllib.request.urlopen(request, timeout=1) as response:
+            found: dict[str, Any] = json.load(response)
             return found
     except (OSError, urllib.error.URLError):
         return None

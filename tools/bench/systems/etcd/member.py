@@ -1,7 +1,9 @@
-"""One member in an etcd election, so that it can be killed: etcd's own recipe (a key under a lease,
-the oldest key wins), with a lease that is renewed three times in its length.
+"""One candidate in an etcd election, in its own process so that it can be killed.
 
-python member_etcd.py GROUP NAME LEASE_MS
+It follows etcd's recipe: each candidate puts a key under a lease, and the oldest key wins. The
+lease is renewed three times per TTL.
+
+Arguments: GROUP NAME LEASE_MS
 """
 
 import asyncio
@@ -13,7 +15,7 @@ from contextlib import suppress
 import grpc.aio
 from aetcd.rpc import kv_pb2, rpc_pb2, rpc_pb2_grpc
 
-from tools.bench.generators.members import arguments, tell
+from tools.bench.generators.members import parse_arguments, print_event
 
 PAUSE_S = 0.02
 CALL_S = 1.0
@@ -32,14 +34,14 @@ class Member:
         self.watches = rpc_pb2_grpc.WatchStub(channel)
         self.lease = 0
         self.deadline = 0.0
-        """When the lease may have run out: nobody told this member otherwise."""
+        """When the lease may expire unless a renewal is acknowledged."""
 
     async def keep_alive(self) -> None:
-        """Until the lease has run out."""
+        """Renew the lease until it expires."""
         while time.monotonic() < self.deadline:
             sent: list[float] = []
 
-            async def beats(sent: list[float] = sent) -> AsyncIterator[object]:
+            async def generate_heartbeats(sent: list[float] = sent) -> AsyncIterator[object]:
                 while True:
                     sent.append(time.monotonic())
                     yield rpc_pb2.LeaseKeepAliveRequest(ID=self.lease)
@@ -47,14 +49,14 @@ class Member:
 
             with suppress(grpc.aio.AioRpcError, TimeoutError):
                 async with asyncio.timeout_at(self.deadline):
-                    async for answer in self.leases.LeaseKeepAlive(beats()):
-                        if answer.TTL <= 0:
+                    async for reply in self.leases.LeaseKeepAlive(generate_heartbeats()):
+                        if reply.TTL <= 0:
                             return
                         self.deadline = sent.pop(0) + self.lease_s
             await asyncio.sleep(PAUSE_S)
 
-    async def win(self) -> int:
-        """Returns when this member's key is the oldest; its revision is the term."""
+    async def campaign(self) -> int:
+        """Wait until this member's key is the oldest. Return its revision as the term."""
         key = self.prefix + f"{self.lease:x}".encode()
         absent = rpc_pb2.Compare(
             result=rpc_pb2.Compare.EQUAL,
@@ -67,60 +69,60 @@ class Member:
             rpc_pb2.TxnRequest(compare=[absent], success=[rpc_pb2.RequestOp(request_put=put)]),
             timeout=CALL_S,
         )
-        tell("joined")
+        print_event("joined")
         while True:
             end = self.prefix[:-1] + b"0"
-            everybody = rpc_pb2.RangeRequest(key=self.prefix, range_end=end)
-            found = await self.keys.Range(everybody, timeout=CALL_S)
+            all_keys = rpc_pb2.RangeRequest(key=self.prefix, range_end=end)
+            found = await self.keys.Range(all_keys, timeout=CALL_S)
             queue = sorted(found.kvs, key=lambda one: one.create_revision)
-            place = [one.key for one in queue].index(key)
-            if place == 0:
+            position = [one.key for one in queue].index(key)
+            if position == 0:
                 return int(queue[0].create_revision)
-            await self.gone(queue[place - 1].key, found.header.revision + 1)
+            await self.wait_for_deletion(queue[position - 1].key, found.header.revision + 1)
 
-    async def gone(self, key: bytes, revision: int) -> None:
-        async def ask() -> AsyncIterator[object]:
+    async def wait_for_deletion(self, key: bytes, revision: int) -> None:
+        async def generate_requests() -> AsyncIterator[object]:
             create = rpc_pb2.WatchCreateRequest(key=key, start_revision=revision)
             yield rpc_pb2.WatchRequest(create_request=create)
             await asyncio.Event().wait()
 
-        async for answer in self.watches.Watch(ask()):
-            if any(event.type == kv_pb2.Event.DELETE for event in answer.events):
+        async for reply in self.watches.Watch(generate_requests()):
+            if any(event.type == kv_pb2.Event.DELETE for event in reply.events):
                 return
 
 
 async def main() -> None:
-    own = arguments()
-    # One address after the other, until one answers.
+    args = parse_arguments()
+    # gRPC tries these addresses in order until one answers.
     nodes = f"ipv4:{os.environ['COORD_ENDPOINTS']}"
     async with grpc.aio.insecure_channel(nodes, options=OPTIONS) as channel:
         while True:
-            member = Member(channel, own.group, own.lease_s)
+            member = Member(channel, args.group, args.lease_s)
             sent = time.monotonic()
             with suppress(grpc.aio.AioRpcError):
-                lease = rpc_pb2.LeaseGrantRequest(TTL=int(own.lease_s))
+                lease = rpc_pb2.LeaseGrantRequest(TTL=int(args.lease_s))
                 member.lease = (await member.leases.LeaseGrant(lease, timeout=CALL_S)).ID
-                member.deadline = sent + own.lease_s
-                await live(member)
+                member.deadline = sent + args.lease_s
+                await run_lease(member)
             await asyncio.sleep(PAUSE_S)
 
 
-async def live(member: Member) -> None:
-    """One lease long."""
-    living = asyncio.create_task(member.keep_alive())
+async def run_lease(member: Member) -> None:
+    """Campaign and hold the role for as long as one lease lasts."""
+    renewing = asyncio.create_task(member.keep_alive())
     term = 0
-    while not living.done() and not term:
-        winning = asyncio.create_task(member.win())
-        await asyncio.wait({living, winning}, return_when=asyncio.FIRST_COMPLETED)
+    while not renewing.done() and not term:
+        winning = asyncio.create_task(member.campaign())
+        await asyncio.wait({renewing, winning}, return_when=asyncio.FIRST_COMPLETED)
         if winning.done():
-            with suppress(grpc.aio.AioRpcError, ValueError):  # The key may be gone, too.
+            with suppress(grpc.aio.AioRpcError, ValueError):  # The key may have been deleted.
                 term = winning.result()
         else:
             winning.cancel()
     if term:
-        tell("promoted", term)
-        await living
-        tell("demoted", term)
+        print_event("promoted", term)
+        await renewing
+        print_event("demoted", term)
 
 
 if __name__ == "__main__":

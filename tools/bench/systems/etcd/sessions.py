@@ -1,6 +1,6 @@
-"""Leases of etcd that are only renewed, some or all of them on each connection.
+"""etcd leases that are only renewed, one or several on each connection.
 
-Arguments: see `crowd_connections.gather`.
+For the arguments, see `generators.sessions.run_members`.
 """
 
 import time
@@ -14,7 +14,7 @@ import uvloop
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from tools.bench.generators.grpc_client import GrpcConnection
-from tools.bench.generators.sessions import Crowd, gather
+from tools.bench.generators.sessions import Stats, run_members
 
 
 def define_message(name: str, **fields: int) -> Any:
@@ -37,18 +37,18 @@ KeepAliveResponse = define_message("LeaseKeepAliveResponse", ID=2, TTL=3)
 class Stream(GrpcConnection):
     path = "/etcdserverpb.Lease/LeaseKeepAlive"
 
-    def __init__(self, crowd: Crowd, numbers: Sequence[int]) -> None:
-        super().__init__(crowd, numbers)
+    def __init__(self, stats: Stats, numbers: Sequence[int]) -> None:
+        super().__init__(stats, numbers)
         self._renewals: list[bytes] = []
-        self._known: set[int] = set()
-        """Leases that were renewed. Before, the leader may deny one that a follower granted."""
+        self._renewed_ids: set[int] = set()
+        """Leases renewed at least once. Until then the leader may not know a follower's grant."""
         self._sent: deque[float] = deque()
         """When each unanswered renewal was sent: replies come in order."""
 
     async def join(self, channel: grpc.aio.Channel) -> None:
         grant: Any = channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
         for number in self.numbers:
-            request = GrantRequest(TTL=ceil(self.crowd.lease_s), ID=number + 1)
+            request = GrantRequest(TTL=ceil(self.stats.lease_s), ID=number + 1)
             await grant(request.SerializeToString())
             self._renewals.append(KeepAliveRequest(ID=request.ID).SerializeToString())
             self.opened()
@@ -56,13 +56,13 @@ class Stream(GrpcConnection):
     def handle(self, message: bytes) -> None:
         reply, sent_s = KeepAliveResponse.FromString(message), self._sent.popleft()
         if reply.TTL > 0:
-            self._known.add(reply.ID)
-            self.crowd.acks += 1
+            self._renewed_ids.add(reply.ID)
+            self.stats.acks += 1
             self.renewed(sent_s)
-        elif reply.ID in self._known:
+        elif reply.ID in self._renewed_ids:
             self.lose("expired")
 
-    def beat(self) -> None:
+    def send_heartbeats(self) -> None:
         # etcd has no message for several leases.
         self._sent.extend([time.monotonic()] * len(self._renewals))
         for renewal in self._renewals:
@@ -70,4 +70,4 @@ class Stream(GrpcConnection):
 
 
 if __name__ == "__main__":
-    uvloop.run(gather(Stream))
+    uvloop.run(run_members(Stream))

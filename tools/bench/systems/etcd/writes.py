@@ -1,4 +1,4 @@
-"""Small changes of one key of etcd, and watchers of it."""
+"""Write load for etcd: small changes to one key, and watchers of it."""
 
 import asyncio
 import os
@@ -8,12 +8,12 @@ from contextlib import asynccontextmanager
 import grpc.aio
 from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 
-from tools.bench.generators.writes import loaded
+from tools.bench.generators.writes import run_benchmark
 
 KEY = b"load"
 
 
-class Keys:
+class EtcdStore:
     def __init__(self, channels: list[grpc.aio.Channel]) -> None:
         self._keys = rpc_pb2_grpc.KVStub(channels[0])
         self._watches = [rpc_pb2_grpc.WatchStub(channel) for channel in channels]
@@ -23,27 +23,29 @@ class Keys:
         await self._keys.Put(rpc_pb2.PutRequest(key=KEY, value=bytes(50)))
 
     async def watch(self) -> AsyncIterator[None]:
-        async def ask() -> AsyncIterator[object]:
+        async def generate_requests() -> AsyncIterator[object]:
             created = rpc_pb2.WatchCreateRequest(key=KEY)
             yield rpc_pb2.WatchRequest(create_request=created)
             await asyncio.Event().wait()
 
         self._watchers += 1
-        async for _ in self._watches[self._watchers % len(self._watches)].Watch(ask()):
+        async for _ in self._watches[self._watchers % len(self._watches)].Watch(
+            generate_requests()
+        ):
             yield
 
 
 @asynccontextmanager
-async def keys() -> AsyncIterator[Keys]:
+async def open_store() -> AsyncIterator[EtcdStore]:
     channels = [
         grpc.aio.insecure_channel(address) for address in os.environ["COORD_ENDPOINTS"].split(",")
     ]
     try:
-        yield Keys(channels)
+        yield EtcdStore(channels)
     finally:
         for channel in channels:
             await channel.close()
 
 
 if __name__ == "__main__":
-    asyncio.run(loaded(keys))
+    asyncio.run(run_benchmark(open_store))

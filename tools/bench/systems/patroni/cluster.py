@@ -1,8 +1,7 @@
-"""Patroni with etcd: what coord's PostgreSQL members are measured against.
+"""Three PostgreSQL servers under Patroni and etcd, to compare with coord's PostgreSQL driver.
 
-The same servers on the same machine, three of each. Its lease is the shortest that it takes without
-changing how often it looks (ttl 20 s; loop_wait 10 s is its default, and ttl must not be below
-loop_wait + 2 * retry_timeout).
+The ttl of 20 s is the shortest that Patroni accepts with its default loop_wait of 10 s: ttl must be
+at least loop_wait + 2 * retry_timeout.
 """
 
 import asyncio
@@ -27,7 +26,7 @@ from tools.bench.programs import ROOT
 from tools.bench.systems import base
 from tools.bench.systems.etcd.cluster import Etcd
 
-ITS_OWN = ROOT / ".venv/peers/patroni"
+VENV = ROOT / ".venv/peers/patroni"
 MEMBERS = ("db-1", "db-2", "db-3")
 PASSWORD = "only-for-this-measurement"
 SETTINGS = {"ttl": 20, "loop_wait": 10, "retry_timeout": 5}
@@ -35,25 +34,25 @@ TIMEOUT_S = 180.0
 
 
 def install() -> None:
-    """Patroni, from PyPI, into an environment of its own; etcd from the system's packages."""
-    if not (ITS_OWN / "bin/patroni").exists():
-        # Run by root, Patroni has to be another user, who may not be allowed to use root's Python.
+    """Install Patroni from PyPI into its own virtual environment, and install etcd."""
+    if not (VENV / "bin/patroni").exists():
+        # Under root, Patroni runs as another user, who may have no access to root's Python.
         python = "/usr/bin/python3" if os.geteuid() == 0 else sys.executable
-        subprocess.run((python, "-m", "venv", "--without-pip", ITS_OWN), check=True)
-        pip = (sys.executable, "-m", "pip", "--quiet", "--python", ITS_OWN / "bin/python")
-        wanted = ("install", "patroni[etcd3,psycopg3]")
-        subprocess.run((*pip, *wanted), check=True, stdout=sys.stderr)
+        subprocess.run((python, "-m", "venv", "--without-pip", VENV), check=True)
+        pip = (sys.executable, "-m", "pip", "--quiet", "--python", VENV / "bin/python")
+        arguments = ("install", "patroni[etcd3,psycopg3]")
+        subprocess.run((*pip, *arguments), check=True, stdout=sys.stderr)
     base.install([Etcd])
 
 
 class PatroniGroup:
-    """Three Patronis with their servers, over three etcds. Entering waits until all stream."""
+    """Three Patroni instances on a three-node etcd. Entering waits until both standbys stream."""
 
     def __init__(self, programs: Path) -> None:
         self._programs = programs
         self.folder = Path(tempfile.mkdtemp(prefix="coord-patroni-"))
         self.folder.chmod(0o755)
-        self.cluster = Etcd(self.folder / "etcd", Etcd.usual)
+        self.cluster = Etcd(self.folder / "etcd", Etcd.default_timing)
         numbers = iter(self.cluster.spare_ports)
         self.ports = {name: next(numbers) for name in MEMBERS}
         self._rest = {name: next(numbers) for name in MEMBERS}
@@ -87,15 +86,15 @@ class PatroniGroup:
         config = home / "patroni.json"
         config.write_text(json.dumps(self._config(name, home)))
         account = ("--reuid", "postgres", "--regid", "postgres", "--init-groups")
-        drop = (shutil.which("setpriv") or "", *account, "--pdeathsig", "clear", "--")
+        as_postgres = (shutil.which("setpriv") or "", *account, "--pdeathsig", "clear", "--")
         self.processes[name] = await spawn(
-            *(drop if owner else ()),
-            *(str(ITS_OWN / "bin/patroni"), str(config)),
+            *(as_postgres if owner else ()),
+            *(str(VENV / "bin/patroni"), str(config)),
             log=self.folder / f"{name}.log",
         )
 
     def _config(self, name: str, home: Path) -> dict[str, Any]:
-        place = f"{LOOPBACK}:{self.ports[name]}"
+        address = f"{LOOPBACK}:{self.ports[name]}"
         rest = f"{LOOPBACK}:{self._rest[name]}"
         account = {"username": "coord", "password": PASSWORD}
         access = "all 127.0.0.1/32 scram-sha-256"
@@ -109,8 +108,8 @@ class PatroniGroup:
                 "initdb": [{"encoding": "UTF8"}, "data-checksums"],
             },
             "postgresql": {
-                "listen": place,
-                "connect_address": place,
+                "listen": address,
+                "connect_address": address,
                 "data_dir": str(home / "data"),
                 "pgpass": str(home / "pgpass"),
                 "bin_dir": str(self._programs),
@@ -123,20 +122,20 @@ class PatroniGroup:
     def dsn(self, *names: str) -> str:
         names = names or MEMBERS
         hosts, ports = (LOOPBACK for _ in names), (str(self.ports[name]) for name in names)
-        alone = "" if len(names) == 1 else " target_session_attrs=read-write"
+        read_write = "" if len(names) == 1 else " target_session_attrs=read-write"
         return (
             f"host={','.join(hosts)} port={','.join(ports)} user=coord password={PASSWORD} "
-            f"dbname=postgres connect_timeout=2{alone}"
+            f"dbname=postgres connect_timeout=2{read_write}"
         )
 
     async def wait_until_healthy(self) -> str:
-        """The primary, once two standbys stream from it."""
+        """Wait until two standbys stream from the primary, and return its name."""
         async with asyncio.timeout(TIMEOUT_S):
             while True:
                 for name in MEMBERS:
                     if self.processes[name].returncode:
-                        told = (self.folder / f"{name}.log").read_text()[-500:]
-                        raise Unavailable(f"Patroni ended by itself: {told}")
+                        log_tail = (self.folder / f"{name}.log").read_text()[-500:]
+                        raise Unavailable(f"Patroni exited unexpectedly: {log_tail}")
                     with suppress(psycopg.Error):
                         async with await psycopg.AsyncConnection.connect(self.dsn(name)) as server:
                             cursor = await server.execute(
@@ -154,7 +153,7 @@ class PatroniGroup:
         os.kill(self.server_pid(name), signal.SIGKILL)
 
     async def kill_host(self, name: str) -> None:
-        """SIGKILL for Patroni and its server in one stroke."""
+        """Send SIGKILL to Patroni and its server together."""
         self.processes[name].kill()
         os.kill(self.server_pid(name), signal.SIGKILL)
 

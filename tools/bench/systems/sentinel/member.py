@@ -1,6 +1,6 @@
-"""One Redis server that Sentinel watches over, and somebody who looks at its role all the time.
+"""Run one Redis server that Sentinel monitors, and poll its role.
 
-python member_sentinel.py GROUP member-NUMBER LEASE_MS PORT SERVER FOLDER
+Arguments: GROUP member-NUMBER LEASE_MS PORT SERVER DIRECTORY
 """
 
 import ctypes
@@ -11,15 +11,15 @@ import time
 
 import redis
 
-from tools.bench.generators.members import arguments, tell
+from tools.bench.generators.members import parse_arguments, print_event
 
 HOST = "127.0.0.1"
 POLL_S = 0.005
 PR_SET_PDEATHSIG = 1
 
 
-def primary(group: str) -> int:
-    """Its port, as a sentinel names it."""
+def get_primary_port(group: str) -> int:
+    """Ask a sentinel for the primary's port."""
     for address in os.environ["COORD_ENDPOINTS"].split(","):
         host, port = address.split(":")
         try:
@@ -33,9 +33,9 @@ def primary(group: str) -> int:
 
 
 def main() -> None:
-    own = arguments()
-    port, program, folder = int(own.others[0]), *own.others[1:]
-    leader = primary(own.group)
+    args = parse_arguments()
+    port, program, folder = int(args.extra[0]), *args.extra[1:]
+    leader = get_primary_port(args.group)
     subprocess.Popen(
         [
             *(program, "--bind", HOST, "--port", str(port), "--dir", folder),
@@ -52,7 +52,7 @@ def main() -> None:
         except redis.RedisError:
             role, rest = before, []
         if role != before and (role == b"master" or rest[2:3] == [b"connected"]):
-            tell("joined" if role == b"slave" else "promoted")
+            print_event("joined" if role == b"slave" else "promoted")
             before = role
         time.sleep(POLL_S)
 

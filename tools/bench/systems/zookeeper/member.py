@@ -1,6 +1,6 @@
-"""One member in a ZooKeeper election, so that it can be killed: kazoo's own recipe.
+"""One candidate in kazoo's election recipe, in its own process so that it can be killed.
 
-python member_zookeeper.py GROUP NAME LEASE_MS
+Arguments: GROUP NAME LEASE_MS
 """
 
 import os
@@ -13,60 +13,60 @@ from kazoo.exceptions import KazooException
 from kazoo.protocol.states import KazooState
 from kazoo.retry import KazooRetry
 
-from tools.bench.generators.members import arguments, tell
+from tools.bench.generators.members import parse_arguments, print_event
 
 POLL_S = 0.02
 
 
 class Session:
-    """Whether this member may still rely on its session."""
+    """Tracks whether this member may still rely on its session."""
 
     def __init__(self, lease_s: float) -> None:
         self._lease_s = lease_s
-        self._away_since: float | None = None
+        self._disconnected_since: float | None = None
         self._lost = threading.Event()
 
-    def listen(self, state: str) -> None:
+    def handle_state(self, state: str) -> None:
         if state == KazooState.CONNECTED:
-            self._away_since = None
-        elif self._away_since is None:
-            self._away_since = time.monotonic()
+            self._disconnected_since = None
+        elif self._disconnected_since is None:
+            self._disconnected_since = time.monotonic()
         if state == KazooState.LOST:
             self._lost.set()
 
     def wait_until_lost(self) -> None:
-        """Nobody tells a member that is cut off: it has to look at its own clock."""
+        """A partitioned member gets no expiry event, so it has to check its own clock."""
         while not self._lost.wait(POLL_S):
-            since = self._away_since
+            since = self._disconnected_since
             if since is not None and time.monotonic() - since > self._lease_s:
                 return
 
 
 def main() -> None:
-    own = arguments()
-    patience = KazooRetry(max_tries=-1, delay=0.02, max_delay=0.2)
+    args = parse_arguments()
+    retry = KazooRetry(max_tries=-1, delay=0.02, max_delay=0.2)
     client = KazooClient(
-        os.environ["COORD_ENDPOINTS"], timeout=own.lease_s, connection_retry=patience
+        os.environ["COORD_ENDPOINTS"], timeout=args.lease_s, connection_retry=retry
     )
     client.start(timeout=30)
     pool = ThreadPoolExecutor()
     while True:
-        session = Session(own.lease_s)
-        client.add_listener(session.listen)
-        lock = client.Election(f"/{own.group}", own.name).lock
+        session = Session(args.lease_s)
+        client.add_listener(session.handle_state)
+        lock = client.Election(f"/{args.group}", args.name).lock
         winning = pool.submit(lock.acquire)
         try:
-            while own.name not in lock.contenders():
+            while args.name not in lock.contenders():
                 time.sleep(POLL_S)
-            tell("joined")
+            print_event("joined")
             winning.result()
-            tell("promoted", client.last_zxid)
+            print_event("promoted", client.last_zxid)
             session.wait_until_lost()
-            tell("demoted")
+            print_event("demoted")
             lock.release()
         except KazooException:
             time.sleep(POLL_S)
-        client.remove_listener(session.listen)
+        client.remove_listener(session.handle_state)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Sessions of ZooKeeper that only ping. It has one on each connection, never more.
+"""ZooKeeper sessions that only ping. ZooKeeper allows one session per connection.
 
-Arguments: see `crowd_connections.gather`.
+For the arguments, see `generators.sessions.run_members`.
 """
 
 import asyncio
@@ -10,8 +10,8 @@ from contextlib import closing
 
 import uvloop
 
-from tools.bench.generators.sessions import Connection, gather
-from tools.bench.systems.zookeeper.heartbeats import PING, connect
+from tools.bench.generators.sessions import Connection, run_members
+from tools.bench.systems.zookeeper.heartbeats import PING, encode_connect
 
 
 class Session(Connection):
@@ -20,19 +20,19 @@ class Session(Connection):
         host, port = address.split(":")
         reader, self._writer = await asyncio.open_connection(host, int(port))
         with closing(self._writer):
-            self._writer.write(connect(round(self.crowd.lease_s * 1000)))
+            self._writer.write(encode_connect(round(self.stats.lease_s * 1000)))
             while True:
                 await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big"))
                 if self._sent:
-                    self.crowd.acks += 1
+                    self.stats.acks += 1
                     self.renewed(self._sent.popleft())
                 else:
                     self.opened()
 
-    def beat(self) -> None:
+    def send_heartbeats(self) -> None:
         self._sent.append(time.monotonic())
         self._writer.write(PING)
 
 
 if __name__ == "__main__":
-    uvloop.run(gather(Session))
+    uvloop.run(run_members(Session))

@@ -1,5 +1,8 @@
-"""Small changes of one node of ZooKeeper's tree, and watchers of it. They speak its protocol: a
-client library with a thread for each would be slower than the servers."""
+"""Write load for ZooKeeper: small changes to one znode, and watchers of it.
+
+This module implements the wire protocol, because a client library with one thread per connection
+would be slower than the servers.
+"""
 
 import asyncio
 import os
@@ -8,22 +11,22 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 
-from tools.bench.generators.writes import loaded
-from tools.bench.systems.zookeeper.heartbeats import PING, answer, connect
+from tools.bench.generators.writes import run_benchmark
+from tools.bench.systems.zookeeper.heartbeats import PING, encode_connect, read_reply
 
 PATH = struct.pack(">i5s", 5, b"/load")
 DATA = struct.pack(">i50x", 50)
-ANYBODY = struct.pack(">iii5si6si", 1, 31, 5, b"world", 6, b"anyone", 0)
-"""One right for everybody, to everything; and the node is to stay."""
+OPEN_ACL = struct.pack(">iii5si6si", 1, 31, 5, b"world", 6, b"anyone", 0)
+"""One ACL entry that grants everyone all permissions, and the flags of a persistent znode."""
 CREATE, GET, SET = 1, 4, 5
 ANY_VERSION = -1
-PINGED, NEWS = -2, -1
+PING_XID, WATCH_XID = -2, -1
 LEASE_MS, PING_S = 30_000, 10.0
-"""Nobody shall be lost here because this program is busy."""
+"""Long enough that no session expires because this process is busy."""
 
 
-class Tree:
-    """One connection. Answers come in the order of requests."""
+class ZooKeeperStore:
+    """One connection. Replies arrive in the order of the requests."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -31,53 +34,53 @@ class Tree:
         self._waiting: dict[int, asyncio.Future[None]] = {}
         self.changed = asyncio.Event()
 
-    async def ask(self, operation: int, body: bytes) -> None:
+    async def call(self, operation: int, body: bytes) -> None:
         number = next(self._numbers)
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
         self._writer.write(struct.pack(">iii", len(body) + 8, number, operation) + body)
         await waiting
 
-    async def listen(self) -> None:
+    async def read_replies(self) -> None:
         while True:
             (length,) = struct.unpack(">i", await self._reader.readexactly(4))
             (number,) = struct.unpack_from(">i", await self._reader.readexactly(length))
-            if number == NEWS:
+            if number == WATCH_XID:
                 self.changed.set()
-            elif number != PINGED:
+            elif number != PING_XID:
                 self._waiting.pop(number).set_result(None)
 
-    async def stay(self) -> None:
+    async def keep_alive(self) -> None:
         while True:
             self._writer.write(PING)
             await asyncio.sleep(PING_S)
 
     async def write(self) -> None:
-        await self.ask(SET, PATH + DATA + struct.pack(">i", ANY_VERSION))
+        await self.call(SET, PATH + DATA + struct.pack(">i", ANY_VERSION))
 
     async def watch(self) -> AsyncIterator[None]:
-        """On a connection of its own. A watch tells one change only, and is then set again."""
-        async with tree() as own:
+        """Watch on a separate connection. A watch fires once and has to be set again."""
+        async with connect_store() as watcher:
             while True:
-                own.changed.clear()
-                await own.ask(GET, PATH + b"\1")
+                watcher.changed.clear()
+                await watcher.call(GET, PATH + b"\1")
                 yield
-                await own.changed.wait()
+                await watcher.changed.wait()
 
 
 connections = count()
 
 
 @asynccontextmanager
-async def tree() -> AsyncIterator[Tree]:
+async def connect_store() -> AsyncIterator[ZooKeeperStore]:
     addresses = os.environ["COORD_ENDPOINTS"].split(",")
     host, port = addresses[next(connections) % len(addresses)].split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
-    writer.write(connect(LEASE_MS))
-    await answer(reader)
-    made = Tree(reader, writer)
-    tasks = [asyncio.create_task(made.listen()), asyncio.create_task(made.stay())]
+    writer.write(encode_connect(LEASE_MS))
+    await read_reply(reader)
+    store = ZooKeeperStore(reader, writer)
+    tasks = [asyncio.create_task(store.read_replies()), asyncio.create_task(store.keep_alive())]
     try:
-        yield made
+        yield store
     finally:
         for task in tasks:
             task.cancel()
@@ -85,12 +88,12 @@ async def tree() -> AsyncIterator[Tree]:
 
 
 @asynccontextmanager
-async def with_load() -> AsyncIterator[Tree]:
-    async with tree() as made:
+async def open_store() -> AsyncIterator[ZooKeeperStore]:
+    async with connect_store() as store:
         with suppress(KeyError):
-            await made.ask(CREATE, PATH + DATA + ANYBODY)
-        yield made
+            await store.call(CREATE, PATH + DATA + OPEN_ACL)
+        yield store
 
 
 if __name__ == "__main__":
-    asyncio.run(loaded(with_load))
+    asyncio.run(run_benchmark(open_store))
