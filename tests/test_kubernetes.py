@@ -1,4 +1,4 @@
-"""examples/kubernetes: what Kubernetes would say of it, and what is in it at work."""
+"""examples/kubernetes: validate the manifests, and run the files in their ConfigMaps."""
 
 import asyncio
 import re
@@ -16,9 +16,9 @@ from coord.daemon.local import LocalCluster, spawn
 
 EXAMPLE = Path(__file__).parent.parent / "examples/kubernetes"
 OLDEST = "1.29"
-"""The first in which sidecars need no switch."""
+"""The first version in which sidecars need no feature gate."""
 LEASE_S = 60.0
-"""Nothing here may take as long."""
+"""Also the timeout of every step, so a failover must not wait for the lease."""
 FILES = ("coord.yaml", "payments.yaml")
 
 
@@ -32,20 +32,20 @@ def of_kind(file: str, kind: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("file", FILES)
-def test_manifests_are_what_kubernetes_expects(file: str) -> None:
+def test_manifests_match_the_kubernetes_schemas(file: str) -> None:
     for version in (OLDEST, kubernetes_validate.latest_version()):
         for document in documents(file):
             kubernetes_validate.validate(document, version, strict=True)
 
 
-def test_a_slip_of_the_pen_would_be_found() -> None:
+def test_validation_rejects_a_misspelled_key() -> None:
     nodes = of_kind("coord.yaml", "StatefulSet")
     nodes["spec"]["template"]["spec"]["containers"][0]["volumeMount"] = []
     with pytest.raises(kubernetes_validate.ValidationError):
         kubernetes_validate.validate(nodes, OLDEST, strict=True)
 
 
-def test_each_pod_is_the_node_of_its_name_at_its_own_address(tmp_path: Path) -> None:
+def test_node_names_and_addresses_match_the_pods(tmp_path: Path) -> None:
     nodes, service = (of_kind("coord.yaml", kind) for kind in ("StatefulSet", "Service"))
     file = tmp_path / "cluster.toml"
     file.write_text(of_kind("coord.yaml", "ConfigMap")["data"]["cluster.toml"])
@@ -62,18 +62,18 @@ def test_each_pod_is_the_node_of_its_name_at_its_own_address(tmp_path: Path) -> 
     }
 
 
-async def test_when_a_pod_s_service_dies_the_other_one_s_works_long_before_the_lease_ends(
+async def test_the_sidecar_fails_over_before_the_lease_expires(
     tmp_path: Path,
 ) -> None:
     files = of_kind("payments.yaml", "ConfigMap")["data"]
     settings = f'[[group]]\nname = "payments"\nlease = "{LEASE_S:g}s"\n'
     async with LocalCluster(tmp_path / "nodes", nodes=1, settings=settings) as cluster:
         first = await Pod(tmp_path / "a", files, cluster).start()
-        await until(first.works)
+        await until(first.is_primary)
         second = await Pod(tmp_path / "b", files, cluster).start()
         await until((tmp_path / "b/service.log").read_text)
         first.service.kill()
-        await until(second.works)
+        await until(second.is_primary)
 
 
 class Pod:
@@ -101,7 +101,7 @@ class Pod:
         self.service = await spawn(*program, log=folder / "service.log", endpoints=endpoints)
         return self
 
-    def works(self) -> bool:
+    def is_primary(self) -> bool:
         return "working" in (self.folder / "service.log").read_text()
 
 

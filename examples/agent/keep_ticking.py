@@ -1,4 +1,4 @@
-"""A shell script made highly available: a coord cluster, two agents, and whatever is killed.
+"""Run a shell script under two agents and kill it twice: it restarts, then fails over.
 
 python keep_ticking.py [--json]
 """
@@ -22,7 +22,7 @@ from coord.errors import Unavailable
 HERE = Path(__file__).parent
 SETTINGS = '[[group]]\nname = "ticker"\nlease = "10s"\n'
 TIMEOUT_S = 60.0
-"""For what takes a second on an idle machine."""
+"""For steps that take a second on an idle machine."""
 
 
 class Pair:
@@ -46,7 +46,7 @@ class Pair:
         )
 
     async def until(self, name: str, reached: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
-        """What `coord-agent status` says there, once it is as wanted."""
+        """Poll the agent's status until `reached` accepts it, and return it."""
         socket = str(self._cluster.folder / name / "state" / "agent.sock")
         async with asyncio.timeout(TIMEOUT_S):
             while True:
@@ -78,41 +78,43 @@ async def run() -> dict[str, object]:
                 await pair.start("right")
                 await pair.until("right", lambda state: state["role"] == "standby")
 
-                began_s = time.monotonic()
+                started_s = time.monotonic()
                 os.kill(first["pid"], signal.SIGKILL)
                 second = await pair.until(
                     "left", lambda state: is_primary(state) and state["pid"] != first["pid"]
                 )
-                mended_s = time.monotonic() - began_s
+                restart_s = time.monotonic() - started_s
 
-                began_s = time.monotonic()
+                started_s = time.monotonic()
                 os.kill(second["pid"], signal.SIGKILL)
                 third = await pair.until("right", is_primary)
-                moved_s = time.monotonic() - began_s
+                failover_s = time.monotonic() - started_s
             finally:
                 await pair.close()
             ticks = [line.split() for line in pair.ticks.read_text().splitlines()]
     terms = [int(term) for _, term in ticks]
     return {
         "lease_ms": 10_000,
-        "restarted_in_place_ms": round(mended_s * 1000),
-        "moved_to_the_other_ms": round(moved_s * 1000),
+        "restarted_in_place_ms": round(restart_s * 1000),
+        "moved_to_the_other_ms": round(failover_s * 1000),
         "terms": [first["term"], second["term"], third["term"]],
         "ran_twice_at_once": terms != sorted(terms),
     }
 
 
 def main() -> None:
-    options = argparse.ArgumentParser(description="A shell script made highly available.")
-    options.add_argument("--json", action="store_true", help="one JSON object")
-    chosen = options.parse_args()
-    told = asyncio.run(run())
-    if chosen.json:
-        print(json.dumps(told))
+    parser = argparse.ArgumentParser(description="Restart and fail over a shell script.")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+    args = parser.parse_args()
+    result = asyncio.run(run())
+    if args.json:
+        print(json.dumps(result))
         return
-    print(f"killed once:   started again in place after {told['restarted_in_place_ms']} ms")
-    print(f"killed again:  runs on the other member after {told['moved_to_the_other_ms']} ms")
-    print(f"the lease is {told['lease_ms']} ms; run twice at once: {told['ran_twice_at_once']}")
+    print(f"killed once:   restarted in place after {result['restarted_in_place_ms']} ms")
+    print(
+        f"killed again:  failed over to the other member after {result['moved_to_the_other_ms']} ms"
+    )
+    print(f"the lease is {result['lease_ms']} ms; ran twice at once: {result['ran_twice_at_once']}")
 
 
 if __name__ == "__main__":

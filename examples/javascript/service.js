@@ -1,4 +1,4 @@
-// node service.js NAME: says who is primary, until Ctrl-C.
+// node service.js NAME: joins the group and prints its role changes until Ctrl-C.
 
 'use strict'
 
@@ -17,7 +17,7 @@ const member = new Member('payments', name, {
     lastError = error.code
   },
   onPromote: (term) => console.log(`${name} is primary, term ${term}`),
-  onDemote: async (term, why) => console.log(`${name} is primary no more: ${why}`)
+  onDemote: async (term, why) => console.log(`${name} is no longer primary: ${why}`)
 })
 
 for (const signal of ['SIGINT', 'SIGTERM']) {

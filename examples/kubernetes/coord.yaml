@@ -1,4 +1,4 @@
-# Three coord nodes, each with a disk of its own. See README.md.
+# Three coord nodes, each with its own disk. See README.md.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -14,7 +14,7 @@ data:
     [cluster]
     name = "kubernetes"
 
-    # Full names: each pod knows its own before anybody else does.
+    # Fully qualified names: a pod can resolve its own before cluster DNS publishes it.
     [[node]]
     name = "coord-0"
     peer = "coord-0.coord.coord.svc.cluster.local:7001"
@@ -37,8 +37,8 @@ data:
     dir = "/var/lib/coord"
 
     [security]
-    # Plain text. The NetworkPolicy below says who may speak with the nodes; where your network does
-    # not enforce one, or others can listen, use certificates (docs/security.md).
+    # Plain text. The NetworkPolicy below restricts access to the nodes. If your network does not
+    # enforce it, or traffic can be intercepted, use certificates (docs/security.md).
     insecure = "really"
 
     [[group]]
@@ -104,7 +104,7 @@ metadata:
 spec:
   serviceName: coord
   replicas: 3
-  # The first start waits until all three have met.
+  # The first start waits until all three nodes are connected.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -116,7 +116,7 @@ spec:
     spec:
       affinity:
         podAntiAffinity:
-          # Two on one machine would be one failure.
+          # Two nodes on one machine would fail together.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:

@@ -1,11 +1,11 @@
-# A service of which exactly one pod works, and its agent beside it. See README.md.
+# A service with one active pod, and the agent as a sidecar. See README.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: payments
 data:
-  # The agent is the witness here: when the service's process dies, the kernel tells it, and another
-  # pod takes over at once instead of after the lease.
+  # The agent acts as a witness: it reports when the service's process exits, so that another pod
+  # takes over at once instead of after the lease.
   agent.toml: |
     [member]
     endpoints = [
@@ -19,7 +19,7 @@ data:
 
     [witness]
     socket = "/run/coord/agent.sock"
-  # Yours. It finds the nodes, and the agent, in its environment.
+  # Your service. The SDK finds the nodes and the agent through environment variables.
   service.py: |
     import os
     import time
@@ -27,11 +27,11 @@ data:
     import coord.sync
 
     with coord.sync.Member("payments", os.environ["POD_NAME"]) as member:
-        told = -1
+        last_term = -1
         while True:
-            if (term := member.term()) != told:
+            if (term := member.term()) != last_term:
                 print(f"term {term}: working" if term else "standing by", flush=True)
-                told = term
+                last_term = term
             time.sleep(0.05)
 ---
 apiVersion: apps/v1
@@ -49,7 +49,7 @@ spec:
         app: payments
         coord: member
     spec:
-      # So that the agent sees the service's process, and the kernel tells when it ends.
+      # The agent has to see the service's process to detect its exit.
       shareProcessNamespace: true
       affinity:
         podAntiAffinity:
@@ -69,7 +69,7 @@ spec:
           type: RuntimeDefault
       initContainers:
         - name: agent
-          # With this an init container is a sidecar: there before the service, and until after it.
+          # This makes the init container a sidecar, which starts before the service and outlives it.
           restartPolicy: Always
           image: coord
           imagePullPolicy: IfNotPresent

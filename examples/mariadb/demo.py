@@ -15,7 +15,7 @@ async def main(kind: str) -> None:
     async with GROUPS[kind](synchronous="strict") as group:
         payer = MysqlPaymentClient(group)
         await payer.wait_for_payment()
-        for event in ("its host lost its power", "switchover"):
+        for event in ("primary's host killed", "switchover"):
             primary = await group.wait_until_healthy()
             began_s = time.monotonic()
             if event == "switchover":
@@ -26,7 +26,7 @@ async def main(kind: str) -> None:
             await payer.wait_for_payment()
             took_s = time.monotonic() - began_s
             print(
-                f"{event:<26} paying again after {took_s:4.1f} s   {primary} -> {now}", flush=True
+                f"{event:<26} writes resumed after {took_s:4.1f} s   {primary} -> {now}", flush=True
             )
             if event != "switchover":
                 await group.restart_host(primary)

@@ -1,9 +1,9 @@
-"""Customers who pay all the time, each payment until it is acknowledged.
+"""Clients that pay continuously, and retry each payment until it is acknowledged.
 
     python customers.py
 
-They know no gateway: coord says who takes payments, and at once when that changes. So nobody waits
-for a timeout of a gateway that died. A payment keeps its id however often it is tried.
+They find the primary gateway through a coord watch, so after a failover they switch at once instead
+of waiting for a timeout. A payment keeps its ID across retries.
 """
 
 import argparse
@@ -17,11 +17,11 @@ import coord
 
 GROUP = "payments"
 REFUSED_PAUSE_S = 0.05
-"""Before asking a gateway again that broke off or said no, if coord has no news of it meanwhile."""
+"""The pause before retrying a gateway that failed or refused, unless the primary changes first."""
 
 
-class Directory:
-    """Who takes payments now, as coord tells it."""
+class PrimaryTracker:
+    """Tracks the current primary through a watch."""
 
     def __init__(self) -> None:
         self.primary: coord.Primary | None = None
@@ -34,71 +34,71 @@ class Directory:
                 self._changed.set()
                 self._changed = asyncio.Event()
 
-    async def present(self) -> coord.Primary:
+    async def wait_for_primary(self) -> coord.Primary:
         while self.primary is None:
             await self._changed.wait()
         return self.primary
 
     async def replaced(self, primary: coord.Primary) -> None:
-        """Returns when `primary` is it no more."""
+        """Wait until `primary` is no longer the primary."""
         while self.primary == primary:
             await self._changed.wait()
 
 
 async def post(address: str, order: dict[str, object]) -> bool:
-    """One try. False, or OSError: not acknowledged, so nobody knows whether it was booked."""
+    """Try once. After False or OSError it is unknown whether the payment was booked."""
     host, _, port = address.rpartition(":")
     body = json.dumps(order).encode()
     reader, writer = await asyncio.open_connection(host, int(port))
     try:
         writer.write(b"POST /pay HTTP/1.0\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
-        answer = await reader.read()
-        return answer.split(b" ", 2)[1:2] == [b"200"]
+        response = await reader.read()
+        return response.split(b" ", 2)[1:2] == [b"200"]
     finally:
         writer.close()
 
 
-async def pay(directory: Directory, order: dict[str, object]) -> str:
-    """Tries until the payment is acknowledged; returns by which gateway."""
+async def pay(tracker: PrimaryTracker, order: dict[str, object]) -> str:
+    """Retry until the payment is acknowledged, and return the gateway that took it."""
     while True:
-        primary = await directory.present()
-        replaced = asyncio.create_task(directory.replaced(primary))
-        trying = asyncio.create_task(post(primary.address, order))
+        primary = await tracker.wait_for_primary()
+        replaced = asyncio.create_task(tracker.replaced(primary))
+        attempt = asyncio.create_task(post(primary.address, order))
         try:
-            await asyncio.wait({trying, replaced}, return_when=asyncio.FIRST_COMPLETED)
-            if trying.done() and trying.exception() is None and trying.result():
+            await asyncio.wait({attempt, replaced}, return_when=asyncio.FIRST_COMPLETED)
+            if attempt.done() and attempt.exception() is None and attempt.result():
                 return primary.member
             await asyncio.wait({replaced}, timeout=REFUSED_PAUSE_S)
         finally:
-            trying.cancel()
+            attempt.cancel()
             replaced.cancel()
 
 
-async def customer(directory: Directory, pause_s: float, closing: asyncio.Event) -> None:
+async def run_customer(tracker: PrimaryTracker, pause_s: float, closing: asyncio.Event) -> None:
     while not closing.is_set():
         order: dict[str, object] = {"id": str(uuid.uuid4()), "amount": 1}
-        began = time.monotonic()
-        gateway = await pay(directory, order)
-        took_ms = round((time.monotonic() - began) * 1000, 1)
+        started = time.monotonic()
+        gateway = await pay(tracker, order)
+        took_ms = round((time.monotonic() - started) * 1000, 1)
         print(json.dumps({"paid": order["id"], "by": gateway, "ms": took_ms}), flush=True)
         await asyncio.sleep(pause_s)
 
 
 async def run(customers: int, pause_s: float) -> None:
-    """Until SIGTERM or Ctrl-C; then everybody finishes the payment at hand."""
+    """Pay until SIGTERM or Ctrl-C, then finish the payments in progress."""
     closing = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, closing.set)
-    directory = Directory()
+    tracker = PrimaryTracker()
     async with coord.Client() as client:
-        following = asyncio.create_task(directory.follow(client))
-        await asyncio.gather(*(customer(directory, pause_s, closing) for _ in range(customers)))
+        following = asyncio.create_task(tracker.follow(client))
+        await asyncio.gather(*(run_customer(tracker, pause_s, closing) for _ in range(customers)))
         following.cancel()
 
 
 if __name__ == "__main__":
-    options = argparse.ArgumentParser(description="Pays all the time.")
-    options.add_argument("--customers", type=int, default=4)
-    options.add_argument("--pause", type=float, default=0.02, help="seconds between payments")
-    chosen = options.parse_args()
-    asyncio.run(run(chosen.customers, chosen.pause))
+    parser = argparse.ArgumentParser(description="Send payments to the primary gateway.")
+    parser.add_argument("--customers", type=int, default=4, help="concurrent clients")
+    parser.add_argument("--pause", type=float, default=0.02, help="seconds between payments")
+    args = parser.parse_args()
+    asyncio.run(run(args.customers, args.pause))

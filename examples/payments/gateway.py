@@ -1,10 +1,10 @@
-"""A payment gateway that runs several times over, and of which exactly one takes payments.
+"""A payment gateway with standbys. Start several; only the primary takes payments.
 
     python gateway.py gateway-1 --ledger payments.db
 
-coord tells each gateway whether it is the primary; the ledger, which they share, refuses one that
-has been replaced without knowing it yet. So a payment is booked once, whatever is killed or frozen.
-The nodes' addresses come from COORD_ENDPOINTS (host:port,host:port,...).
+coord elects the primary. The shared ledger rejects writes from a gateway that was replaced but has
+not noticed yet, so each payment is booked once even if a gateway is killed or frozen. The nodes'
+addresses come from COORD_ENDPOINTS (host:port,host:port,...).
 """
 
 import argparse
@@ -28,7 +28,7 @@ CLAIM_INTERVAL_S = 0.005
 
 
 class Ledger:
-    """The one thing that must never be wrong."""
+    """The shared database, fenced by term."""
 
     def __init__(self, path: Path) -> None:
         self._guard = SQLiteGuard(path, f"{GROUP}/0", timeout_ms=10_000)
@@ -44,13 +44,13 @@ class Ledger:
         )
 
     def take_over(self, term: int) -> None:
-        """From here on no earlier primary can book anything, not even one that was asleep."""
+        """Fence out all earlier primaries, including one that is frozen now."""
         self._guard.advance(term)
 
     def book(self, payment: str, amount: int, *, gateway: str, term: int) -> None:
-        """Books a payment, unless it is booked already: a customer who heard no answer asks again.
+        """Book a payment unless it is already booked, since clients retry.
 
-        Raises StaleTerm, and books nothing, if a newer primary has written here.
+        Raises StaleTerm, and books nothing, if a newer primary has written to the ledger.
         """
         with self._guard.writing(term) as database:
             booked = database.execute(
@@ -61,8 +61,8 @@ class Ledger:
                 database.execute("UPDATE account SET balance = balance + ?", (amount,))
 
 
-class Counter(BaseHTTPRequestHandler):
-    """Where payments come in: POST /pay {"id": "...", "amount": 5}."""
+class PaymentHandler(BaseHTTPRequestHandler):
+    """Handles POST /pay {"id": "...", "amount": 5}."""
 
     name: str
     member: coord.sync.Member
@@ -70,16 +70,16 @@ class Counter(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        term = self.member.term()  # None unless this gateway is primary at this very moment
+        term = self.member.term()  # None unless this gateway is primary right now
         if term is None:
-            return self.answer(503, {"error": "not the primary: ask coord who is"})
+            return self.respond(503, {"error": "not the primary: ask coord who is"})
         try:
             self.ledger.book(order["id"], order["amount"], gateway=self.name, term=term)
         except StaleTerm as replaced:
-            return self.answer(503, {"error": str(replaced)})
-        return self.answer(200, {"paid": order["id"], "by": self.name})
+            return self.respond(503, {"error": str(replaced)})
+        return self.respond(200, {"paid": order["id"], "by": self.name})
 
-    def answer(self, status: int, body: dict[str, Any]) -> None:
+    def respond(self, status: int, body: dict[str, Any]) -> None:
         data = json.dumps(body).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(data)))
@@ -87,64 +87,70 @@ class Counter(BaseHTTPRequestHandler):
         self.wfile.write(data)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Quiet: a line for each payment helps nobody."""
+        """Do not log each request."""
 
 
-def tell(event: str, tenure: coord.Grant) -> None:
-    """One line for each change of role. The time is this machine's steady clock."""
+def print_event(event: str, grant: coord.Grant) -> None:
+    """Print a role change, with the time on the monotonic clock."""
     print(
-        json.dumps({"event": event, "term": tenure.term, "at_ns": time.monotonic_ns()}), flush=True
+        json.dumps({"event": event, "term": grant.term, "at_ns": time.monotonic_ns()}), flush=True
     )
 
 
-def write_claims(path: Path, ask: Callable[[], int | None]) -> None:
-    """Asks again and again, in a thread of its own, under which term the member is primary."""
+def write_claims(path: Path, get_term: Callable[[], int | None]) -> None:
+    """Record when this gateway is primary, so that tests can detect overlapping primaries.
+
+    A thread polls the term and keeps one line up to date for each: term, start, end. A real service
+    does not need this.
+    """
     file = os.open(path, os.O_RDWR | os.O_CREAT)
 
-    def watch() -> None:
-        held, since, line = None, 0, os.fstat(file).st_size
+    def poll() -> None:
+        held, since, offset = None, 0, os.fstat(file).st_size
         while True:
             before = time.monotonic_ns()
-            term = ask()
+            term = get_term()
             if term != held:
-                held, since, line = term, time.monotonic_ns(), os.fstat(file).st_size
+                held, since, offset = term, time.monotonic_ns(), os.fstat(file).st_size
             elif term is not None:
-                os.pwrite(file, b"%20d %20d %20d\n" % (term, since, before), line)
+                os.pwrite(file, b"%20d %20d %20d\n" % (term, since, before), offset)
             time.sleep(CLAIM_INTERVAL_S)
 
-    threading.Thread(target=watch, daemon=True).start()
+    threading.Thread(target=poll, daemon=True).start()
 
 
 def main() -> None:
-    options = argparse.ArgumentParser(description="A payment gateway with standbys.")
-    options.add_argument("name")
-    options.add_argument("--ledger", type=Path, default=Path("payments.db"))
-    options.add_argument("--host", default="127.0.0.1", help="this machine, as customers know it")
-    options.add_argument("--port", type=int, default=0, help="default: any free one")
-    options.add_argument("--claims", type=Path, help="write down here when this was the primary")
-    chosen = options.parse_args()
+    parser = argparse.ArgumentParser(description="A payment gateway with standbys.")
+    parser.add_argument("name", help="this gateway's member name")
+    parser.add_argument(
+        "--ledger", type=Path, default=Path("payments.db"), help="the shared database"
+    )
+    parser.add_argument("--host", default="127.0.0.1", help="the address that clients use")
+    parser.add_argument("--port", type=int, default=0, help="default: any free port")
+    parser.add_argument("--claims", type=Path, help="record in this file when it is primary")
+    args = parser.parse_args()
 
-    server = ThreadingHTTPServer((chosen.host, chosen.port), Counter)
-    ledger = Ledger(chosen.ledger)
-    Counter.name, Counter.ledger = chosen.name, ledger
+    server = ThreadingHTTPServer((args.host, args.port), PaymentHandler)
+    ledger = Ledger(args.ledger)
+    PaymentHandler.name, PaymentHandler.ledger = args.name, ledger
 
-    def promoted(tenure: coord.Grant) -> None:
-        ledger.take_over(tenure.term)
-        tell("promoted", tenure)
+    def promoted(grant: coord.Grant) -> None:
+        ledger.take_over(grant.term)
+        print_event("promoted", grant)
 
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())
     with coord.sync.Member(
         GROUP,
-        chosen.name,
-        address=f"{chosen.host}:{server.server_port}",
+        args.name,
+        address=f"{args.host}:{server.server_port}",
         on_promote=promoted,
-        on_demote=lambda tenure: tell("demoted", tenure),
-        # Killed and started again, it is the same gateway: it need not wait for its old lease.
-        state_file=chosen.ledger.with_name(f"{chosen.name}.session"),
+        on_demote=lambda grant: print_event("demoted", grant),
+        # After a restart it resumes its session instead of waiting for the old lease to expire.
+        state_file=args.ledger.with_name(f"{args.name}.session"),
     ) as member:
-        Counter.member = member
-        if chosen.claims:
-            write_claims(chosen.claims, member.term)
+        PaymentHandler.member = member
+        if args.claims:
+            write_claims(args.claims, member.term)
         server.serve_forever()
 
 

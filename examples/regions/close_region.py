@@ -1,8 +1,6 @@
-"""Three services in two regions, and customers of each who never stop asking. One region is closed
-with `coordctl drain`, as before a maintenance or when something smells wrong there, and opened
-again. How long did anybody wait?
+"""Drain one of two regions while clients call three services, and measure the longest wait.
 
-    python close_region.py [--json]
+python close_region.py [--json]
 """
 
 import argparse
@@ -23,34 +21,34 @@ SERVICES = ("search", "profiles", "playback")
 EAST, WEST = "east", "west"
 SETTINGS = "".join(f'[[group]]\nname = "{service}"\nlease = "3s"\n' for service in SERVICES)
 TIMEOUT_S = 60.0
-"""For what takes a second or two on an idle machine."""
-ASK_S = 1.0
+"""For steps that take a second or two on an idle machine."""
+REQUEST_TIMEOUT_S = 1.0
 PAUSE_S = 0.005
 
 
-class Customer:
-    """Asks one service all the time, wherever its primary is."""
+class Caller:
+    """Calls one service continuously, wherever its primary is."""
 
     def __init__(self, service: str, client: coord.Client) -> None:
         self.region = ""
-        """Where the last answer came from."""
+        """The region that sent the last response."""
         self.answers = 0
         self.longest_s = 0.0
-        """Without an answer."""
+        """The longest time between two responses."""
         self._service, self._client = service, client
-        self.asking = asyncio.create_task(self._ask_on())
+        self.task = asyncio.create_task(self._run())
 
-    async def served_from(self, region: str) -> None:
+    async def wait_for_region(self, region: str) -> None:
         async with asyncio.timeout(TIMEOUT_S):
-            while self.region != region:  # noqa: ASYNC110 -- another task does it
+            while self.region != region:  # noqa: ASYNC110
                 await asyncio.sleep(PAUSE_S)
 
-    async def _ask_on(self) -> None:
+    async def _run(self) -> None:
         answered_s = time.monotonic()
         while True:
             with suppress(CoordError, OSError, TimeoutError):
-                async with asyncio.timeout(ASK_S):
-                    if region := await self._ask():
+                async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                    if region := await self._request():
                         now_s = time.monotonic()
                         if self.answers:
                             self.longest_s = max(self.longest_s, now_s - answered_s)
@@ -58,7 +56,7 @@ class Customer:
                         self.answers += 1
             await asyncio.sleep(PAUSE_S)
 
-    async def _ask(self) -> str:
+    async def _request(self) -> str:
         primary = await self._client.primary(self._service)
         if primary is None:
             return ""
@@ -69,16 +67,16 @@ class Customer:
             writer.close()
 
 
-async def coordctl(cluster: LocalCluster, *words: str) -> str:
-    """As an operator would type it."""
-    program = (str(Path(sys.executable).with_name("coordctl")), *words)
+async def coordctl(cluster: LocalCluster, *arguments: str) -> str:
+    """Run coordctl and return its output."""
+    program = (str(Path(sys.executable).with_name("coordctl")), *arguments)
     process = await asyncio.create_subprocess_exec(
         *program, "--endpoints", ",".join(cluster.endpoints), stdout=subprocess.PIPE
     )
-    told, _ = await process.communicate()
+    output, _ = await process.communicate()
     if process.returncode:
-        raise SystemExit(f"{' '.join(program)} ended with {process.returncode}")
-    return told.decode()
+        raise SystemExit(f"{' '.join(program)} exited with {process.returncode}")
+    return output.decode()
 
 
 async def run() -> dict[str, object]:
@@ -86,7 +84,7 @@ async def run() -> dict[str, object]:
         folder = Path(name)
         async with LocalCluster(folder, settings=SETTINGS) as cluster:
             ports = iter(cluster.spare_ports)
-            # East comes first, and so has the primaries.
+            # East starts first, so it gets the primaries.
             for region in (EAST, WEST):
                 for service in SERVICES:
                     program = (sys.executable, str(Path(__file__).with_name("service.py")))
@@ -96,49 +94,51 @@ async def run() -> dict[str, object]:
                         endpoints=cluster.endpoints,
                     )
                 async with coord.Client(cluster.endpoints) as client:
-                    await there(client, region)
+                    await wait_for_members(client, region)
             async with coord.Client(cluster.endpoints) as client:
-                customers = [Customer(service, client) for service in SERVICES]
-                for customer in customers:
-                    await customer.served_from(EAST)
-                told = await coordctl(cluster, "drain", "--region", EAST, "--reason", "maintenance")
-                for customer in customers:
-                    await customer.served_from(WEST)
+                callers = [Caller(service, client) for service in SERVICES]
+                for caller in callers:
+                    await caller.wait_for_region(EAST)
+                output = await coordctl(
+                    cluster, "drain", "--region", EAST, "--reason", "maintenance"
+                )
+                for caller in callers:
+                    await caller.wait_for_region(WEST)
                 await coordctl(cluster, "undrain", "--region", EAST)
-                for customer in customers:
-                    customer.asking.cancel()
+                for caller in callers:
+                    caller.task.cancel()
     return {
-        "told": told,
+        "told": output,  # the output of `coordctl drain`
         "services": {
             service: {"answers": one.answers, "longest_ms": round(one.longest_s * 1000)}
-            for service, one in zip(SERVICES, customers, strict=True)
+            for service, one in zip(SERVICES, callers, strict=True)
         },
     }
 
 
-async def there(client: coord.Client, region: str) -> None:
-    """Waits until every service has a member in the region."""
-    left = set(SERVICES)
+async def wait_for_members(client: coord.Client, region: str) -> None:
+    """Wait until every service has a member in the region."""
+    missing = set(SERVICES)
     async with asyncio.timeout(TIMEOUT_S):
-        while left:
-            for service in sorted(left):
+        while missing:
+            for service in sorted(missing):
                 if any(one.member == region for one in await client.members(service)):
-                    left.remove(service)
+                    missing.remove(service)
             await asyncio.sleep(PAUSE_S)
 
 
 def main() -> None:
-    options = argparse.ArgumentParser(description="Two regions, one of which is closed.")
-    options.add_argument("--json", action="store_true", help="one JSON object")
-    chosen = options.parse_args()
-    found = asyncio.run(run())
-    if chosen.json:
-        print(json.dumps(found))
+    parser = argparse.ArgumentParser(description="Drain one of two regions under load.")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+    args = parser.parse_args()
+    result = asyncio.run(run())
+    if args.json:
+        print(json.dumps(result))
         return
-    print(found["told"])
-    assert isinstance(found["services"], dict)
-    for service, one in found["services"].items():
-        print(f"{service:<10} {one['answers']:>6} answers, never longer apart than ", end="")
+    print(result["told"])
+    assert isinstance(result["services"], dict)
+    for service, one in result["services"].items():
+        print(f"{service:<10} {one['answers']:>6} responses, longest gap ", end="")
         print(f"{one['longest_ms']} ms")
 
 

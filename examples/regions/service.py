@@ -1,8 +1,8 @@
-"""A small service that runs in every region, and answers in one of them.
+"""A service that runs in every region and responds only where it is primary.
 
     python service.py SERVICE REGION PORT
 
-Whoever connects is told the region, if this is the primary; else the connection is closed.
+The primary sends its region to each client. A standby closes the connection.
 """
 
 import asyncio
@@ -15,12 +15,12 @@ async def main(service: str, region: str, port: int) -> None:
     address = f"127.0.0.1:{port}"
     async with coord.Member(service, region, region=region, address=address) as member:
 
-        async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             if member.is_primary():
                 writer.write(region.encode())
             writer.close()
 
-        server = await asyncio.start_server(answer, *address.split(":"))
+        server = await asyncio.start_server(handle, *address.split(":"))
         await server.serve_forever()
 
 

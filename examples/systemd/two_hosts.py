@@ -1,5 +1,7 @@
-"""Two hosts with the service from this folder, each started as the unit says. The first one's is
-stopped, then the second one's is killed with its agent. Did it always run, and never twice?
+"""Run this directory's service on two simulated hosts, with the command from the systemd unit.
+
+The agent is stopped on the first host, then killed on the second. The service must fail over each
+time and never run twice at once.
 
     python two_hosts.py [--json]
 """
@@ -20,11 +22,11 @@ HERE = Path(__file__).parent
 UNIT = HERE.parents[1] / "deploy/systemd/coord-agent@.service"
 SETTINGS = '[[group]]\nname = "reports"\nlease = "3s"\n'
 TIMEOUT_S = 60.0
-"""For what takes a few seconds on an idle machine."""
+"""For steps that take a few seconds on an idle machine."""
 
 
 class Host:
-    """What systemd would start there, with this folder's files in place of /etc and /srv."""
+    """What systemd would start on one host, with local files instead of /etc and /srv."""
 
     def __init__(self, name: str, cluster: LocalCluster) -> None:
         self.name, self._cluster = name, cluster
@@ -36,7 +38,7 @@ class Host:
         (self.home / "reports.toml").write_text(settings)
 
     def command(self) -> list[str]:
-        """The unit's ExecStart=, as systemd reads it."""
+        """Return the unit's ExecStart= command, expanded as systemd does."""
         [line] = re.findall(r"^ExecStart=(.*)$", UNIT.read_text(), re.MULTILINE)
         [program] = re.findall(r"^COMMAND=(.*)$", (HERE / "reports.env").read_text(), re.MULTILINE)
         program = program.replace("/usr/local/bin", str(HERE))
@@ -50,33 +52,32 @@ class Host:
         self.agent = await spawn("/usr/bin/env", state, *self.command(), log=self.home / "log")
 
     async def stop(self) -> None:
-        """As `systemctl stop`."""
+        """Stop the agent as `systemctl stop` does."""
         self.agent.terminate()
         await self.agent.wait()
 
 
 class Reports:
-    """What the service has written. Both hosts are this machine: it is told by its process."""
+    """The service's output. Both hosts are this machine, so writers differ only by PID."""
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / "reports"
 
     def writers(self) -> list[str]:
-        """In the order in which they began; one that goes on after the next has begun is there
-        twice."""
+        """Return the writers in order. One that continues after the next started appears twice."""
         found: list[str] = []
         for line in self._file.read_text().splitlines() if self._file.exists() else ():
             if not found or found[-1] != line:
                 found.append(line)
         return found
 
-    async def written_by(self, count: int) -> float:
-        """Waits until so many have written, and returns how long that took."""
-        began_s = time.monotonic()
+    async def wait_for_writers(self, count: int) -> float:
+        """Wait until `count` writers have appeared, and return how long that took."""
+        started_s = time.monotonic()
         async with asyncio.timeout(TIMEOUT_S):
-            while len(self.writers()) < count:  # noqa: ASYNC110 -- other processes do it
+            while len(self.writers()) < count:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-        return time.monotonic() - began_s
+        return time.monotonic() - started_s
 
 
 async def run() -> dict[str, object]:
@@ -86,13 +87,13 @@ async def run() -> dict[str, object]:
             reports = Reports(folder)
             first, second = Host("host-1", cluster), Host("host-2", cluster)
             await first.start()
-            await reports.written_by(1)
+            await reports.wait_for_writers(1)
             await second.start()
             await first.stop()
-            stopped_s = await reports.written_by(2)
+            stopped_s = await reports.wait_for_writers(2)
             await first.start()
             second.agent.kill()
-            killed_s = await reports.written_by(3)
+            killed_s = await reports.wait_for_writers(3)
             await first.stop()
             writers = reports.writers()
     return {
@@ -104,16 +105,16 @@ async def run() -> dict[str, object]:
 
 
 def main() -> None:
-    options = argparse.ArgumentParser(description="A systemd service on two hosts.")
-    options.add_argument("--json", action="store_true", help="one JSON object")
-    chosen = options.parse_args()
-    told = asyncio.run(run())
-    if chosen.json:
-        print(json.dumps(told))
+    parser = argparse.ArgumentParser(description="A systemd service on two hosts.")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+    args = parser.parse_args()
+    result = asyncio.run(run())
+    if args.json:
+        print(json.dumps(result))
         return
-    print(f"systemctl stop on its host: it ran on the other one after {told['after_stop_ms']} ms")
-    print(f"its agent killed there: it ran on the first one after {told['after_kill_ms']} ms")
-    print("it ran twice at one time" if told["ran_twice_at_once"] else "it never ran twice")
+    print(f"agent stopped: failed over after {result['after_stop_ms']} ms")
+    print(f"agent killed: failed over after {result['after_kill_ms']} ms")
+    print("the service ran twice at once" if result["ran_twice_at_once"] else "no overlap")
 
 
 if __name__ == "__main__":

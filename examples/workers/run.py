@@ -1,7 +1,6 @@
-"""A whole pool at work: three coord nodes, three workers, and jobs all the time. One worker is
-killed in the midst of it, and another one comes. Was every job run, and none twice?
+"""Run three nodes and three workers, kill one worker, add another, and check each job ran once.
 
-    python run.py [--json]
+python run.py [--json]
 """
 
 import argparse
@@ -21,11 +20,11 @@ from coord.daemon.local import LocalCluster, spawn
 
 GROUP = "workers"
 SLOTS = 12
-"""As many as the group has. Several for each worker, so that a dead one's jobs are shared out."""
+"""The group's slots: several for each worker, so that a dead worker's jobs are spread out."""
 SETTINGS = f'[[group]]\nname = "{GROUP}"\nslots = {SLOTS}\nlease = "1s"\n'
-JOBS, ACCOUNTS, AT_ONCE = 300, 40, 20
+JOBS, ACCOUNTS, BATCH = 300, 40, 20
 TIMEOUT_S = 60.0
-"""For what takes some seconds on an idle machine."""
+"""For steps that take a few seconds on an idle machine."""
 
 
 class Jobs:
@@ -38,14 +37,14 @@ class Jobs:
             database.execute("PRAGMA journal_mode = WAL")
 
     def submit(self, job: str, account: str) -> int:
-        """Returns the job's slot. All jobs of an account share one, so they are run in order."""
+        """Add a job and return its slot. An account's jobs share a slot, so they run in order."""
         slot = coord.slot_for(account, SLOTS)
         with closing(sqlite3.connect(self._file, timeout=10)) as database, database:
             database.execute("INSERT INTO jobs VALUES (?, ?, ?, NULL)", (job, account, slot))
         return slot
 
     def runs(self) -> tuple[Counter[str], Counter[str]]:
-        """How often each job was run, and how many each worker ran."""
+        """Return how often each job ran, and how many jobs each worker ran."""
         with closing(sqlite3.connect(self._file, timeout=10)) as database:
             found = database.execute("SELECT job, worker FROM runs").fetchall()
         return Counter(job for job, _ in found), Counter(worker for _, worker in found)
@@ -58,7 +57,7 @@ class Pool:
         self.jobs = Jobs(self.file)
         self._workers: dict[str, asyncio.subprocess.Process] = {}
 
-    async def hire(self, name: str) -> None:
+    async def start_worker(self, name: str) -> None:
         program = (sys.executable, str(Path(__file__).with_name("worker.py")), name)
         self._workers[name] = await spawn(
             *program,
@@ -71,8 +70,8 @@ class Pool:
         self._workers[name].kill()
         await self._workers[name].wait()
 
-    async def all_slots_owned(self, client: coord.Client, by: set[str]) -> None:
-        """Waits until exactly these workers own all slots between them."""
+    async def wait_for_owners(self, client: coord.Client, by: set[str]) -> None:
+        """Wait until exactly these workers own all slots."""
         async with asyncio.timeout(TIMEOUT_S):
             while True:
                 members = [one for one in await client.members(GROUP) if one.slots]
@@ -82,23 +81,23 @@ class Pool:
                 await asyncio.sleep(0.02)
 
     async def submit(self, client: coord.Client, number: int) -> None:
-        """Puts a job into the table, and rings at the worker that owns its account."""
+        """Insert a job, and wake the worker that owns its account."""
         account = f"account-{number % ACCOUNTS}"
         await asyncio.to_thread(self.jobs.submit, f"job-{number}", account)
         owner = await client.primary(GROUP, key=account)
-        if owner is not None:  # Else whoever takes the slot over will find the job.
+        if owner is not None:  # Otherwise the slot's next owner finds the job.
             host, _, port = owner.address.rpartition(":")
-            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as bell:
-                bell.sendto(b"!", (host, int(port)))
+            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as wakeup:
+                wakeup.sendto(b"!", (host, int(port)))
 
     async def submit_many(self, client: coord.Client, numbers: range) -> None:
-        for first in range(numbers.start, numbers.stop, AT_ONCE):
-            some = range(first, min(first + AT_ONCE, numbers.stop))
-            await asyncio.gather(*(self.submit(client, number) for number in some))
+        for first in range(numbers.start, numbers.stop, BATCH):
+            batch = range(first, min(first + BATCH, numbers.stop))
+            await asyncio.gather(*(self.submit(client, number) for number in batch))
 
-    async def done(self) -> None:
+    async def wait_until_done(self) -> None:
         async with asyncio.timeout(TIMEOUT_S):
-            while len(self.jobs.runs()[0]) < JOBS:  # noqa: ASYNC110 -- other processes do it
+            while len(self.jobs.runs()[0]) < JOBS:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
 
 
@@ -109,20 +108,20 @@ async def run() -> dict[str, object]:
             async with coord.Client(cluster.endpoints) as client:
                 names = {"worker-1", "worker-2", "worker-3"}
                 for name in sorted(names):
-                    await pool.hire(name)
-                await pool.all_slots_owned(client, names)
+                    await pool.start_worker(name)
+                await pool.wait_for_owners(client, names)
                 await pool.submit_many(client, range(JOBS // 3))
                 await pool.kill("worker-1")
                 killed_s = time.monotonic()
                 await asyncio.gather(
                     pool.submit_many(client, range(JOBS // 3, JOBS * 2 // 3)),
-                    pool.all_slots_owned(client, {"worker-2", "worker-3"}),
+                    pool.wait_for_owners(client, {"worker-2", "worker-3"}),
                 )
                 moved_s = time.monotonic() - killed_s
-                await pool.hire("worker-4")
-                await pool.all_slots_owned(client, {"worker-2", "worker-3", "worker-4"})
+                await pool.start_worker("worker-4")
+                await pool.wait_for_owners(client, {"worker-2", "worker-3", "worker-4"})
                 await pool.submit_many(client, range(JOBS * 2 // 3, JOBS))
-                await pool.done()
+                await pool.wait_until_done()
             times, by_worker = pool.jobs.runs()
     return {
         "jobs": JOBS,
@@ -135,17 +134,20 @@ async def run() -> dict[str, object]:
 
 
 def main() -> None:
-    options = argparse.ArgumentParser(description="A sharded worker pool: each job is run once.")
-    options.add_argument("--json", action="store_true", help="one JSON object")
-    chosen = options.parse_args()
-    told = asyncio.run(run())
-    if chosen.json:
-        print(json.dumps(told))
+    parser = argparse.ArgumentParser(description="A sharded worker pool: each job is run once.")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+    args = parser.parse_args()
+    result = asyncio.run(run())
+    if args.json:
+        print(json.dumps(result))
         return
-    print(f"{told['jobs']} jobs: {told['run_once']} run once, {told['run_twice']} twice, ", end="")
-    print(f"{told['lost']} lost")
-    print(f"a killed worker's slots were the others' after {told['shared_out_ms']} ms")
-    print(f"jobs by worker: {told['by_worker']}")
+    print(
+        f"{result['jobs']} jobs: {result['run_once']} run once, {result['run_twice']} twice, ",
+        end="",
+    )
+    print(f"{result['lost']} lost")
+    print(f"a killed worker's slots were reassigned after {result['shared_out_ms']} ms")
+    print(f"jobs by worker: {result['by_worker']}")
 
 
 if __name__ == "__main__":

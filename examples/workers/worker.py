@@ -1,9 +1,9 @@
-"""One worker of a pool: runs the jobs of the slots that it owns.
+"""One worker of a pool. It runs the jobs of the slots that it owns.
 
     python worker.py worker-1 --jobs jobs.db
 
-Start as many as you like, on as many machines as reach the table; coord shares the slots out. The
-nodes' addresses come from COORD_ENDPOINTS (host:port,host:port,...).
+Start any number, on any machines that can reach the table; coord distributes the slots. The nodes'
+addresses come from COORD_ENDPOINTS (host:port,host:port,...).
 """
 
 import argparse
@@ -22,9 +22,9 @@ PRAGMA journal_mode = WAL;
 CREATE TABLE IF NOT EXISTS jobs (id TEXT PRIMARY KEY, account TEXT, slot INTEGER, worker TEXT);
 CREATE TABLE IF NOT EXISTS runs (job TEXT, worker TEXT, term INTEGER);
 """
-"""`runs` would take a job twice: so that it would show."""
-LOOK_EVERY_S = 0.2
-"""If nobody rings: jobs of a slot that was taken over were announced to its last owner."""
+"""`runs` has no unique key, so that a job that ran twice would be visible."""
+POLL_S = 0.2
+"""Poll without a wakeup too: the wakeups for a newly acquired slot went to its previous owner."""
 
 
 class Jobs:
@@ -35,10 +35,10 @@ class Jobs:
             database.executescript(TABLES)
 
     def run_next(self, slot: int, term: int, worker: str) -> bool:
-        """Runs one job of this slot; False: there is none. Raises StaleTerm, and runs nothing, if
-        the slot has a newer owner.
+        """Run one job of this slot. Return False if there is none.
 
-        Check, job and its mark are one transaction: whoever dies in the midst of it has not run it.
+        Raises StaleTerm, and runs nothing, if the slot has a newer owner. The term check, the job
+        and its completion are one transaction, so a worker that dies midway has not run the job.
         """
         guard = self._guards.get(slot)
         if guard is None:
@@ -51,32 +51,32 @@ class Jobs:
             ).fetchone()
             if job is None:
                 return False
-            # Here the real work would be done, with its results written to this database.
+            # The real work goes here, and writes its results to this database.
             database.execute("INSERT INTO runs VALUES (?, ?, ?)", (*job, worker, term))
             database.execute("UPDATE jobs SET worker = ? WHERE id = ?", (worker, *job))
             return True
 
 
 def main() -> None:
-    options = argparse.ArgumentParser(description="A worker of a sharded pool.")
-    options.add_argument("name")
-    options.add_argument("--jobs", type=Path, default=Path("jobs.db"))
-    chosen = options.parse_args()
+    parser = argparse.ArgumentParser(description="A worker of a sharded pool.")
+    parser.add_argument("name", help="this worker's member name")
+    parser.add_argument("--jobs", type=Path, default=Path("jobs.db"), help="the shared database")
+    args = parser.parse_args()
 
-    jobs = Jobs(chosen.jobs)
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as bell:
-        bell.bind(("127.0.0.1", 0))
-        bell.settimeout(LOOK_EVERY_S)
-        address = f"127.0.0.1:{bell.getsockname()[1]}"
-        with coord.sync.Member(GROUP, chosen.name, address=address) as member:
+    jobs = Jobs(args.jobs)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as wakeup:
+        wakeup.bind(("127.0.0.1", 0))
+        wakeup.settimeout(POLL_S)
+        address = f"127.0.0.1:{wakeup.getsockname()[1]}"
+        with coord.sync.Member(GROUP, args.name, address=address) as member:
             while True:
                 for slot, term in member.terms().items():
-                    with suppress(StaleTerm):  # Somebody else owns it by now, and will run them.
-                        # Asked again for each job: a lease may end in the midst of many.
-                        while member.term(slot) == term and jobs.run_next(slot, term, chosen.name):
+                    with suppress(StaleTerm):  # The slot has a new owner, which runs its jobs.
+                        # Check the term before each job, because the lease may expire meanwhile.
+                        while member.term(slot) == term and jobs.run_next(slot, term, args.name):
                             pass
                 with suppress(TimeoutError):
-                    bell.recv(1)
+                    wakeup.recv(1)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""scripts/chaos: what it finds out, how it judges, and what it says where it can do neither."""
+"""scripts/chaos: short runs, fault selection, the checker, and unsupported systems."""
 
 import asyncio
 import json
@@ -14,23 +14,24 @@ import pytest
 from tools.chaos import agents
 from tools.chaos.checker import (
     SLACK_MS,
-    STALLS_COUNT,
+    STALL_FACTOR,
     ProgramRun,
     Span,
     Stall,
+    count_program_term_regressions,
+    count_term_regressions,
+    find_gaps,
     outages,
     program_overlaps,
-    program_steps_back,
-    steps_back,
-    vacancies,
 )
 from tools.chaos.log_pipe import LogPipe
+from tools.chaos.namespaces import UNSUPPORTED
 from tools.harness.ownership import Claim
 
 ROOT = Path(__file__).parent.parent.parent
 MS = 1_000_000
 BOUND_MS = 1000
-CLEAN, VIOLATION, OUTAGE, NOTHING_PROVED = range(4)
+CLEAN, VIOLATION, OUTAGE, NO_RESULT = range(4)
 AGENT = Path(sys.executable).with_name("coord-agent")
 
 
@@ -44,26 +45,26 @@ def chaos(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def campaign(*options):
+def run_campaign(*options):
     done = chaos("--json", *options)
-    if "this system lets it make none" in done.stderr:
+    if done.returncode == UNSUPPORTED:
         pytest.skip(done.stderr)
     return done
 
 
-def faulty_campaign(tmp_path, script, *options):
+def run_with_fake_agent(tmp_path, script, *options):
     """Inject one fault, with a shell script in the place of coord-agent."""
     agent = tmp_path / "agent"
     agent.write_text(f"#!/bin/sh\n{script}\n")
     agent.chmod(0o755)
-    done = campaign("--minutes=0.005", f"--agent={agent}", *options)
+    done = run_campaign("--minutes=0.005", f"--agent={agent}", *options)
     if kept := re.search(r"logs are in (.+)", done.stderr):
         shutil.rmtree(kept[1])
     return done
 
 
-def test_half_a_minute_of_chaos_breaks_no_promise() -> None:
-    done = campaign("--minutes=0.5")
+def test_half_a_minute_of_chaos_violates_no_guarantee() -> None:
+    done = run_campaign("--minutes=0.5")
     assert done.returncode == CLEAN, done.stdout + done.stderr
     found = json.loads(done.stdout)
     assert found["faults"] > 0
@@ -74,7 +75,7 @@ def test_half_a_minute_of_chaos_breaks_no_promise() -> None:
 
 def test_a_program_that_escapes_its_agent_is_a_violation(tmp_path):
     script = f'(shift 3; COORD_MEMBER=stray COORD_TERM=0 "$@") &\nexec {AGENT} "$@"'
-    done = faulty_campaign(tmp_path, script, "--only=names gone")
+    done = run_with_fake_agent(tmp_path, script, "--only=names gone")
     assert done.returncode == VIOLATION, done.stdout + done.stderr
     found = json.loads(done.stdout)
     assert found["overlaps"] == found["program_overlaps"] > 0
@@ -101,7 +102,10 @@ def test_programs_overlap_even_on_one_host_and_under_one_term():
     ("member", "term", "steps"), [("a", 2, 0), ("b", 3, 0), ("b", 2, 1), ("a", 1, 1)]
 )
 def test_only_a_restart_in_place_keeps_the_term(member, term, steps):
-    assert program_steps_back([ProgramRun(member, term, 2, 3), ProgramRun("a", 2, 0, 1)]) == steps
+    assert (
+        count_program_term_regressions([ProgramRun(member, term, 2, 3), ProgramRun("a", 2, 0, 1)])
+        == steps
+    )
 
 
 def test_a_blocked_log_accepts_nothing_and_loses_nothing(tmp_path):
@@ -141,17 +145,36 @@ def test_faults_are_selected_by_name_pattern_and_target():
         (["--only=agents", "--no-agents"], "no fault is left"),
     ],
 )
-def test_a_selection_without_faults_proves_nothing(options, message):
+def test_a_selection_without_faults_is_an_error(options, message):
     done = chaos(*options)
-    assert done.returncode == NOTHING_PROVED
+    assert done.returncode == NO_RESULT
     assert message in done.stderr
 
 
-def test_where_no_hosts_can_be_made_it_says_so_and_claims_nothing(tmp_path: Path) -> None:
+def test_without_namespaces_it_exits_as_unsupported(tmp_path: Path) -> None:
     done = chaos("--json", PATH=str(tmp_path))
-    assert done.returncode == NOTHING_PROVED
-    assert "Nothing was run, so nothing is claimed" in done.stderr
+    assert done.returncode == UNSUPPORTED
+    assert "cannot create network namespaces" in done.stderr
     assert not done.stdout
+
+
+def test_without_fuse_it_exits_as_unsupported(tmp_path: Path) -> None:
+    mount = tmp_path / "mount"
+    mount.write_text("#!/bin/sh\necho 'unknown filesystem type' >&2; exit 32\n")
+    mount.chmod(0o755)
+    done = chaos("--json", PATH=f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
+    if "cannot create network namespaces" in done.stderr:
+        pytest.skip(done.stderr)
+    assert done.returncode == UNSUPPORTED
+    assert "cannot mount a FUSE file system" in done.stderr
+    assert not done.stdout
+
+
+def test_disk_faults_can_be_skipped_together():
+    faults = json.loads(chaos("--list", "--json", "--skip=disks").stdout)
+    names = {name for target in faults.values() for name in target}
+    assert "killed" in names
+    assert not [name for name in names if "disk" in name or "power" in name]
 
 
 def claim(term: int, from_ms: int, to_ms: int) -> Claim:
@@ -163,44 +186,47 @@ def span(from_ms: int, to_ms: int) -> Span:
 
 
 def too_long(
-    to_ms: int, *, blows: tuple[int, ...] = (), excuse: Span | None = None, late_ms: float = 0
+    to_ms: int, *, injected_ms: tuple[int, ...] = (), exempt: Span | None = None, late_ms: float = 0
 ) -> bool:
-    """Whether it is, when nobody was primary from 0 on."""
+    """Return whether a gap from 0 to `to_ms` exceeds the bound."""
     found = outages(
         [span(0, to_ms)],
-        [blow * MS for blow in blows],
-        [excuse] if excuse else [],
+        [at_ms * MS for at_ms in injected_ms],
+        [exempt] if exempt else [],
         [Stall(MS, late_ms)],
         BOUND_MS,
     )
     return any(outage.too_long for outage in found)
 
 
-def test_nobody_is_primary_between_claims_and_after_the_last() -> None:
+def test_gaps_are_found_between_claims_and_after_the_last() -> None:
     members = [[claim(1, 0, 30), claim(3, 60, 70)], [claim(2, 40, 50)]]
-    assert vacancies(members, span(10, 90)) == [span(30, 40), span(50, 60), span(70, 90)]
+    assert find_gaps(members, span(10, 90)) == [span(30, 40), span(50, 60), span(70, 90)]
 
 
-def test_an_outage_is_too_long_beyond_the_bound_and_what_the_machine_takes() -> None:
+def test_the_outage_limit_is_the_bound_plus_slack_and_stalls() -> None:
     allowed_ms = BOUND_MS + SLACK_MS
     assert not too_long(allowed_ms)
     assert too_long(allowed_ms + 1)
-    assert not too_long(allowed_ms + STALLS_COUNT * 5, late_ms=5)
+    assert not too_long(allowed_ms + STALL_FACTOR * 5, late_ms=5)
 
 
-def test_every_blow_starts_the_bound_anew() -> None:
+def test_every_fault_restarts_the_bound() -> None:
     allowed_ms = BOUND_MS + SLACK_MS
-    assert not too_long(2 * allowed_ms, blows=(allowed_ms,))
-    assert too_long(2 * allowed_ms, blows=(allowed_ms // 2,))
+    assert not too_long(2 * allowed_ms, injected_ms=(allowed_ms,))
+    assert too_long(2 * allowed_ms, injected_ms=(allowed_ms // 2,))
 
 
-def test_an_excuse_stops_the_bound_and_no_longer_than_it_lasts() -> None:
+def test_the_bound_is_suspended_only_during_an_exempt_span() -> None:
     allowed_ms = BOUND_MS + SLACK_MS
-    assert not too_long(3 * allowed_ms, excuse=span(0, 2 * allowed_ms))
-    assert too_long(3 * allowed_ms, excuse=span(0, allowed_ms))
+    assert not too_long(3 * allowed_ms, exempt=span(0, 2 * allowed_ms))
+    assert too_long(3 * allowed_ms, exempt=span(0, allowed_ms))
 
 
-def test_a_term_that_comes_again_or_goes_back_is_found() -> None:
-    assert steps_back([[claim(1, 0, 1), claim(3, 4, 5)], [claim(2, 2, 3)]], [1, 1, 2, 3]) == 0
-    assert steps_back([[claim(1, 0, 1)], [claim(1, 2, 3)]], []) == 1
-    assert steps_back([], [1, 2, 1]) == 1
+def test_repeated_and_decreasing_terms_are_counted() -> None:
+    assert (
+        count_term_regressions([[claim(1, 0, 1), claim(3, 4, 5)], [claim(2, 2, 3)]], [1, 1, 2, 3])
+        == 0
+    )
+    assert count_term_regressions([[claim(1, 0, 1)], [claim(1, 2, 3)]], []) == 1
+    assert count_term_regressions([], [1, 2, 1]) == 1

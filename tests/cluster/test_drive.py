@@ -1,4 +1,4 @@
-"""The disks that scripts/chaos gives its nodes: real files, until the power goes."""
+"""The FUSE disk of scripts/chaos keeps unsynced writes until a power loss."""
 
 import subprocess
 import sys
@@ -19,43 +19,43 @@ disk.append("new", b"durable")
 disk.sync("new")
 disk.rename("new", "log")
 disk.sync_names()
-disk.append("log", b", and what nobody was told of")
-assert disk.read("log").endswith(b"told of") and disk.size("log") == 36
+disk.append("log", b", then unsynced")
+assert disk.read("log").endswith(b"unsynced") and disk.size("log") == 22
 os.kill(os.getpid(), signal.SIGKILL)
 """
 POWER_LOSS = """
 import subprocess, sys
 from pathlib import Path
-from tools.chaos.fuse_disk import Drive
+from tools.chaos.fuse_disk import FuseDisk
 
-class Unlucky:
+class LoseEverything:
     def fraction(self):
         return 0.0
 
 try:
-    drive = Drive(Path(sys.argv[1]), 1 << 20)
+    disk = FuseDisk(Path(sys.argv[1]), 1 << 20)
 except OSError as error:
-    sys.exit(f"no drive: {error}")
+    sys.exit(f"cannot mount FUSE: {error}")
 subprocess.run([sys.executable, "-c", sys.argv[2], sys.argv[1]])
-print(drive.disk.read("log").decode())
-drive.lose_power(Unlucky())
-print(drive.disk.read("log").decode())
+print(disk.memory.read("log").decode())
+disk.lose_power(LoseEverything())
+print(disk.memory.read("log").decode())
 """
 
 
-def test_a_killed_program_loses_nothing_and_a_power_loss_takes_what_was_not_synced(
+def test_unsynced_writes_survive_a_kill_but_not_a_power_loss(
     tmp_path: Path,
 ) -> None:
     try:
-        apart = build_namespace_prefix()
+        prefix = build_namespace_prefix()
     except OSError as error:
         pytest.skip(f"cannot create namespaces: {error}")
     done = subprocess.run(
-        [*apart, sys.executable, "-c", POWER_LOSS, str(tmp_path), WRITER],
+        [*prefix, sys.executable, "-c", POWER_LOSS, str(tmp_path), WRITER],
         cwd=ROOT,
         capture_output=True,
         text=True,
     )
-    if done.stderr.startswith("no drive"):
+    if done.stderr.startswith("cannot mount FUSE"):
         pytest.skip(done.stderr)
-    assert done.stdout.splitlines() == ["durable, and what nobody was told of", "durable"], done
+    assert done.stdout.splitlines() == ["durable, then unsynced", "durable"], done

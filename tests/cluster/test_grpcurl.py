@@ -107,12 +107,12 @@ async def test_a_session_becomes_primary_and_a_watch_sees_it(tmp_path: Path, kin
                 session.send({"beats": {"beats": [beat]}})
                 await asyncio.sleep(0.3)
 
-        beating = asyncio.create_task(heartbeat())
+        sender = asyncio.create_task(heartbeat())
         while "owned" not in (await session.receive("roles"))["roles"]:
             pass
         assert (await session.receive("acks"))["acks"]["acks"][0]["session_id"] == session_id
         assert "gateway-1" in json.dumps((await watch.receive("transitions"))["transitions"])
-        beating.cancel()
+        sender.cancel()
 
 
 async def test_nginx_passes_a_stream_beyond_its_default_body_size(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The example in JavaScript: another language's gRPC, and its own lease keeper."""
+"""The JavaScript example, which uses grpc-js and tracks its own lease."""
 
 import asyncio
 import re
@@ -17,14 +17,14 @@ ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 60
 
 
-async def until_said(service: asyncio.subprocess.Process, what: str) -> int:
-    """Reads on until the service says so; returns the term, if it names one."""
+async def wait_for_output(service: asyncio.subprocess.Process, text: str) -> int:
+    """Read until a line contains `text`. Return the term in that line, or 0."""
     assert service.stdout is not None
     async with asyncio.timeout(TIMEOUT_S):
         async for line in service.stdout:
-            if what in line.decode():
+            if text in line.decode():
                 return int((re.findall(r"term (\d+)", line.decode()) or ["0"])[0])
-    raise AssertionError("it ended")
+    raise AssertionError("the process exited")
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +41,7 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return example
 
 
-async def test_a_member_in_javascript_keeps_its_role_as_long_as_it_may(
+async def test_a_javascript_member_survives_a_node_failure_and_hands_over(
     tmp_path: Path, example: Path
 ) -> None:
     async with LocalCluster(tmp_path / "nodes") as cluster:
@@ -52,13 +52,13 @@ async def test_a_member_in_javascript_keeps_its_role_as_long_as_it_may(
             return await spawn(NODE, program, name, log=log, pipe=True, endpoints=cluster.endpoints)
 
         first = await start("gateway-1")
-        term = await until_said(first, "gateway-1 is primary, term")
+        term = await wait_for_output(first, "gateway-1 is primary, term")
         second = await start("gateway-2")
-        # Its node dies: it goes on with another one, and keeps its role.
+        # It reconnects to another node and keeps its role.
         await cluster.kill("n1")
-        # Asked to end, it ends its work first, and the role moves at once.
+        # On SIGTERM it stops working and leaves, so the role moves at once.
         first.terminate()
-        assert await until_said(second, "gateway-2 is primary, term") > term
+        assert await wait_for_output(second, "gateway-2 is primary, term") > term
         second.kill()
         await asyncio.gather(first.wait(), second.wait())
 
@@ -84,10 +84,10 @@ async def test_grpc_js_works_with_tls(tmp_path: Path, example: Path, kind: str) 
         assert re.search("NOT_FOUND: .*ledger", (tmp_path / "ledger.log").read_text())
 
         watch = await start("watch.js", "payments")
-        await until_said(watch, "no primary")
+        await wait_for_output(watch, "no primary")
         member = await start("service.js", "gateway-1")
-        term = await until_said(member, "gateway-1 is primary, term")
-        assert await until_said(watch, "primary gateway-1") == term
+        term = await wait_for_output(member, "gateway-1 is primary, term")
+        assert await wait_for_output(watch, "primary gateway-1") == term
 
         # For two leases it reports no demotion and no failed stream.
         with pytest.raises(TimeoutError):
@@ -96,5 +96,5 @@ async def test_grpc_js_works_with_tls(tmp_path: Path, example: Path, kind: str) 
         async with route.admin() as client:
             assert (await client.primary("payments")).term == term
         member.terminate()
-        await until_said(member, "primary no more: leaving")
-        await until_said(watch, "no primary")
+        await wait_for_output(member, "no longer primary: leaving")
+        await wait_for_output(watch, "no primary")

@@ -1,4 +1,4 @@
-"""The example service: whatever is killed or frozen, one primary, and right accounts."""
+"""The payment example keeps one primary and a correct ledger through kills and freezes."""
 
 import asyncio
 import signal
@@ -6,50 +6,55 @@ from pathlib import Path
 
 import coord
 from examples.payments.customers import post
-from tools.harness.payments import Stage
+from tools.harness.payments import PaymentService
 
 TIMEOUT_S = 30
 
 
-async def paid(stage: Stage, more: int = 20) -> None:
-    """Waits until customers got some more payments through."""
-    enough = len(stage.acknowledged) + more
+async def wait_for_payments(service: PaymentService, more: int = 20) -> None:
+    """Wait until more payments are acknowledged."""
+    enough = len(service.acknowledged) + more
     async with asyncio.timeout(TIMEOUT_S):
-        while len(stage.acknowledged) < enough:  # noqa: ASYNC110 -- told by another process
+        while len(service.acknowledged) < enough:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
 
-async def test_payments_go_on_whatever_is_killed(tmp_path: Path) -> None:
-    async with Stage(tmp_path) as stage:
-        first = await stage.reign()
-        await stage.open_doors()
-        await paid(stage)
+async def test_payments_continue_after_the_leader_and_the_primary_are_killed(
+    tmp_path: Path,
+) -> None:
+    async with PaymentService(tmp_path) as service:
+        first = await service.wait_for_primary()
+        await service.start_clients()
+        await wait_for_payments(service)
 
-        await stage.cluster.kill(await stage.cluster.leader())
-        await stage.cluster.leader()
-        await paid(stage)
-        assert (await stage.reign()).claim.term == first.claim.term
+        await service.cluster.kill(await service.cluster.leader())
+        await service.cluster.leader()
+        await wait_for_payments(service)
+        assert (await service.wait_for_primary()).claim.term == first.claim.term
 
-        await stage.kill_gateway(first.gateway)
-        await stage.reign(after_term=first.claim.term)
-        await paid(stage)
+        await service.kill_gateway(first.gateway)
+        await service.wait_for_primary(after_term=first.claim.term)
+        await wait_for_payments(service)
 
-        await stage.close_doors()
-        assert stage.accounts()[1:] == (0, 0)
-        assert stage.overlaps() == 0
+        await service.stop_clients()
+        assert service.accounts()[1:] == (0, 0)
+        assert service.overlaps() == 0
 
 
-async def test_a_gateway_frozen_past_its_lease_wakes_up_without_authority(tmp_path: Path) -> None:
-    async with Stage(tmp_path) as stage, coord.Client(stage.cluster.endpoints) as client:
-        old, primary = await stage.reign(), await client.primary("payments")
+async def test_a_gateway_frozen_past_its_lease_refuses_payments(tmp_path: Path) -> None:
+    async with (
+        PaymentService(tmp_path) as service,
+        coord.Client(service.cluster.endpoints) as client,
+    ):
+        old, primary = await service.wait_for_primary(), await client.primary("payments")
         assert primary is not None
-        frozen = stage.gateways[old.gateway]
+        frozen = service.gateways[old.gateway]
         frozen.send_signal(signal.SIGSTOP)
-        # Asked while it sleeps, it finds the question when it wakes up.
-        asked = asyncio.create_task(post(primary.address, {"id": "late", "amount": 1}))
-        await stage.reign(after_term=old.claim.term)
+        # The request waits in the socket until the gateway resumes.
+        request = asyncio.create_task(post(primary.address, {"id": "late", "amount": 1}))
+        await service.wait_for_primary(after_term=old.claim.term)
         frozen.send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT_S):
-            assert not await asked
-        assert not stage.booked()
-        assert stage.overlaps() == 0
+            assert not await request
+        assert not service.booked()
+        assert service.overlaps() == 0

@@ -1,4 +1,4 @@
-"""The worked example of an active-active group, as its README says to run it."""
+"""The workers example (an active-active group), run as its README describes."""
 
 import json
 import subprocess
@@ -8,8 +8,8 @@ from pathlib import Path
 POOL = Path(__file__).parents[2] / "examples" / "workers" / "run.py"
 
 
-def test_every_job_is_run_once_although_workers_die_and_come() -> None:
+def test_every_job_runs_once_while_workers_die_and_join() -> None:
     done = subprocess.run([sys.executable, POOL, "--json"], capture_output=True, check=True)
-    told = json.loads(done.stdout)
-    assert (told["run_once"], told["run_twice"], told["lost"]) == (told["jobs"], 0, 0)
-    assert len(told["by_worker"]) == 4, "whoever came later had its share"
+    result = json.loads(done.stdout)
+    assert (result["run_once"], result["run_twice"], result["lost"]) == (result["jobs"], 0, 0)
+    assert len(result["by_worker"]) == 4, "the added worker ran jobs too"

@@ -1,15 +1,25 @@
-"""Runs a cluster and the payment example with every process on a host of its own, kills, freezes,
-parts, starves and floods them, cuts their power, spoils their disks and turns their clocks, and
-checks that there were never two primaries, that no acknowledged payment was lost or made twice, and
-that somebody was primary again in time.
+"""Inject faults into a real cluster and check coord's guarantees.
+
+The nodes and the payment example run with every process in its own network namespace. They are
+killed, frozen, partitioned, flooded and starved of resources, and they get power cuts, disk faults
+and clock steps. The run checks that there were never two primaries, that no acknowledged payment
+was lost or duplicated, and that every failover stayed within its bound.
 
 A second group runs a program under coord-agent. Its hosts get blocked logs, slow and full state
 disks, exhausted resources, frozen and killed processes, and clones, with and without a network cut.
 The programs' own output must show that no two ran at once and that one ran after every fault.
 
-Exit: 0 all fine; 1 a promise was broken; 2 an outage lasted too long; 3 nothing was found out."""
+Exit status:
+
+    0   passed
+    1   a safety guarantee was violated
+    2   an outage lasted too long
+    3   invalid fault selection, or the run was aborted
+    77  this system cannot create namespaces or mount FUSE, so nothing was tested
+"""
 
 import argparse
+import inspect
 import json
 import os
 import random
@@ -22,27 +32,40 @@ from pathlib import Path
 
 from tools.chaos import cgroups
 from tools.chaos.catalog import select
+from tools.chaos.faults import Fault
 from tools.chaos.namespaces import UNSUPPORTED, build_namespace_prefix
+from tools.chaos.nemesis import CLEAN, NO_FUSE, OUTAGE, VIOLATION
 
-VERDICTS = {100: 0, 101: 1, 102: 2}
-"""What havoc.py ends with, and this program then. Anything else was an accident."""
-NOTHING_PROVED = 3
+EXIT_STATUS = {CLEAN: 0, VIOLATION: 1, OUTAGE: 2, NO_FUSE: UNSUPPORTED}
+"""Maps the nemesis's exit status to this program's. Any other status means that it crashed."""
+NO_RESULT = 3
 
 
 def parse_options() -> argparse.Namespace:
-    options = argparse.ArgumentParser(prog="./scripts/chaos", description=__doc__)
-    options.add_argument("--minutes", type=float, default=3.0, help="default: %(default)s")
-    options.add_argument("--nodes", type=int, choices=(3, 5), default=3, help="default: 3")
-    options.add_argument(
+    parser = argparse.ArgumentParser(
+        prog="./scripts/chaos",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        default=3.0,
+        help="how long to inject faults (default: %(default)g)",
+    )
+    parser.add_argument(
+        "--nodes", type=int, choices=(3, 5), default=3, help="cluster size (default: 3)"
+    )
+    parser.add_argument(
         "--only",
         action="extend",
         type=split_patterns,
         default=[],
         metavar="FAULT",
-        help='inject only these: a name ("without power"), a pattern ("guardian *") or a target '
-        "(nodes, members, agents); repeat the option or separate with commas",
+        help='inject only these: a name ("without power"), a pattern ("guardian *"), a target '
+        "(nodes, members, agents) or a kind (disks, clocks); repeat the option or separate with commas",
     )
-    options.add_argument(
+    parser.add_argument(
         "--skip",
         action="extend",
         type=split_patterns,
@@ -50,67 +73,75 @@ def parse_options() -> argparse.Namespace:
         metavar="FAULT",
         help="do not inject these; same syntax as --only",
     )
-    options.add_argument("--list", action="store_true", help="list the selected faults and exit")
-    options.add_argument("--no-agents", action="store_true", help="run no programs under agents")
-    options.add_argument(
+    parser.add_argument("--list", action="store_true", help="list the selected faults and exit")
+    parser.add_argument("--no-agents", action="store_true", help="run no programs under agents")
+    parser.add_argument(
         "--agent",
         type=os.path.abspath,
         default=str(Path(sys.executable).with_name("coord-agent")),
         metavar="PATH",
         help="the coord-agent executable, such as an older release's; default: this checkout's",
     )
-    options.add_argument("--seed", type=int, help="the same faults in the same order")
-    options.add_argument("--json", action="store_true", help="one JSON object, nothing else")
-    options.add_argument("--keep", action="store_true", help="keep all logs even if all was fine")
-    return options.parse_args()
+    parser.add_argument("--seed", type=int, help="repeat the faults of an earlier run, in order")
+    parser.add_argument("--json", action="store_true", help="print only the result, as JSON")
+    parser.add_argument("--keep", action="store_true", help="keep the logs even if the run passes")
+    return parser.parse_args()
 
 
 def split_patterns(text: str) -> list[str]:
     return [pattern.strip() for pattern in text.split(",") if pattern.strip()]
 
 
+def summarize(fault: Fault) -> str:
+    """Return the first line of a fault's docstring. Parameterized faults have none."""
+    return (fault.__doc__ or "").partition("\n")[0] if inspect.isfunction(fault) else ""
+
+
 def main() -> int:
-    chosen = parse_options()
+    args = parse_options()
     try:
-        selected = select(chosen.only, chosen.skip, ["agents"] if chosen.no_agents else [])
-        if not (chosen.no_agents or shutil.which(chosen.agent)):
-            raise ValueError(f"{chosen.agent} is not executable; give --agent a coord-agent")
+        selected = select(args.only, args.skip, ["agents"] if args.no_agents else [])
+        if not (args.no_agents or shutil.which(args.agent)):
+            raise ValueError(f"{args.agent} is not executable; give --agent a coord-agent")
     except ValueError as error:
         print(f"chaos cannot start: {error}", file=sys.stderr)
-        return NOTHING_PROVED
-    if chosen.list:
+        return NO_RESULT
+    if args.list:
         names = {target: sorted(faults) for target, faults in selected.items()}
-        lines = (f"{target:<9}{name}" for target in names for name in names[target])
-        print(json.dumps(names) if chosen.json else "\n".join(lines))
+        lines = (
+            f"{target:<9}{name:<25}{summarize(selected[target][name])}".rstrip()
+            for target in names
+            for name in names[target]
+        )
+        print(json.dumps(names) if args.json else "\n".join(lines))
         return 0
     try:
-        apart = build_namespace_prefix()
+        prefix = build_namespace_prefix()
     except OSError as error:
         print(
-            f"chaos needs hosts of its own, and this system lets it make none: {error}\n"
-            "Nothing was run, so nothing is claimed. As root on Linux, with iproute2 and "
-            "util-linux, it can.",
+            f"chaos cannot create network namespaces: {error}\n"
+            "Nothing was tested. Run it as root on Linux, with iproute2 and util-linux installed.",
             file=sys.stderr,
         )
         return UNSUPPORTED
-    seed = random.randrange(1_000_000) if chosen.seed is None else chosen.seed
+    seed = random.randrange(1_000_000) if args.seed is None else args.seed
     folder = Path(tempfile.mkdtemp(prefix="coord-chaos-"))
-    arguments = json.dumps(vars(chosen) | {"folder": str(folder), "seed": seed})
-    command = [*apart, sys.executable, "-m", "tools.chaos.nemesis", arguments]
+    arguments = json.dumps(vars(args) | {"folder": str(folder), "seed": seed})
+    command = [*prefix, sys.executable, "-m", "tools.chaos.nemesis", arguments]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with subprocess.Popen(command) as running:
+    with subprocess.Popen(command) as process:
         try:
-            code = VERDICTS.get(running.wait(), NOTHING_PROVED)
+            code = EXIT_STATUS.get(process.wait(), NO_RESULT)
         except KeyboardInterrupt:
-            running.kill()
-            code = NOTHING_PROVED
+            process.kill()
+            code = NO_RESULT
     cgroups.remove(folder.name)
-    if code == 0 and not chosen.keep:
+    if code == UNSUPPORTED or (code == 0 and not args.keep):
         shutil.rmtree(folder)
         return code
-    if code == NOTHING_PROVED:
-        print("chaos broke off: nothing is claimed", file=sys.stderr)
-    print(f"seed {seed}; story, claims, ledger and logs are in {folder}", file=sys.stderr)
+    if code == NO_RESULT:
+        print("chaos was aborted and has no result", file=sys.stderr)
+    print(f"seed {seed}; events, claims, ledger and logs are in {folder}", file=sys.stderr)
     return code
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tools.chaos.agents import CLONE, LEASE_S, AgentHost, send_signal
 from tools.chaos.faults import Fault, cut_off, disk_full, log_blocked
-from tools.chaos.testbed import Town
+from tools.chaos.testbed import Testbed
 
 PROCESSES = ("agent", "parent", "guardian")
 SLOW_MS = LEASE_S * 1000 // 4
@@ -22,17 +22,21 @@ STALLED_MS = LEASE_S * 1500
 
 
 @asynccontextmanager
-async def killed(process: str, town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """The service manager stays out of it meanwhile: the other processes have to cope."""
-    pids = await town.agents[victim].processes()
-    with town.no_restart(victim):
+async def killed(
+    process: str, testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
+    """The service manager does not restart anything meanwhile: the other processes have to cope."""
+    pids = await testbed.agents[victim].processes()
+    with testbed.no_restart(victim):
         send_signal([pids[process]], signal.SIGKILL)
         yield
 
 
 @asynccontextmanager
-async def frozen(process: str, town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    pids = await town.agents[victim].processes()
+async def frozen(
+    process: str, testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
+    pids = await testbed.agents[victim].processes()
     send_signal([pids[process]], signal.SIGSTOP)
     try:
         yield
@@ -41,23 +45,23 @@ async def frozen(process: str, town: Town, victim: str, rng: random.Random) -> A
 
 
 @asynccontextmanager
-async def rebooted(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    with town.no_restart(victim):
-        await town.agents[victim].kill()
-        town.agents[victim].change_boot_id()
+async def rebooted(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    with testbed.no_restart(victim):
+        await testbed.agents[victim].kill()
+        testbed.agents[victim].change_boot_id()
         yield
 
 
 @asynccontextmanager
-async def reloaded(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    await town.agents[victim].reload()
+async def reloaded(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    await testbed.agents[victim].reload()
     yield
 
 
 @asynccontextmanager
-async def cloned(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
+async def cloned(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
     """A new standby starts from a copy of the victim's state directory."""
-    original, clone = town.agents[victim], town.agents[CLONE]
+    original, clone = testbed.agents[victim], testbed.agents[CLONE]
     await asyncio.to_thread(_copy_state, original.state, clone.state)
     clone.change_boot_id()
     await clone.start(clone_of=original)
@@ -78,14 +82,14 @@ def _copy_state(source: Path, target: Path) -> None:
 
 @asynccontextmanager
 async def disk_delayed(
-    delay_ms: int, town: Town, victim: str, rng: random.Random
+    delay_ms: int, testbed: Testbed, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
-    drive = town.drives[victim]
-    drive.rename_ms = drive.disk.sync_ms = delay_ms
+    disk = testbed.disks[victim]
+    disk.rename_ms = disk.memory.sync_ms = delay_ms
     try:
         yield
     finally:
-        drive.mend()
+        disk.repair()
 
 
 @contextmanager
@@ -111,17 +115,21 @@ def _first_free_descriptor(pid: int) -> int:
 
 
 @asynccontextmanager
-async def limited(limit: int, town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
+async def limited(
+    limit: int, testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
     """Parent, agent and guardian get no more of a resource. The program is not affected."""
-    host = town.agents[victim]
+    host = testbed.agents[victim]
     with _exhausted(host, limit, list((await host.processes()).values())):
         yield
 
 
 @asynccontextmanager
-async def without_processes(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
+async def without_processes(
+    testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
     """No fork and no new thread. Uses a cgroup because RLIMIT_NPROC does not apply to root."""
-    limit = town.agents[victim].process_limit
+    limit = testbed.agents[victim].process_limit
     assert limit is not None
     limit.write_text("0")
     try:
@@ -131,22 +139,24 @@ async def without_processes(town: Town, victim: str, rng: random.Random) -> Asyn
 
 
 @asynccontextmanager
-async def cut_until_failover(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
+async def cut_until_failover(
+    testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
     """The cut lasts until another host's program runs, which is when an overlap would show.
 
     The service manager waits too, because its cleanup would hide a failure to fence."""
-    with town.no_restart(victim):
-        async with cut_off(town, victim, rng):
-            await town.programs.primary(other_than=victim)
+    with testbed.no_restart(victim):
+        async with cut_off(testbed, victim, rng):
+            await testbed.programs.primary(other_than=victim)
             await asyncio.sleep(LEASE_S / 6)
     yield
 
 
 @asynccontextmanager
 async def combined(
-    first: Fault, second: Fault, town: Town, victim: str, rng: random.Random
+    first: Fault, second: Fault, testbed: Testbed, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
-    async with first(town, victim, rng), second(town, victim, rng):
+    async with first(testbed, victim, rng), second(testbed, victim, rng):
         yield
 
 
@@ -169,7 +179,7 @@ NEED_DISKS = _with_cuts(
     }
 )
 NEED_CGROUPS = _with_cuts({"agent without processes": without_processes})
-OF_AGENTS: dict[str, Fault] = {
+AGENT_FAULTS: dict[str, Fault] = {
     "agent cut off": cut_until_failover,
     "agent host rebooted": rebooted,
     **_with_cuts(

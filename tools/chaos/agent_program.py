@@ -1,7 +1,9 @@
-"""The program that runs under `coord-agent`: python agent_program.py DIRECTORY.
+"""The program that runs under `coord-agent`. Arguments: DIRECTORY
 
-It is deliberately hard to stop: it ignores SIGTERM and forks a daemon. Each run writes one file,
-in which both processes keep a line up to date: term, start time, latest time (see claims.py).
+It is deliberately hard to stop: it ignores SIGTERM and forks a daemon. Each run writes one file, in
+which both processes keep a line up to date: term, start time, latest time (see
+`tools.harness.ownership`). It runs by path with `python -IS`, so it imports only the standard
+library.
 """
 
 import os
@@ -17,16 +19,16 @@ def main(directory: str) -> None:
     member, term = os.environ["COORD_MEMBER"], int(os.environ["COORD_TERM"])
     started_ns = time.monotonic_ns()
 
-    def line() -> bytes:
+    def format_claim() -> bytes:
         return b"%20d %20d %20d\n" % (term, started_ns, time.monotonic_ns())
 
     file = os.open(f"{directory}/{member}.{started_ns}", os.O_WRONLY | os.O_CREAT, 0o644)
-    length, offset = os.write(file, line()), 0
+    length, offset = os.write(file, format_claim()), 0
     if os.fork() == 0:
         os.setsid()
         offset = length
     while True:
-        os.pwrite(file, line(), offset)
+        os.pwrite(file, format_claim(), offset)
         time.sleep(INTERVAL_S)
 
 

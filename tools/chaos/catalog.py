@@ -3,19 +3,19 @@
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
-from tools.chaos.agent_faults import NEED_CGROUPS, NEED_DISKS, OF_AGENTS
-from tools.chaos.faults import OF_CLOCKS, OF_DISKS, OF_MEMBERS, OF_NODES, Fault, title
+from tools.chaos.agent_faults import AGENT_FAULTS, NEED_CGROUPS, NEED_DISKS
+from tools.chaos.faults import CLOCK_FAULTS, DISK_FAULTS, MEMBER_FAULTS, NODE_FAULTS, Fault
 
 TARGETS = {
-    "nodes": {title(fault): fault for fault in OF_NODES},
-    "members": {title(fault): fault for fault in OF_MEMBERS},
-    "agents": OF_AGENTS,
+    "nodes": NODE_FAULTS,
+    "members": MEMBER_FAULTS,
+    "agents": AGENT_FAULTS,
 }
 REQUIREMENTS = {
-    "disks": {*map(title, OF_DISKS), *NEED_DISKS},
-    "clocks": set(map(title, OF_CLOCKS)),
+    "disks": {*DISK_FAULTS, *NEED_DISKS},
+    "clocks": set(CLOCK_FAULTS),
     "process limits": set(NEED_CGROUPS),
-    "agents": set(OF_AGENTS),
+    "agents": set(AGENT_FAULTS),
 }
 """The faults that are impossible without each optional part of the testbed."""
 
@@ -23,9 +23,11 @@ REQUIREMENTS = {
 def select(
     only: Sequence[str], skip: Sequence[str], missing: Sequence[str] = ()
 ) -> dict[str, dict[str, Fault]]:
-    """Faults by target and name. A pattern is a target, or a name with optional wildcards.
+    """Return the selected faults by target and name.
 
-    Raises ValueError if a pattern matches nothing or no fault remains."""
+    A pattern is a target, a key of REQUIREMENTS, or a name with optional wildcards. Raises
+    ValueError if a pattern matches nothing or no fault remains.
+    """
     wanted = _matching(only or ["*"]) - _matching(skip)
     impossible = {name for part in missing for name in REQUIREMENTS[part]}
     selected = {
@@ -49,7 +51,9 @@ def _matching(patterns: Sequence[str]) -> set[tuple[str, str]]:
             (target, name)
             for target, faults in TARGETS.items()
             for name in faults
-            if pattern == target or fnmatchcase(name, pattern)
+            if pattern == target
+            or name in REQUIREMENTS.get(pattern, ())
+            or fnmatchcase(name, pattern)
         }
         if not matches:
             raise ValueError(f'no fault matches "{pattern}"; --list shows the names')

@@ -1,5 +1,7 @@
-"""Judges what was written down while things broke: by what members claimed and what customers were
-told, never by what coord says of itself. All times are ns of this machine's steady clock."""
+"""Evaluate a run from the members' claims and the clients' acknowledgements.
+
+It never relies on what coord reports about itself. Times are ns of this machine's monotonic clock.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -9,10 +11,9 @@ from typing import NamedTuple
 from tools.harness.ownership import Claim
 
 SLACK_MS = 1000
-"""On top of the published bound: it knows nothing of other programs on this machine."""
-STALLS_COUNT = 10
-"""A failover passes through about so many processes, one after the other. Where one waits for a
-processor for a moment, all do."""
+"""Added to the published bound, which does not account for other load on the machine."""
+STALL_FACTOR = 10
+"""A failover passes through about this many processes in turn, and a stall delays each of them."""
 
 
 class Span(NamedTuple):
@@ -43,7 +44,7 @@ class Overlap(NamedTuple):
 
 
 class Stall(NamedTuple):
-    """This machine woke somebody up too late."""
+    """A scheduling delay on this machine."""
 
     at_ns: int
     late_ms: float
@@ -51,7 +52,7 @@ class Stall(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """Nobody was primary, although enough was whole."""
+    """A period without a primary although the faults allowed one."""
 
     span: Span
     allowed_ms: float
@@ -61,8 +62,8 @@ class Outage:
         return self.span.ms > self.allowed_ms
 
 
-def vacancies(members: Iterable[Iterable[Claim]], whole: Span) -> list[Span]:
-    """When nobody claimed to be primary."""
+def find_gaps(members: Iterable[Iterable[Claim]], whole: Span) -> list[Span]:
+    """Return the periods in which no member claimed to be primary."""
     found, seen_ns = [], whole.from_ns
     for claim in sorted((c for own in members for c in own), key=lambda claim: claim.from_ns):
         if seen_ns < claim.from_ns <= whole.to_ns:
@@ -74,43 +75,45 @@ def vacancies(members: Iterable[Iterable[Claim]], whole: Span) -> list[Span]:
 
 
 def outages(
-    vacancies: Iterable[Span],
-    blows: Sequence[int],
-    excuses: Sequence[Span],
+    gaps: Iterable[Span],
+    injected_ns: Sequence[int],
+    exempt_spans: Sequence[Span],
     stalls: Sequence[Stall],
     bound_ms: float,
 ) -> list[Outage]:
-    """Each blow starts the bound anew. It does not run while there is an excuse: too little was
-    left for anybody to be primary, or the network was worse than the bound presumes."""
+    """Split the gaps into outages and compute the limit for each.
+
+    Each injected fault restarts the bound. The bound does not apply during `exempt_spans`, in which
+    there was no quorum or the network was worse than the bound assumes.
+    """
     found = []
-    for vacancy in vacancies:
-        cuts = {*vacancy, *blows, *(moment for excuse in excuses for moment in excuse)}
-        moments = sorted(cut for cut in cuts if vacancy.from_ns <= cut <= vacancy.to_ns)
+    for gap in gaps:
+        cuts = {*gap, *injected_ns, *(moment for exempt in exempt_spans for moment in exempt)}
+        moments = sorted(cut for cut in cuts if gap.from_ns <= cut <= gap.to_ns)
         for span in map(Span._make, pairwise(moments)):
-            if any(one.from_ns <= span.from_ns and span.to_ns <= one.to_ns for one in excuses):
+            if any(one.from_ns <= span.from_ns and span.to_ns <= one.to_ns for one in exempt_spans):
                 continue
             late_ms = sum(s.late_ms for s in stalls if span.from_ns <= s.at_ns <= span.to_ns)
-            found.append(Outage(span, bound_ms + SLACK_MS + STALLS_COUNT * late_ms))
+            found.append(Outage(span, bound_ms + SLACK_MS + STALL_FACTOR * late_ms))
     return found
 
 
 def program_overlaps(runs: Iterable[ProgramRun]) -> list[Overlap]:
-    """Pairs of programs that ran at the same time, even on one host or under one term."""
+    """Return pairs of programs that ran at the same time, even on one host or under one term."""
     pairs = combinations(sorted(runs, key=lambda run: run.from_ns), 2)
     return [Overlap(earlier, later) for earlier, later in pairs if later.from_ns <= earlier.to_ns]
 
 
-def program_steps_back(runs: Iterable[ProgramRun]) -> int:
-    """How often a program started with an old term. Only a restart in place may keep the term."""
+def count_program_term_regressions(runs: Iterable[ProgramRun]) -> int:
+    """Count programs that started with an old term. Only a restart in place may keep the term."""
     return sum(
         later.term < earlier.term or (later.term == earlier.term and later.member != earlier.member)
         for earlier, later in pairwise(sorted(runs, key=lambda run: run.from_ns))
     )
 
 
-def steps_back(members: Iterable[Iterable[Claim]], booked: Iterable[int]) -> int:
-    """How often a term was followed by one that is not greater: in what members claimed, and in the
-    ledger, whose terms are given in the order of its entries."""
+def count_term_regressions(members: Iterable[Iterable[Claim]], ledger_terms: Iterable[int]) -> int:
+    """Count claims whose term did not increase, and ledger entries whose term decreased."""
     claims = sorted((c for own in members for c in own), key=lambda claim: claim.from_ns)
     claimed = sum(later.term <= earlier.term for earlier, later in pairwise(claims))
-    return claimed + sum(later < earlier for earlier, later in pairwise(booked))
+    return claimed + sum(later < earlier for earlier, later in pairwise(ledger_terms))

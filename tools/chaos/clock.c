@@ -1,6 +1,5 @@
-/* The wall clock of whatever program is started with this library preloaded: the machine's, and as
- * many seconds on or back as stand in the file that $WALL_CLOCK names. Steady clocks stay as they
- * are: no step of the wall clock ever moved them. */
+/* An LD_PRELOAD library that shifts the wall clock by the number of seconds (an int64) in the file
+ * named by $WALL_CLOCK. Monotonic clocks are unchanged, as they are in a real clock step. */
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -10,36 +9,36 @@
 #include <time.h>
 #include <unistd.h>
 
-static const volatile int64_t *stepped_s;
+static const volatile int64_t *offset_s;
 
-__attribute__((constructor)) static void begin(void) {
+__attribute__((constructor)) static void map_offset(void) {
   const char *path = getenv("WALL_CLOCK");
   int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
   if (file < 0) return;
-  void *shared = mmap(NULL, sizeof *stepped_s, PROT_READ, MAP_SHARED, file, 0);
-  if (shared != MAP_FAILED) stepped_s = shared;
+  void *shared = mmap(NULL, sizeof *offset_s, PROT_READ, MAP_SHARED, file, 0);
+  if (shared != MAP_FAILED) offset_s = shared;
   close(file);
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
   int failed = (int)syscall(SYS_clock_gettime, clock, now);
-  if (!failed && stepped_s && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
-    now->tv_sec += *stepped_s;
+  if (!failed && offset_s && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
+    now->tv_sec += *offset_s;
   return failed;
 }
 
 int gettimeofday(struct timeval *restrict now, void *restrict zone) {
-  struct timespec exactly;
+  struct timespec precise;
   (void)zone;
-  if (clock_gettime(CLOCK_REALTIME, &exactly)) return -1;
-  now->tv_sec = exactly.tv_sec;
-  now->tv_usec = exactly.tv_nsec / 1000;
+  if (clock_gettime(CLOCK_REALTIME, &precise)) return -1;
+  now->tv_sec = precise.tv_sec;
+  now->tv_usec = precise.tv_nsec / 1000;
   return 0;
 }
 
-time_t time(time_t *told) {
+time_t time(time_t *result) {
   struct timespec now;
   clock_gettime(CLOCK_REALTIME, &now);
-  if (told) *told = now.tv_sec;
+  if (result) *result = now.tv_sec;
   return now.tv_sec;
 }

@@ -1,4 +1,4 @@
-"""Tells all hosts each other's addresses, as a name server does; or keeps silent."""
+"""A DNS server for the hosts' names that can be made to stop answering."""
 
 import asyncio
 from collections.abc import Mapping
@@ -12,18 +12,18 @@ import dns.rrset
 from tools.chaos.network import run
 
 PORT = 53
-VALID_S = 0
-"""Whoever wants to remember a name has to do so on its own account."""
+TTL_S = 0
+"""No caching, unless a client does it by itself."""
 
 
-class PhoneBook(asyncio.DatagramProtocol):
+class DnsServer(asyncio.DatagramProtocol):
     def __init__(self, addresses: Mapping[str, str]) -> None:
         self._addresses = addresses
         self._transport: asyncio.DatagramTransport | None = None
         self.silent = False
 
     async def open(self, folder: Path, address: str) -> None:
-        """From now on all programs here ask it."""
+        """Listen, and make this the resolver of every process in the mount namespace."""
         loop = asyncio.get_running_loop()
         await loop.create_datagram_endpoint(lambda: self, local_addr=(address, PORT))
         resolver = folder / "resolv.conf"
@@ -36,12 +36,12 @@ class PhoneBook(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, sender: tuple[str, int]) -> None:
         if self.silent or self._transport is None:
             return
-        question = dns.message.from_wire(data)
-        answer = dns.message.make_response(question, recursion_available=True)
-        (asked,) = question.question
-        address = self._addresses.get(asked.name.to_text(omit_final_dot=True))
+        query = dns.message.from_wire(data)
+        answer = dns.message.make_response(query, recursion_available=True)
+        (question,) = query.question
+        address = self._addresses.get(question.name.to_text(omit_final_dot=True))
         if address is None:
             answer.set_rcode(dns.rcode.NXDOMAIN)
-        elif asked.rdtype == dns.rdatatype.A:
-            answer.answer.append(dns.rrset.from_text(asked.name, VALID_S, "IN", "A", address))
+        elif question.rdtype == dns.rdatatype.A:
+            answer.answer.append(dns.rrset.from_text(question.name, TTL_S, "IN", "A", address))
         self._transport.sendto(answer.to_wire(), sender)

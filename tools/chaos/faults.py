@@ -1,5 +1,8 @@
-"""What happens to hosts. Each fault is a context: entered it strikes, left it is over, but for what
-it left behind: the service managers see to that."""
+"""Faults of nodes and members.
+
+A fault is a context manager: entering injects it and leaving removes it. Processes that died
+meanwhile are restarted by the testbed's service manager.
+"""
 
 import asyncio
 import os
@@ -16,17 +19,17 @@ from contextlib import (
 )
 
 from coord.sim.env.rng import SimRandomSource
-from tools.chaos.network import Weather
-from tools.chaos.testbed import Town, signalled
+from tools.chaos.network import LinkConditions
+from tools.chaos.testbed import Testbed, signal_process
 
-Fault = Callable[[Town, str, random.Random], AbstractAsyncContextManager[None]]
-CROWD = 300
-"""Strangers that connect at once, and again and again."""
-CROWD_PAUSE_S = 0.1
-BAD_WEATHER = Weather(loss=0.05, delay_s=0.04, jitter_s=0.03)
-"""As between continents, on a bad day."""
+Fault = Callable[[Testbed, str, random.Random], AbstractAsyncContextManager[None]]
+FLOOD_CONNECTIONS = 300
+"""The number of idle connections that a flood opens at once, repeatedly."""
+FLOOD_HOLD_S = 0.1
+LOSSY = LinkConditions(loss=0.05, delay_s=0.04, jitter_s=0.03)
+"""Like a poor intercontinental link."""
 SYNC_MS = (20, 100, 500, 2000)
-"""How long a slow disk takes: an old one, a busy one, a dying one."""
+"""The fsync latency of a slow disk, from old through busy to failing."""
 STEPS_S = (-86_400, -30, 30, 86_400)
 
 
@@ -34,144 +37,159 @@ STEPS_S = (-86_400, -30, 30, 86_400)
 
 
 @asynccontextmanager
-async def killed(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    await town.stop(victim)
+async def killed(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """SIGKILL, and no restart until the fault ends."""
+    await testbed.stop(victim)
     yield
-    town.let_start(victim)
+    testbed.allow_restart(victim)
 
 
 @asynccontextmanager
-async def frozen(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    process = town.process(victim)
+async def frozen(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """SIGSTOP, then SIGCONT."""
+    process = testbed.process(victim)
     if process:
-        signalled(process, signal.SIGSTOP)
+        signal_process(process, signal.SIGSTOP)
     try:
         yield
     finally:
         if process:
-            signalled(process, signal.SIGCONT)
+            signal_process(process, signal.SIGCONT)
 
 
 @contextmanager
-def limited(town: Town, victim: str, what: int, most: int) -> Iterator[None]:
-    pid = town.pid(victim)
+def limited(testbed: Testbed, victim: str, limit: int, maximum: int) -> Iterator[None]:
+    pid = testbed.pid(victim)
     try:
-        usual = resource.prlimit(pid, what) if pid else (0, 0)
+        original = resource.prlimit(pid, limit) if pid else (0, 0)
         if pid:
-            resource.prlimit(pid, what, (min(most, usual[1]) if usual[1] >= 0 else most, usual[1]))
+            resource.prlimit(
+                pid,
+                limit,
+                (min(maximum, original[1]) if original[1] >= 0 else maximum, original[1]),
+            )
         yield
     finally:
         if pid:
             with suppress(ProcessLookupError):
-                resource.prlimit(pid, what, usual)
+                resource.prlimit(pid, limit, original)
 
 
 @asynccontextmanager
-async def without_descriptors(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """It can open no file and accept no connection."""
-    pid = town.pid(victim)
-    with limited(town, victim, resource.RLIMIT_NOFILE, len(os.listdir(f"/proc/{pid}/fd"))):
+async def out_of_descriptors(
+    testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
+    """It cannot open files or accept connections."""
+    pid = testbed.pid(victim)
+    with limited(testbed, victim, resource.RLIMIT_NOFILE, len(os.listdir(f"/proc/{pid}/fd"))):
         yield
 
 
 @asynccontextmanager
-async def without_memory(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """It gets hardly more than it has, and is refused then, wherever it asks. So that a node does
-    ask, a crowd comes to it."""
-    most = data_bytes(town.pid(victim)) + rng.randrange(1 << 20)
-    async with AsyncExitStack() as ending:
-        ending.enter_context(limited(town, victim, resource.RLIMIT_DATA, most))
-        if victim in town.nodes:
-            await ending.enter_async_context(flooded(town, victim, rng))
+async def out_of_memory(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Allocations fail beyond its current usage.
+
+    A node is also flooded, so that it has to allocate.
+    """
+    maximum = data_bytes(testbed.pid(victim)) + rng.randrange(1 << 20)
+    async with AsyncExitStack() as stack:
+        stack.enter_context(limited(testbed, victim, resource.RLIMIT_DATA, maximum))
+        if victim in testbed.nodes:
+            await stack.enter_async_context(flooded(testbed, victim, rng))
         yield
-    if victim not in town.nodes:
-        # The gateway's web server is Python's own. It hangs for ever after a thread that could not
-        # begin, and nobody would notice: the gateway has no health check.
-        await town.stop(victim)
-        town.let_start(victim)
+    if victim not in testbed.nodes:
+        # The gateway uses Python's http.server, which hangs forever after it fails to start a
+        # thread. The gateway has no health check that would detect this.
+        await testbed.stop(victim)
+        testbed.allow_restart(victim)
 
 
 def data_bytes(pid: int) -> int:
-    """What RLIMIT_DATA limits."""
+    """Return the usage that RLIMIT_DATA limits."""
     with open(f"/proc/{pid}/status") as status:
         return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmData"))
 
 
 @asynccontextmanager
-async def clock_stepped(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """Its wall clock; back again in the end."""
-    town.step_clock(victim, rng.choice(STEPS_S))
+async def clock_stepped(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Its wall clock jumps, and later jumps back."""
+    testbed.step_clock(victim, rng.choice(STEPS_S))
     yield
-    town.step_clock(victim, 0)
+    testbed.step_clock(victim, 0)
 
 
 # ---- the network ----
 
 
 @asynccontextmanager
-async def cut_off(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    others = town.others(victim)
-    with town.unheard([victim], others), town.unheard(others, [victim]):
+async def cut_off(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """It is partitioned from all other hosts."""
+    others = testbed.others(victim)
+    with testbed.drop_packets([victim], others), testbed.drop_packets(others, [victim]):
         yield
 
 
 @asynccontextmanager
-async def deaf(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """It is heard, and hears nobody."""
-    with town.unheard(town.others(victim), [victim]):
+async def inbound_dropped(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """All packets to it are dropped."""
+    with testbed.drop_packets(testbed.others(victim), [victim]):
         yield
 
 
 @asynccontextmanager
-async def mute(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """It hears everybody, and is not heard."""
-    with town.unheard([victim], town.others(victim)):
+async def outbound_dropped(
+    testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
+    """All packets from it are dropped."""
+    with testbed.drop_packets([victim], testbed.others(victim)):
         yield
 
 
 @asynccontextmanager
-async def estranged(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """It and one node do not reach each other; both reach everybody else."""
-    other = rng.choice([name for name in town.nodes if name != victim])
-    with town.unheard([victim], [other]), town.unheard([other], [victim]):
+async def partitioned_from_one(
+    testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
+    """It is partitioned from one node only."""
+    other = rng.choice([name for name in testbed.nodes if name != victim])
+    with testbed.drop_packets([victim], [other]), testbed.drop_packets([other], [victim]):
         yield
 
 
 @asynccontextmanager
-async def badly_connected(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """Packets to and from it are late, and some are lost."""
-    others = town.others(victim)
+async def lossy_link(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Packets to and from it are delayed or lost."""
+    others = testbed.others(victim)
     with (
-        town.weather([victim], others, BAD_WEATHER),
-        town.weather(others, [victim], BAD_WEATHER),
+        testbed.impair([victim], others, LOSSY),
+        testbed.impair(others, [victim], LOSSY),
     ):
         yield
 
 
 @asynccontextmanager
-async def flooded(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """A crowd connects to all its ports, says nothing, leaves, and comes again."""
-    node, host = town.cluster.nodes[victim], town.hosts[victim].address
+async def flooded(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Idle connections to all its ports open and close repeatedly."""
+    node, host = testbed.cluster.nodes[victim], testbed.hosts[victim].address
     ports = [int(address.rpartition(":")[2]) for address in (node.peer, node.api, node.http)]
 
-    async def come_and_go() -> None:
+    async def flood() -> None:
         while True:
             async with asyncio.TaskGroup() as group:
-                for number in range(CROWD):
-                    group.create_task(call(host, ports[number % 3]))
+                for number in range(FLOOD_CONNECTIONS):
+                    group.create_task(connect_briefly(host, ports[number % 3]))
 
-    crowd = asyncio.create_task(come_and_go())
+    task = asyncio.create_task(flood())
     try:
         yield
     finally:
-        crowd.cancel()
-        await asyncio.wait({crowd})
+        task.cancel()
+        await asyncio.wait({task})
 
 
-async def call(host: str, port: int) -> None:
+async def connect_briefly(host: str, port: int) -> None:
     with suppress(OSError):
         _, writer = await asyncio.open_connection(host, port)
-        await asyncio.sleep(CROWD_PAUSE_S)
+        await asyncio.sleep(FLOOD_HOLD_S)
         writer.close()
 
 
@@ -179,18 +197,22 @@ async def call(host: str, port: int) -> None:
 
 
 @asynccontextmanager
-async def log_blocked(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """Nothing reads its stdout and stderr. It has to take part all the same."""
-    with town.logs[victim].blocked():
+async def log_blocked(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Nothing reads its stdout and stderr.
+
+    It must keep participating.
+    """
+    with testbed.logs[victim].blocked():
         yield
-        await town.back(victim)
+        await testbed.wait_for_recovery(victim)
 
 
 @asynccontextmanager
 async def log_blocked_and_cut_off(
-    town: Town, victim: str, rng: random.Random
+    testbed: Testbed, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
-    async with log_blocked(town, victim, rng), cut_off(town, victim, rng):
+    """Its log is blocked while it is partitioned."""
+    async with log_blocked(testbed, victim, rng), cut_off(testbed, victim, rng):
         yield
 
 
@@ -198,90 +220,115 @@ async def log_blocked_and_cut_off(
 
 
 @asynccontextmanager
-async def without_power(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """All that runs there ends, and what was not synced is lost, whole or in part."""
-    await cut_power(town, rng, victim)
+async def power_cut(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """It is killed and loses some or all unsynced writes."""
+    await cut_power(testbed, rng, victim)
     yield
-    town.let_start(victim)
+    testbed.allow_restart(victim)
 
 
-async def cut_power(town: Town, rng: random.Random, *victims: str) -> None:
-    await town.stop(*victims)
+async def cut_power(testbed: Testbed, rng: random.Random, *victims: str) -> None:
+    await testbed.stop(*victims)
     for victim in victims:
-        town.drives[victim].lose_power(SimRandomSource(str(rng.random())))
+        testbed.disks[victim].lose_power(SimRandomSource(str(rng.random())))
 
 
 @asynccontextmanager
-async def disk_full(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    town.drives[victim].fill()
+async def disk_full(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Its disk has no free space."""
+    testbed.disks[victim].fill()
     try:
         yield
     finally:
-        town.drives[victim].mend()
+        testbed.disks[victim].repair()
 
 
 @asynccontextmanager
-async def disk_slow(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    town.drives[victim].disk.sync_ms = rng.choice(SYNC_MS)
+async def disk_slow(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Each fsync takes up to 2 s."""
+    testbed.disks[victim].memory.sync_ms = rng.choice(SYNC_MS)
     yield
-    town.drives[victim].mend()
+    testbed.disks[victim].repair()
 
 
 @asynccontextmanager
-async def disk_broken(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """It reads, and writes no more."""
-    town.drives[victim].disk.failing |= {"append", "sync"}
+async def disk_broken(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Writes fail; reads still work."""
+    testbed.disks[victim].memory.failing |= {"append", "sync"}
     yield
-    town.drives[victim].mend()
+    testbed.disks[victim].repair()
 
 
-# ---- everybody ----
+# ---- the whole cluster ----
 
 
 @asynccontextmanager
-async def nodes_killed(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    await town.stop(*town.nodes)
+async def nodes_killed(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """All nodes are killed."""
+    await testbed.stop(*testbed.nodes)
     yield
-    town.let_start(*town.nodes)
+    testbed.allow_restart(*testbed.nodes)
 
 
 @asynccontextmanager
-async def nodes_without_power(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    await cut_power(town, rng, *town.nodes)
+async def cluster_power_cut(
+    testbed: Testbed, victim: str, rng: random.Random
+) -> AsyncIterator[None]:
+    """All nodes are killed and lose unsynced writes."""
+    await cut_power(testbed, rng, *testbed.nodes)
     yield
-    town.let_start(*town.nodes)
+    testbed.allow_restart(*testbed.nodes)
 
 
 @asynccontextmanager
-async def bad_weather(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    everybody = [*town.hosts, "here"]
-    with town.weather(everybody, everybody, BAD_WEATHER):
+async def lossy_network(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """Packets between all hosts are delayed or lost."""
+    all_hosts = [*testbed.hosts, "here"]
+    with testbed.impair(all_hosts, all_hosts, LOSSY):
         yield
 
 
 @asynccontextmanager
-async def names_gone(town: Town, victim: str, rng: random.Random) -> AsyncIterator[None]:
-    """The name server does not answer. Whoever is connected needs none."""
-    town.phone_book.silent = True
+async def dns_outage(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """The DNS server stops answering.
+
+    Established connections are not affected.
+    """
+    testbed.dns_server.silent = True
     yield
-    town.phone_book.silent = False
+    testbed.dns_server.silent = False
 
 
-OF_DISKS: Sequence[Fault] = (without_power, disk_full, disk_slow, disk_broken, nodes_without_power)
-OF_CLOCKS: Sequence[Fault] = (clock_stepped,)
-EXCUSES: Sequence[Fault] = (nodes_killed, nodes_without_power, bad_weather)
-"""These leave too little for the bound to count."""
-EVERYWHERE: Sequence[Fault] = (*EXCUSES, names_gone)
-ANYONES: Sequence[Fault] = (
-    killed, frozen, without_descriptors, without_memory, clock_stepped,
-    cut_off, deaf, mute, estranged, badly_connected,
-)  # fmt: skip
-OF_NODES: Sequence[Fault] = (
-    *ANYONES, flooded, without_power, disk_full, disk_slow, disk_broken, *EVERYWHERE,
-    log_blocked, log_blocked_and_cut_off,
-)  # fmt: skip
-OF_MEMBERS: Sequence[Fault] = ANYONES
-
-
-def title(fault: Fault) -> str:
-    return getattr(fault, "__name__", "").replace("_", " ")
+# The names are accepted by --only and --skip and are keys of the JSON result. A seed selects faults
+# by their position, so the order matters too.
+MEMBER_FAULTS: dict[str, Fault] = {
+    "killed": killed,
+    "frozen": frozen,
+    "without descriptors": out_of_descriptors,
+    "without memory": out_of_memory,
+    "clock stepped": clock_stepped,
+    "cut off": cut_off,
+    "deaf": inbound_dropped,
+    "mute": outbound_dropped,
+    "estranged": partitioned_from_one,
+    "badly connected": lossy_link,
+}
+NODE_FAULTS: dict[str, Fault] = {
+    **MEMBER_FAULTS,
+    "flooded": flooded,
+    "without power": power_cut,
+    "disk full": disk_full,
+    "disk slow": disk_slow,
+    "disk broken": disk_broken,
+    "nodes killed": nodes_killed,
+    "nodes without power": cluster_power_cut,
+    "bad weather": lossy_network,
+    "names gone": dns_outage,
+    "log blocked": log_blocked,
+    "log blocked and cut off": log_blocked_and_cut_off,
+}
+DISK_FAULTS = ("without power", "disk full", "disk slow", "disk broken", "nodes without power")
+CLOCK_FAULTS = ("clock stepped",)
+EXEMPT_FROM_BOUND: Sequence[Fault] = (nodes_killed, cluster_power_cut, lossy_network)
+"""These break the assumptions of the failover bound: a quorum and a timely network."""
+CLUSTER_WIDE: Sequence[Fault] = (*EXEMPT_FROM_BOUND, dns_outage)

@@ -6,23 +6,23 @@ import subprocess
 UNSUPPORTED = 77
 """Exit status when this system cannot create namespaces or mount FUSE, so that nothing was tested.
 It is Automake's status for a skipped test."""
-APART = (
+UNSHARE = (
     *("setpriv", "--pdeathsig", "KILL"),
     *("unshare", "--mount", "--pid", "--net", "--ipc"),
     *("--fork", "--kill-child", "--mount-proc"),
 )
-"""Own hosts, mounts and processes. The kernel ends and removes them all when the first process is
-gone, however that ended, and that one ends with this program."""
+"""Private network, mount, PID and IPC namespaces. The kernel removes them, with all their
+processes, when their first process exits, and that process is killed when its parent exits."""
 REAPER = ("sh", "-c", '"$@"; exit $?', "sh")
-"""The first process in a namespace inherits all orphans. A server does not start beside the zombie
-of its predecessor, so somebody has to bury them."""
+"""A prefix that reaps orphans, which the first process in a PID namespace inherits. A database
+server does not start while its predecessor is still a zombie."""
 
 
 def build_namespace_prefix() -> list[str]:
-    """How to run a command in namespaces of its own. Raises OSError if that cannot be."""
-    apart = [*APART, *(["--user", "--map-root-user"] if os.geteuid() else [])]
-    probe = [*apart, "ip", "tuntap", "add", "dev", "probe", "mode", "tun"]
+    """Return the command prefix that creates namespaces. Raises OSError if that is not possible."""
+    prefix = [*UNSHARE, *(["--user", "--map-root-user"] if os.geteuid() else [])]
+    probe = [*prefix, "ip", "tuntap", "add", "dev", "probe", "mode", "tun"]
     done = subprocess.run(probe, capture_output=True, text=True)
     if done.returncode:
-        raise OSError(done.stderr.strip() or f"{probe[0]} ended with {done.returncode}")
-    return apart
+        raise OSError(done.stderr.strip() or f"{probe[0]} exited with {done.returncode}")
+    return prefix

@@ -1,7 +1,7 @@
-"""Breaks things, as many nodes at a time as the cluster promises to survive, one member and one
-agent's host, and judges what came of it.
+"""Inject faults and evaluate the run.
 
-chaos.py runs it in namespaces of its own, and passes its options as one JSON argument.
+Faults affect at the same time as many nodes as the cluster tolerates, one member and one agent's
+host. `__main__` runs this module in private namespaces and passes its options as one JSON argument.
 """
 
 import argparse
@@ -18,201 +18,223 @@ from pathlib import Path
 from coord.daemon.local import spawn
 from coord.errors import CoordError
 from tools.chaos.agents import AGENTS
-from tools.chaos.catalog import select
+from tools.chaos.catalog import REQUIREMENTS, select
 from tools.chaos.checker import (
     Outage,
     Overlap,
     Span,
+    count_program_term_regressions,
+    count_term_regressions,
+    find_gaps,
     outages,
     program_overlaps,
-    program_steps_back,
-    steps_back,
-    vacancies,
 )
-from tools.chaos.faults import EVERYWHERE, EXCUSES, Fault
-from tools.chaos.testbed import Town
+from tools.chaos.faults import CLUSTER_WIDE, EXEMPT_FROM_BOUND, Fault
+from tools.chaos.testbed import Testbed
 from tools.harness.payments import GATEWAYS, LEASE_MS
 
-CLEAN, VIOLATION, OUTAGE, NOT_STARTED = 100, 101, 102, 103
-"""Exit codes that no accident gives."""
-HELD_S = (0.5, 4.0)
-"""How long a fault lasts: shorter than a lease, and longer than any failover."""
+CLEAN, VIOLATION, OUTAGE, NOT_STARTED, NO_FUSE = 100, 101, 102, 103, 104
+"""Exit statuses that a crash of this process cannot produce."""
+FAULT_DURATION_S = (0.5, 4.0)
+"""The duration of a fault: from shorter than a lease to longer than any failover."""
 LEASE_S = LEASE_MS / 1000
-"""Between two faults of a kind: a node that was away needs it until it can judge members again."""
-AT_THE_TOP = 0.7
-"""How often it hits the leader, or the primary, if one host is to be hit."""
+"""The pause between faults of one target. A returning node needs it before it can expire leases."""
+LEADER_BIAS = 0.7
+"""The probability that a single-host fault targets the leader or the primary."""
 
 
 @dataclass(slots=True)
 class Campaign:
-    town: Town
+    testbed: Testbed
     until_s: float
     quiet: bool
     faults: Counter[str] = field(default_factory=Counter)
-    blows: list[int] = field(default_factory=list)
-    excuses: list[Span] = field(default_factory=list)
-    struck: set[str] = field(default_factory=set)
-    """To whom something happens now."""
-    stranded: list[str] = field(default_factory=list)
-    """What had not come back long after its fault was over."""
-    began_ns: int = field(default_factory=time.monotonic_ns)
+    injected_ns: list[int] = field(default_factory=list)
+    exempt_spans: list[Span] = field(default_factory=list)
+    affected: set[str] = field(default_factory=set)
+    """The hosts that have a fault now."""
+    unrecovered: list[str] = field(default_factory=list)
+    """What did not recover after its fault ended."""
+    started_ns: int = field(default_factory=time.monotonic_ns)
 
-    def tell(self, sentence: str) -> None:
-        passed_s = (time.monotonic_ns() - self.began_ns) / 1e9
-        line = f"{passed_s:7.2f} s  {sentence}"
-        with (self.town.folder / "story.txt").open("a") as story:
-            print(line, file=story)
+    def log_event(self, message: str) -> None:
+        passed_s = (time.monotonic_ns() - self.started_ns) / 1e9
+        line = f"{passed_s:7.2f} s  {message}"
+        with (self.testbed.folder / "events.txt").open("a") as events:
+            print(line, file=events)
         if not self.quiet:
             print(line, flush=True)
 
-    async def trouble(
+    async def inject_repeatedly(
         self, names: Sequence[str], faults: Mapping[str, Fault], rng: random.Random
     ) -> None:
-        """Every fault once, in some order, and again, until time is up."""
+        """Inject every fault once in random order, and repeat until the time is up."""
         while faults:
-            for title in rng.sample(list(faults), len(faults)):
-                if time.monotonic() > self.until_s or self.stranded:
+            for fault_name in rng.sample(list(faults), len(faults)):
+                if time.monotonic() > self.until_s or self.unrecovered:
                     return
                 try:
-                    victim = await self._victim(names, rng)
+                    victim = await self._choose_victim(names, rng)
                 except TimeoutError as error:
-                    self.stranded.append(f"before {title}: {error!r}")
+                    self.unrecovered.append(f"before {fault_name}: {error!r}")
                     return
-                self.struck.add(victim)
+                self.affected.add(victim)
                 try:
-                    await self._strike(title, faults[title], victim, rng)
+                    await self._inject(fault_name, faults[fault_name], victim, rng)
                 finally:
-                    self.struck.discard(victim)
+                    self.affected.discard(victim)
                 await asyncio.sleep((0 if names == AGENTS else LEASE_S) + rng.random())
 
-    async def _victim(self, names: Sequence[str], rng: random.Random) -> str:
-        """Draws always as often, so that a seed gives the same faults whoever leads."""
-        name, at_the_top = rng.choice(names), rng.random() < AT_THE_TOP
+    async def _choose_victim(self, names: Sequence[str], rng: random.Random) -> str:
+        """Always draw the same number of values, so that a seed's faults do not depend on who
+        leads."""
+        name, prefer_leader = rng.choice(names), rng.random() < LEADER_BIAS
         if names == AGENTS:
             # Only the primary runs a program. Many faults outlast a failover, so they also cover
             # the standby.
-            name = await self.town.programs.primary()
-        elif at_the_top and names == self.town.nodes:
-            name = await self.town.leader()
-        elif at_the_top and (reign := self.town.primary()):
-            name = reign.gateway
-        return name if name not in self.struck else next(n for n in names if n not in self.struck)
+            name = await self.testbed.programs.primary()
+        elif prefer_leader and names == self.testbed.nodes:
+            name = await self.testbed.leader()
+        elif prefer_leader and (primary := self.testbed.primary()):
+            name = primary.gateway
+        return (
+            name if name not in self.affected else next(n for n in names if n not in self.affected)
+        )
 
-    async def _strike(self, title: str, fault: Fault, victim: str, rng: random.Random) -> None:
-        struck = "everywhere" if fault in EVERYWHERE else victim
-        self.tell(f"{struck}: {title}")
-        self.faults[title] += 1
+    async def _inject(self, fault_name: str, fault: Fault, victim: str, rng: random.Random) -> None:
+        affected = "everywhere" if fault in CLUSTER_WIDE else victim
+        self.log_event(f"{affected}: {fault_name}")
+        self.faults[fault_name] += 1
         at_ns = time.monotonic_ns()
         if victim not in AGENTS:  # A fault of another group does not excuse a gateway outage.
-            self.blows.append(at_ns)
-        if fault in EXCUSES:
-            # Until it is over.
-            self.excuses.append(Span(at_ns, sys.maxsize))
+            self.injected_ns.append(at_ns)
+        if fault in EXEMPT_FROM_BOUND:
+            # The end is filled in below.
+            self.exempt_spans.append(Span(at_ns, sys.maxsize))
         try:
-            async with fault(self.town, victim, rng):
-                await asyncio.sleep(rng.uniform(*HELD_S))
-            self.tell(f"{struck}: {title} is over")
-            for name in self.town.nodes if fault in EVERYWHERE else (victim,):
-                await self.town.back(name)
-            self.tell(f"{struck}: back")
+            async with fault(self.testbed, victim, rng):
+                await asyncio.sleep(rng.uniform(*FAULT_DURATION_S))
+            self.log_event(f"{affected}: {fault_name} is over")
+            for name in self.testbed.nodes if fault in CLUSTER_WIDE else (victim,):
+                await self.testbed.wait_for_recovery(name)
+            self.log_event(f"{affected}: recovered")
         except (CoordError, TimeoutError) as error:
-            self.stranded.append(f"{struck} after {title}: {error!r}")
-        if fault in EXCUSES:
-            excused = self.excuses.index(Span(at_ns, sys.maxsize))
-            self.excuses[excused] = Span(at_ns, time.monotonic_ns() + LEASE_MS * 1_000_000)
+            self.unrecovered.append(f"{affected} after {fault_name}: {error!r}")
+        if fault in EXEMPT_FROM_BOUND:
+            index = self.exempt_spans.index(Span(at_ns, sys.maxsize))
+            self.exempt_spans[index] = Span(at_ns, time.monotonic_ns() + LEASE_MS * 1_000_000)
 
 
-async def agree(town: Town) -> bool:
-    """Whether all nodes hold the same state, and it keeps the rules, as `coordctl verify` says."""
+async def verify_cluster(testbed: Testbed) -> bool:
+    """Run `coordctl verify`: all nodes must hold the same state, and it must be valid."""
     program = (sys.executable, "-m", "coord.cli.main", "verify", "--config")
-    verify = await spawn(*program, str(town.cluster.config), log=town.folder / "verify.log")
+    verify = await spawn(*program, str(testbed.cluster.config), log=testbed.folder / "verify.log")
     return await verify.wait() == 0
 
 
 async def inject(
-    campaign: Campaign, town: Town, faults: dict[str, dict[str, Fault]], seed: int
+    campaign: Campaign, testbed: Testbed, faults: dict[str, dict[str, Fault]], seed: int
 ) -> None:
     """Injects faults until the time is up, then waits for everything to recover."""
     await asyncio.gather(
         *(
-            campaign.trouble(town.nodes, faults["nodes"], random.Random(f"{seed} nodes {n}"))
-            for n in range((len(town.nodes) - 1) // 2)
+            campaign.inject_repeatedly(
+                testbed.nodes, faults["nodes"], random.Random(f"{seed} nodes {n}")
+            )
+            for n in range((len(testbed.nodes) - 1) // 2)
         ),
-        campaign.trouble(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
-        campaign.trouble(AGENTS, faults["agents"], random.Random(f"{seed} agents")),
+        campaign.inject_repeatedly(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
+        campaign.inject_repeatedly(AGENTS, faults["agents"], random.Random(f"{seed} agents")),
     )
     try:
-        await town.complete()
-        if not campaign.stranded:
-            await town.agents_ready()
-        await town.close_doors()
+        await testbed.wait_until_healthy()
+        if not campaign.unrecovered:
+            await testbed.wait_for_agents()
+        await testbed.stop_clients()
     except (CoordError, TimeoutError) as error:
-        campaign.stranded.append(f"the end: {error!r}")
+        campaign.unrecovered.append(f"the end: {error!r}")
 
 
-async def run(chosen: argparse.Namespace) -> int:
-    seed = chosen.seed
-    agent = None if chosen.no_agents else Path(chosen.agent)
-    async with Town(Path(chosen.folder), seed, chosen.nodes, agent) as town:
-        tasks = [asyncio.create_task(town.feel_the_pulse()), asyncio.create_task(town.manage())]
-        tasks += [asyncio.create_task(town.manage_agent(name)) for name in town.agent_names]
+async def run(args: argparse.Namespace) -> int:
+    seed = args.seed
+    agent = None if args.no_agents else Path(args.agent)
+    testbed = Testbed(Path(args.folder), seed, args.nodes, agent)
+    selected = select(args.only, args.skip, [] if agent else ["agents"])
+    if "disks" in testbed.unavailable and any(
+        REQUIREMENTS["disks"] & names.keys() for names in selected.values()
+    ):
+        print(
+            f"chaos {testbed.unavailable['disks']}\nNothing was tested. Give it access to /dev/fuse, "
+            "or run it with --skip disks.",
+            file=sys.stderr,
+        )
+        return NO_FUSE
+    async with testbed:
+        tasks = [
+            asyncio.create_task(testbed.record_stalls()),
+            asyncio.create_task(testbed.supervise()),
+        ]
+        tasks += [
+            asyncio.create_task(testbed.supervise_agent(name)) for name in testbed.agent_names
+        ]
         try:
-            faults = select(chosen.only, chosen.skip, list(town.left_out))
-            await town.agents_ready()
+            faults = select(args.only, args.skip, list(testbed.unavailable))
+            await testbed.wait_for_agents()
         except (ValueError, TimeoutError) as error:
             print(f"chaos cannot start: {error}", file=sys.stderr)
             for task in tasks:
                 task.cancel()
             return NOT_STARTED
-        await town.open_doors()
-        campaign = Campaign(town, time.monotonic() + chosen.minutes * 60, quiet=chosen.json)
-        for what, why in town.left_out.items():
-            campaign.tell(f"nothing happens to {what}: {why}")
-        await inject(campaign, town, faults, seed)
+        await testbed.start_clients()
+        campaign = Campaign(testbed, time.monotonic() + args.minutes * 60, quiet=args.json)
+        for part, reason in testbed.unavailable.items():
+            campaign.log_event(f"skipping the faults that need {part}: {reason}")
+        await inject(campaign, testbed, faults, seed)
         ended_ns = time.monotonic_ns()
-        agreed = campaign.stranded or await agree(town)
+        agreed = campaign.unrecovered or await verify_cluster(testbed)
         for task in tasks:
             task.cancel()
-        for host in town.agents.values():
+        for host in testbed.agents.values():
             await host.kill()
-        runs = town.programs.runs()
+        runs = testbed.programs.runs()
         overlapping = program_overlaps(runs)
-        claims = town.claims().values()
+        claims = testbed.claims().values()
         found = outages(
-            vacancies(claims, Span(campaign.began_ns, ended_ns)),
-            campaign.blows,
-            campaign.excuses,
-            town.stalls,
-            town.bound_ms,
+            find_gaps(claims, Span(campaign.started_ns, ended_ns)),
+            campaign.injected_ns,
+            campaign.exempt_spans,
+            testbed.stalls,
+            testbed.bound_ms,
         )
-        accounts = town.accounts()
+        accounts = testbed.accounts()
         result = {
             "seed": seed,
-            "nodes": chosen.nodes,
-            "seconds": round((ended_ns - campaign.began_ns) / 1e9, 1),
+            "nodes": args.nodes,
+            "seconds": round((ended_ns - campaign.started_ns) / 1e9, 1),
             "faults": campaign.faults.total(),
-            "overlaps": town.overlaps() + len(overlapping),
+            "overlaps": testbed.overlaps() + len(overlapping),
             "lost": accounts.lost,
             "duplicated": accounts.duplicated,
-            "terms_back": steps_back(claims, town.terms_booked()) + program_steps_back(runs),
+            "terms_back": count_term_regressions(claims, testbed.ledger_terms())
+            + count_program_term_regressions(runs),
             "nodes_disagree": int(not agreed),
-            "outages": sum(outage.too_long for outage in found) + len(campaign.stranded),
+            "outages": sum(outage.too_long for outage in found) + len(campaign.unrecovered),
             "payments": accounts.acknowledged,
             "terms": len({claim.term for own in claims for claim in own}),
             "program_runs": len(runs),
             "program_terms": len({run.term for run in runs}),
             "program_overlaps": len(overlapping),
-            "bound_ms": town.bound_ms,
+            "bound_ms": testbed.bound_ms,
             "longest_outage_ms": round(max((outage.span.ms for outage in found), default=0)),
-            "machine_late_ms": round(sum(stall.late_ms for stall in town.stalls)),
+            "machine_late_ms": round(sum(stall.late_ms for stall in testbed.stalls)),
             "by_fault": dict(sorted(campaign.faults.items())),
-            "left_out": town.left_out,
-            "not_recovered": campaign.stranded,
+            "left_out": testbed.unavailable,
+            "not_recovered": campaign.unrecovered,
         }
-    for sentence in campaign.stranded:
-        campaign.tell(f"never came back: {sentence}")
-    explain(campaign, found, overlapping)
-    print(json.dumps(result) if chosen.json else table(result), flush=True)
+    for message in campaign.unrecovered:
+        campaign.log_event(f"did not recover: {message}")
+    log_failures(campaign, found, overlapping)
+    print(json.dumps(result) if args.json else format_table(result), flush=True)
     if any(
         result[key] for key in ("overlaps", "lost", "duplicated", "terms_back", "nodes_disagree")
     ):
@@ -220,25 +242,27 @@ async def run(chosen: argparse.Namespace) -> int:
     return OUTAGE if result["outages"] else CLEAN
 
 
-def explain(campaign: Campaign, found: Sequence[Outage], overlaps: Sequence[Overlap]) -> None:
+def log_failures(campaign: Campaign, found: Sequence[Outage], overlaps: Sequence[Overlap]) -> None:
     for overlap in overlaps:
-        since_s = (overlap.span.from_ns - campaign.began_ns) / 1e9
+        since_s = (overlap.span.from_ns - campaign.started_ns) / 1e9
         both = " and ".join(f"{run.member} (term {run.term})" for run in overlap)
-        campaign.tell(f"two programs for {overlap.span.ms:.0f} ms from {since_s:.2f} s on: {both}")
+        campaign.log_event(
+            f"two programs for {overlap.span.ms:.0f} ms from {since_s:.2f} s on: {both}"
+        )
     for outage in found:
         if outage.too_long:
-            since_s = (outage.span.from_ns - campaign.began_ns) / 1e9
-            campaign.tell(
+            since_s = (outage.span.from_ns - campaign.started_ns) / 1e9
+            campaign.log_event(
                 f"no primary for {outage.span.ms:.0f} ms from {since_s:.2f} s on, "
-                f"allowed were {outage.allowed_ms:.0f} ms"
+                f"the limit is {outage.allowed_ms:.0f} ms"
             )
 
 
-def table(result: dict[str, object]) -> str:
+def format_table(result: dict[str, object]) -> str:
     return "\n" + "\n".join(
-        f"{name.replace('_', ' '):<20}{figure:>10}"
-        for name, figure in result.items()
-        if not isinstance(figure, dict | list)
+        f"{name.replace('_', ' '):<20}{value:>10}"
+        for name, value in result.items()
+        if not isinstance(value, dict | list)
     )
 
 

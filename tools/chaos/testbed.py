@@ -1,4 +1,4 @@
-"""The example service with every process on a host of its own, and hosts that can be hurt."""
+"""The payment example and agents, with every process on its own host, ready for fault injection."""
 
 import asyncio
 import signal
@@ -18,27 +18,27 @@ from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import CoordError
 from tools.chaos.agents import AGENTS, CLONE, GROUP_CONFIG, AgentHost, Programs
 from tools.chaos.checker import Stall
-from tools.chaos.dns import PhoneBook
-from tools.chaos.fuse_disk import Drive
+from tools.chaos.dns import DnsServer
+from tools.chaos.fuse_disk import FuseDisk
 from tools.chaos.log_pipe import LogPipe
-from tools.chaos.network import Host, Network, Weather, run
+from tools.chaos.network import Host, LinkConditions, Network, run
 from tools.chaos.watchdog import Watchdog
-from tools.harness.payments import EXAMPLE, GATEWAYS, SETTINGS, TIMEOUT_S, Stage
+from tools.harness.payments import EXAMPLE, GATEWAYS, SETTINGS, TIMEOUT_S, PaymentService
 
 GROUP = "payments"
 CUSTOMERS = "customers"
 DISK_BYTES = 160 << 20
-"""Each node's: a few times what a node wants to see free."""
+"""The size of each node's disk: a few times the free space that a node requires."""
 POLL_S = 0.02
 RESTART_S = 0.1
 AGENT_RESTART_S = 1.0
 """RestartSec in deploy/systemd/coord-agent@.service."""
-PULSE_S = 0.01
+STALL_PROBE_S = 0.01
 LATE_S = 0.005
-"""An idle machine is never that late."""
+"""An idle machine never has this much lag."""
 
 
-class Town(Stage):
+class Testbed(PaymentService):
     """Nodes, three gateways with their ledger and customers, and programs under agents."""
 
     def __init__(self, folder: Path, seed: int, nodes: int, agent: Path | None) -> None:
@@ -47,18 +47,18 @@ class Town(Stage):
         self.nodes = tuple(f"n{number}" for number in range(1, nodes + 1))
         self.network = Network(folder, seed)
         names = (*self.nodes, *GATEWAYS, CUSTOMERS, *AGENTS, CLONE)
-        self.hosts = {name: self.network.host(name, n) for n, name in enumerate(names, 1)}
-        self.here = self.network.host("here", len(names) + 1, here=True)
+        self.hosts = {name: self.network.add_host(name, n) for n, name in enumerate(names, 1)}
+        self.here = self.network.add_host("here", len(names) + 1, here=True)
         self.network.start()
-        self.phone_book = PhoneBook({name: host.address for name, host in self.hosts.items()})
-        self.left_out: dict[str, str] = {}
-        """What cannot be done to hosts on this system, and why."""
-        self.clocks = self._make_clocks(folder)
-        self.drives = self._make_drives(folder)
+        self.dns_server = DnsServer({name: host.address for name, host in self.hosts.items()})
+        self.unavailable: dict[str, str] = {}
+        """The parts of the testbed that are unavailable in this run, with the reason."""
+        self.clocks = self._create_clocks(folder)
+        self.disks = self._mount_disks(folder)
         self.watchdogs = {name: Watchdog(folder / f"{name}.notify") for name in self.nodes}
         self.logs = {name: LogPipe(folder / "coord" / f"{name}.log") for name in self.nodes}
         self.down: Counter[str] = Counter()
-        """What is not to be started again yet."""
+        """For each host, the number of faults that prevent its restart."""
         cluster = LocalCluster(
             folder / "coord",
             nodes=nodes,
@@ -75,40 +75,42 @@ class Town(Stage):
         if agent:
             self._add_agents(agent)
         else:
-            self.left_out["agents"] = "--no-agents was given"
+            self.unavailable["agents"] = "--no-agents was given"
 
     def _add_agents(self, executable: Path) -> None:
         endpoints, output = self.cluster.endpoints, self.programs.directory
         for name in (*AGENTS, CLONE):
             host = AgentHost(self.folder, self.hosts[name], executable, endpoints, output)
             self.agents[name], self.logs[name] = host, host.log
-            if self.drives and name != CLONE:
-                self.drives[name] = Drive(host.state, DISK_BYTES)
+            if self.disks and name != CLONE:
+                self.disks[name] = FuseDisk(host.state, DISK_BYTES)
             if host.process_limit is None:
-                self.left_out["process limits"] = "cannot create a cgroup with the pids controller"
+                self.unavailable["process limits"] = (
+                    "cannot create a cgroup with the pids controller"
+                )
 
     async def __aenter__(self) -> Self:
-        await self.phone_book.open(self.folder, self.here.address)
+        await self.dns_server.open(self.folder, self.here.address)
         return await super().__aenter__()
 
-    def _make_drives(self, folder: Path) -> dict[str, Drive]:
-        places = {name: folder / "coord" / "data" / name for name in self.nodes}
-        for place in places.values():
-            place.mkdir(parents=True)
+    def _mount_disks(self, folder: Path) -> dict[str, FuseDisk]:
+        paths = {name: folder / "coord" / "data" / name for name in self.nodes}
+        for path in paths.values():
+            path.mkdir(parents=True)
         try:
-            return {name: Drive(place, DISK_BYTES) for name, place in places.items()}
+            return {name: FuseDisk(path, DISK_BYTES) for name, path in paths.items()}
         except OSError as error:
-            self.left_out["disks"] = f"no file system in a program (FUSE) can be mounted: {error}"
+            self.unavailable["disks"] = f"cannot mount a FUSE file system: {error}"
             return {}
 
-    def _make_clocks(self, folder: Path) -> dict[str, Path]:
-        """Each host's wall clock, but for the customers', who have none."""
+    def _create_clocks(self, folder: Path) -> dict[str, Path]:
+        """Create a clock offset file for each node and gateway (see clock.c)."""
         library = folder / "clock.so"
         source = str(Path(__file__).with_name("clock.c"))
         try:
             run("cc", "-shared", "-fPIC", "-O2", "-o", str(library), source)
         except OSError as error:
-            self.left_out["clocks"] = f"no C compiler: {error}"
+            self.unavailable["clocks"] = f"no C compiler: {error}"
             return {}
         clocks = {name: folder / f"{name}.clock" for name in (*self.nodes, *GATEWAYS)}
         for clock in clocks.values():
@@ -116,7 +118,7 @@ class Town(Stage):
         return clocks
 
     def _enter(self, name: str) -> tuple[str, ...]:
-        """What a command starts with that shall run on this host."""
+        """Return the command prefix that runs a program on this host."""
         variables: tuple[str, ...] = ()
         if name in self.watchdogs:
             variables += self.watchdogs[name].variables
@@ -131,7 +133,7 @@ class Town(Stage):
 
     @property
     def bound_ms(self) -> int:
-        """What `coordctl config check` promises for the worst case."""
+        """The worst-case failover time that `coordctl config check` reports."""
         config = load(self.cluster.config)
         delays = analyze_timing(config, config.groups).delays
         return next(delay.crash_with_leader_ms for delay in delays if delay.group == GROUP)
@@ -143,24 +145,24 @@ class Town(Stage):
         return node.process if node else self.gateways.get(name)
 
     def pid(self, name: str) -> int:
-        """0: it does not run."""
+        """Return 0 if the process is not running."""
         process = self.process(name)
         return process.pid if process and process.returncode is None else 0
 
     # ---- the service managers ----
 
-    async def manage(self) -> None:
-        """Starts whatever has ended, whyever, unless its host is down; until cancelled."""
+    async def supervise(self) -> None:
+        """Restart exited nodes and gateways unless their host is down. Run until cancelled."""
         while True:
             for name in (*self.nodes, *GATEWAYS):
-                if name in self.watchdogs and self.pid(name) and self.watchdogs[name].barks():
+                if name in self.watchdogs and self.pid(name) and self.watchdogs[name].has_expired():
                     await self.cluster.kill(name)
                 if not self.pid(name) and not self.down[name]:
                     await self._start(name)
             await asyncio.sleep(RESTART_S)
 
-    async def manage_agent(self, name: str) -> None:
-        """The same for one agent, whose restart may have to wait for a stalled disk."""
+    async def supervise_agent(self, name: str) -> None:
+        """Do the same for one agent, whose restart may have to wait for a stalled disk."""
         while True:
             if not self.pid(name) and not self.down[name]:
                 await self.agents[name].start()
@@ -168,20 +170,20 @@ class Town(Stage):
 
     async def _start(self, name: str) -> None:
         if name in self.nodes:
-            self.watchdogs[name].begin()
+            self.watchdogs[name].reset()
             await self.cluster.start(name)
         else:
             await self.start_gateway(name)
 
     async def stop(self, *names: str) -> None:
-        """SIGKILL, and no start before `let_start`. Returns when the processes are gone."""
+        """Kill the processes and wait for them. They are not restarted before `allow_restart`."""
         self.down.update(names)
         processes = [process for process in map(self.process, names) if process]
         for process in processes:
-            signalled(process, signal.SIGKILL)
+            signal_process(process, signal.SIGKILL)
         await asyncio.gather(*(process.wait() for process in processes))
 
-    def let_start(self, *names: str) -> None:
+    def allow_restart(self, *names: str) -> None:
         self.down.subtract(names)
 
     @contextmanager
@@ -190,42 +192,41 @@ class Town(Stage):
         try:
             yield
         finally:
-            self.let_start(name)
+            self.allow_restart(name)
 
     # ---- waiting ----
 
-    async def agents_ready(self) -> None:
+    async def wait_for_agents(self) -> None:
         """Wait until every agent has joined and a program runs."""
         for name in self.agent_names:
-            await self.back(name)
+            await self.wait_for_recovery(name)
 
     async def leader(self) -> str:
-        """The node that leads, as a majority says. A node that has just ended is no reason to give
-        up: it is started again."""
+        """Wait for a leader that a majority follows. Exited nodes are restarted meanwhile."""
         async with asyncio.timeout(TIMEOUT_S):
             while True:
                 with suppress(CoordError):
                     return await self.cluster.leader()
                 await asyncio.sleep(POLL_S)
 
-    async def complete(self) -> None:
+    async def wait_until_healthy(self) -> None:
         async with asyncio.timeout(TIMEOUT_S):
             while True:
                 with suppress(CoordError):
-                    return await super().complete()
+                    return await super().wait_until_healthy()
                 await asyncio.sleep(POLL_S)
 
-    async def back(self, name: str) -> None:
-        """Waits until it takes part."""
+    async def wait_for_recovery(self, name: str) -> None:
+        """Wait until the host participates again."""
         if name in self.agents:
             await self.agents[name].joined()
             await self.programs.primary()
             return
         async with asyncio.timeout(TIMEOUT_S):
-            while not await self._takes_part(name):  # noqa: ASYNC110 -- told by other processes
+            while not await self._is_participating(name):  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
 
-    async def _takes_part(self, name: str) -> bool:
+    async def _is_participating(self, name: str) -> bool:
         if not self.pid(name):
             return False
         if name in self.nodes:
@@ -237,34 +238,36 @@ class Town(Stage):
                 return roles.get(name) in ("primary", "standby")
         return False
 
-    def weather(
-        self, senders: Collection[str], receivers: Collection[str], weather: Weather
+    def impair(
+        self, senders: Collection[str], receivers: Collection[str], conditions: LinkConditions
     ) -> AbstractContextManager[None]:
-        """Meanwhile, what these say reaches those like that."""
-        return self.network.weather(self._named(senders), self._named(receivers), weather)
+        """Apply conditions to packets from `senders` to `receivers`."""
+        return self.network.impair(
+            self._find_hosts(senders), self._find_hosts(receivers), conditions
+        )
 
-    def unheard(
+    def drop_packets(
         self, senders: Collection[str], receivers: Collection[str]
     ) -> AbstractContextManager[None]:
-        """Nothing that these say reaches those."""
-        return self.weather(senders, receivers, Weather())
+        """Drop all packets from `senders` to `receivers`."""
+        return self.impair(senders, receivers, LinkConditions())
 
     def others(self, name: str) -> list[str]:
         return [other for other in (*self.hosts, "here") if other != name]
 
-    def _named(self, names: Collection[str]) -> list[Host]:
+    def _find_hosts(self, names: Collection[str]) -> list[Host]:
         return [self.here if name == "here" else self.hosts[name] for name in names]
 
-    def terms_booked(self) -> list[int]:
-        """The ledger's terms, in the order of its entries."""
+    def ledger_terms(self) -> list[int]:
+        """Return the ledger's terms, in the order of its entries."""
         with closing(sqlite3.connect(self.ledger)) as database:
             return [row[0] for row in database.execute("SELECT term FROM payments ORDER BY rowid")]
 
-    async def feel_the_pulse(self) -> None:
-        """Notes when this machine is late, until cancelled."""
+    async def record_stalls(self) -> None:
+        """Record this machine's scheduling delays until cancelled."""
         while True:
-            due = time.monotonic() + PULSE_S
-            await asyncio.sleep(PULSE_S)
+            due = time.monotonic() + STALL_PROBE_S
+            await asyncio.sleep(STALL_PROBE_S)
             late_s = time.monotonic() - due
             if late_s > LATE_S:
                 self.stalls.append(Stall(time.monotonic_ns(), late_s * 1000))
@@ -273,16 +276,23 @@ class Town(Stage):
         self, program: str, *arguments: str, pipe: bool = False
     ) -> asyncio.subprocess.Process:
         name = arguments[0] if arguments else CUSTOMERS
-        own = (f"--host={self.hosts[name].address}",) if arguments else ()
+        host_option = (f"--host={self.hosts[name].address}",) if arguments else ()
         return await spawn(
-            *(*self._enter(name), sys.executable, "-m", f"{EXAMPLE}.{program}", *arguments, *own),
+            *(
+                *self._enter(name),
+                sys.executable,
+                "-m",
+                f"{EXAMPLE}.{program}",
+                *arguments,
+                *host_option,
+            ),
             log=self.folder / f"{name}.log",
             pipe=pipe,
             endpoints=self.cluster.endpoints,
         )
 
 
-def signalled(process: asyncio.subprocess.Process, number: signal.Signals) -> None:
-    """Unless it is gone."""
+def signal_process(process: asyncio.subprocess.Process, number: signal.Signals) -> None:
+    """Send a signal unless the process has exited."""
     with suppress(ProcessLookupError):
         process.send_signal(number)

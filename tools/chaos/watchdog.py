@@ -1,12 +1,14 @@
-"""What systemd does for a node beside starting it again: it kills one whose event loop no longer
-turns, as deploy/systemd/coordd@.service asks for. See sd_notify(3)."""
+"""The systemd watchdog for a node, as configured in deploy/systemd/coordd@.service.
+
+It detects a node whose event loop has stopped. See sd_notify(3).
+"""
 
 import socket
 import time
 from contextlib import suppress
 from pathlib import Path
 
-SILENT_S = 10
+WATCHDOG_S = 10
 
 
 class Watchdog:
@@ -14,19 +16,19 @@ class Watchdog:
         self.address = address
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self._socket.bind(str(address))
-        self._heard_s: float | None = None
+        self._notified_s: float | None = None
 
     @property
     def variables(self) -> tuple[str, ...]:
         """For the node's environment."""
-        return f"NOTIFY_SOCKET={self.address}", f"WATCHDOG_USEC={SILENT_S * 1_000_000}"
+        return f"NOTIFY_SOCKET={self.address}", f"WATCHDOG_USEC={WATCHDOG_S * 1_000_000}"
 
-    def begin(self) -> None:
-        """The node starts anew. It may take as long as it wants until it first speaks."""
-        self._heard_s = None
+    def reset(self) -> None:
+        """Disarm the watchdog for a restart, until the node's first notification."""
+        self._notified_s = None
 
-    def barks(self) -> bool:
+    def has_expired(self) -> bool:
         with suppress(BlockingIOError):
             while self._socket.recv(4096):
-                self._heard_s = time.monotonic()
-        return self._heard_s is not None and time.monotonic() - self._heard_s > SILENT_S
+                self._notified_s = time.monotonic()
+        return self._notified_s is not None and time.monotonic() - self._notified_s > WATCHDOG_S

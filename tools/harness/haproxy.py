@@ -1,4 +1,4 @@
-"""HAProxy in front of the three, with the configuration that is shipped in deploy/haproxy."""
+"""Run HAProxy in front of a PostgresGroup, with the configuration shipped in deploy/haproxy."""
 
 import asyncio
 import re
@@ -13,14 +13,14 @@ SHIPPED = Path(__file__).parents[2] / "deploy/haproxy/haproxy.cfg"
 HAPROXY = "/usr/sbin/haproxy"
 
 
-def configuration(group: PostgresGroup) -> str:
-    """The shipped one, with this machine's addresses in place of the sample's."""
-    orders, standbys, asking = group.cluster.spare_ports[len(MEMBERS) :][:3]
+def build_config(group: PostgresGroup) -> str:
+    """Return the shipped configuration, with this machine's addresses instead of the samples."""
+    orders, standbys, check_port = group.cluster.spare_ports[len(MEMBERS) :][:3]
     text = SHIPPED.read_text()
     text = text.replace("*:5000", f"{LOOPBACK}:{orders}").replace(
         "*:5001", f"{LOOPBACK}:{standbys}"
     )
-    text = text.replace("port 7200", f"port {asking}").replace(":7200", f":{asking}")
+    text = text.replace("port 7200", f"port {check_port}").replace(":7200", f":{check_port}")
     for name, port in group.ports.items():
         text = re.sub(rf"server {name} \S+", f"server {name} {LOOPBACK}:{port}", text)
     for node in group.cluster.nodes.values():
@@ -30,14 +30,14 @@ def configuration(group: PostgresGroup) -> str:
 
 @asynccontextmanager
 async def haproxy(group: PostgresGroup) -> AsyncIterator[str]:
-    """Where customers connect, for libpq."""
+    """Run HAProxy, and yield the libpq DSN that leads to the primary."""
     config = group.folder / "haproxy.cfg"
-    config.write_text(configuration(group))
+    config.write_text(build_config(group))
     process = await spawn(HAPROXY, "-db", "-f", str(config), log=group.folder / "haproxy.log")
     try:
         yield (
-            f"host={LOOPBACK} port={group.free_port} user=coord password={PASSWORD} dbname=postgres "
-            f"connect_timeout=2"
+            f"host={LOOPBACK} port={group.free_port} user=coord password={PASSWORD} "
+            "dbname=postgres connect_timeout=2"
         )
     finally:
         process.terminate()

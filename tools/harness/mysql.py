@@ -1,4 +1,4 @@
-"""Three MariaDB or MySQL servers with their agents on this machine, and a customer who pays all the
+"""Three MariaDB or MySQL servers with their agents on this machine, and a client who pays all the
 time.
 
 As `group.py` in examples/postgres, from which it has everything that is not these servers' own.
@@ -38,21 +38,21 @@ FIRST_SQL = """CREATE DATABASE shop;
 CREATE TABLE shop.payments (id BIGINT PRIMARY KEY);
 """
 MYSQL = str(Path(sys.prefix) / "mysql/bin")
-"""Where scripts/setup puts MySQL, if the system has none of its own."""
-NO_MYSQL = "there is no MySQL here: see install_mysql in scripts/setup"
+"""Where scripts/setup installs MySQL if the system has none."""
+NO_MYSQL = "MySQL is not installed: run scripts/setup"
 PAUSE_S = 0.01
 
 
 def find_mysql_bin_dir() -> str:
-    """The folder with MySQL's programs; empty: there is none. (MariaDB's have the same names.)"""
+    """Return the directory with MySQL's binaries, or "". MariaDB's have the same names."""
     for found in (f"{MYSQL}/mysqld", shutil.which("mysqld") or ""):
         server = Path(found).resolve()
-        # Servers run as another user, who must get there.
-        way = (server, *server.parents)
+        # The server runs as another user, who needs access to the whole path.
+        paths = (server, *server.parents)
         if (
             server.name == "mysqld"
             and server.exists()
-            and all(os.stat(one).st_mode & 1 for one in way)
+            and all(os.stat(one).st_mode & 1 for one in paths)
         ):
             return str(Path(found).parent)
     return ""
@@ -81,88 +81,88 @@ class MariaDbGroup(PostgresGroup):
             cursor.execute(query)
             return list(cursor.fetchall())
 
-    def follows(self, name: str) -> bool:
-        """Whether the server replicates."""
+    def is_replicating(self, name: str) -> bool:
+        """Return whether the server is replicating."""
         return self.query(name, "SHOW STATUS LIKE 'Slave_running'") == [("Slave_running", "ON")]
 
     async def wait_until_healthy(self) -> str:
-        """Waits until both standbys have what the primary has. Returns the primary."""
+        """Wait until all standbys replicate from the primary, and return the primary."""
 
-        async def look() -> str:
+        async def check() -> str:
             primary = await self.primary()
             with suppress(pymysql.Error):
-                follow = [
-                    await asyncio.to_thread(self.follows, name)
+                replicating = [
+                    await asyncio.to_thread(self.is_replicating, name)
                     for name in self.members
                     if name != primary
                 ]
                 clients = f"SHOW STATUS LIKE '{self.clients}'"
                 waiting = (await asyncio.to_thread(self.query, primary, clients))[0][1]
-                if all(follow) and waiting in (str(len(self.members) - 1), "0"):
+                if all(replicating) and waiting in (str(len(self.members) - 1), "0"):
                     return str(primary)
             return ""
 
-        return await until(look)
+        return await until(check)
 
     def server_pid(self, name: str) -> int:
         return int((self.folder / name / "data/server.pid").read_text())
 
 
 class MysqlGroup(MariaDbGroup):
-    """The same with MySQL."""
+    """The same group with MySQL."""
 
     agent = AGENT.replace("[mariadb]", f'[mysql]\nprograms = "{find_mysql_bin_dir()}"').replace(
         "innodb-log-file-size=8M", "innodb-redo-log-capacity=16M"
     )
     clients = "Rpl_semi_sync_source_clients"
 
-    def follows(self, name: str) -> bool:
-        # Whether it receives, and whether it applies.
+    def is_replicating(self, name: str) -> bool:
+        # Replica_IO_Running and Replica_SQL_Running.
         return [row[10:12] for row in self.query(name, "SHOW REPLICA STATUS")] == [("Yes", "Yes")]
 
 
 class MysqlPaymentClient:
-    """Pays at whichever server takes it."""
+    """Inserts payments on whichever server is writable."""
 
     def __init__(self, group: MariaDbGroup) -> None:
         self.acknowledged: set[int] = set()
         self._group = group
-        self._over = False
+        self._stopped = False
         self._paying = asyncio.create_task(self._run())
 
     async def wait_for_payment(self) -> None:
-        """Returns when something more was paid."""
+        """Wait until another payment is acknowledged."""
         before = len(self.acknowledged)
 
-        async def look() -> bool:
+        async def check() -> bool:
             return len(self.acknowledged) > before
 
-        await until(look)
+        await until(check)
 
     async def lost(self) -> set[int]:
-        """Ends, and tells which acknowledged payments the primary does not know."""
-        self._over = True
+        """Stop, and return the acknowledged payments that the primary does not have."""
+        self._stopped = True
         await self._paying
         primary = await self._group.primary()
-        known = await asyncio.to_thread(self._group.query, primary, "SELECT id FROM shop.payments")
-        return self.acknowledged - {int(str(row[0])) for row in known}
+        rows = await asyncio.to_thread(self._group.query, primary, "SELECT id FROM shop.payments")
+        return self.acknowledged - {int(str(row[0])) for row in rows}
 
     async def _run(self) -> None:
         try:
             await asyncio.to_thread(self._pay)
         finally:
-            self._over = True  # Cancelling the task does not stop the thread.
+            self._stopped = True  # Cancelling the task does not stop the thread.
 
     def _pay(self) -> None:
         number = 0
-        while not self._over:
+        while not self._stopped:
             for name in self._group.members:
                 with suppress(pymysql.Error, OSError), self._group.open(name) as connection:
-                    while not self._over:
+                    while not self._stopped:
                         number += 1
                         with connection.cursor() as cursor:
                             cursor.execute("SELECT @@read_only")
-                            if cursor.fetchone() != (0,):  # Superusers could write all the same.
+                            if cursor.fetchone() != (0,):  # read_only does not stop superusers.
                                 break
                             cursor.execute(f"INSERT INTO shop.payments VALUES ({number})")
                         self.acknowledged.add(number)

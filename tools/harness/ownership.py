@@ -1,8 +1,9 @@
-"""Writes down when a member believed itself primary, so that others can see whether two ever did.
+"""Read the periods in which members considered themselves primary, and check them for overlaps.
 
-One line a tenure: term, from, to. `to` is brought up to date every few milliseconds, in place, so
-that a process which is killed leaves a true record. Times are ns of this machine's steady clock,
-which all its processes share.
+A claims file has one line for each term held: term, start, end. The member rewrites the end in
+place every few milliseconds, so the record stays accurate if it is killed. Times are ns of the
+monotonic clock, which all processes on a machine share. The writer is in
+examples/payments/gateway.py.
 """
 
 from collections.abc import Iterable
@@ -11,8 +12,10 @@ from typing import NamedTuple
 
 
 class Claim(NamedTuple):
-    """Between these two instants the member said "I am primary". It may have begun, and ended, a
-    moment outside them: nothing is claimed here that was not asked."""
+    """A period in which the member considered itself primary.
+
+    It is a lower bound: the role may have started a little earlier and ended a little later.
+    """
 
     term: int
     from_ns: int
@@ -24,19 +27,19 @@ def read_claims(path: Path) -> list[Claim]:
 
 
 def overlaps(members: Iterable[Iterable[Claim]]) -> int:
-    """How many pairs of claims of different members share an instant."""
+    """Count the pairs of claims by different members that overlap."""
     claims = [(claim, owner) for owner, own in enumerate(members) for claim in own]
     claims.sort()
     return sum(
         1
         for number, (one, owner) in enumerate(claims)
-        for other, rival in claims[number + 1 :]
-        if owner != rival and one.from_ns <= other.to_ns and other.from_ns <= one.to_ns
+        for other, other_owner in claims[number + 1 :]
+        if owner != other_owner and one.from_ns <= other.to_ns and other.from_ns <= one.to_ns
     )
 
 
 def vacancy_ms(claims: Iterable[Claim], from_ns: int, to_ns: int) -> float:
-    """How long, between these instants, nobody was primary."""
+    """Return how long there was no primary between these times."""
     vacant_ns, seen_ns = 0, from_ns
     for claim in sorted(claims, key=lambda claim: claim.from_ns):
         vacant_ns += max(0, min(claim.from_ns, to_ns) - seen_ns)

@@ -1,6 +1,6 @@
-"""Everything that the demonstration runs: three nodes, three gateways, a ledger and customers.
+"""The payment example on this machine: three nodes, three gateways, a ledger and clients.
 
-All are processes of their own, on ports of their own, with their files in one folder.
+Each is a separate process on its own ports. All files are in one directory.
 """
 
 import asyncio
@@ -22,43 +22,43 @@ SETTINGS = f'[[group]]\nname = "payments"\nlease = "{LEASE_MS}ms"\n'
 GATEWAYS = ("gateway-1", "gateway-2", "gateway-3")
 EXAMPLE = "examples.payments"
 TIMEOUT_S = 30.0
-"""For anything that takes a second or two on an idle machine."""
-SILENT_NS = 200_000_000
-"""A claim not brought up to date for so long is over, or its gateway hangs."""
+"""For steps that take a second or two on an idle machine."""
+STALE_NS = 200_000_000
+"""A claim that was not updated for this long has ended, or its gateway hangs."""
 POLL_S = 0.01
 
 
-class Reign(NamedTuple):
+class PrimaryClaim(NamedTuple):
     gateway: str
     claim: Claim
 
 
 class Accounts(NamedTuple):
-    """What customers were told against what the ledger says."""
+    """The acknowledged payments compared with the ledger."""
 
     acknowledged: int
     lost: int
     duplicated: int
 
 
-class Stage:
+class PaymentService:
     def __init__(self, folder: Path, cluster: LocalCluster | None = None) -> None:
         self.folder = folder
         self.cluster = cluster or LocalCluster(folder / "coord", settings=SETTINGS)
         self.acknowledged: list[str] = []
         self.gateways: dict[str, asyncio.subprocess.Process] = {}
         self._customers: asyncio.subprocess.Process | None = None
-        self._listening: asyncio.Task[None] | None = None
-        self._ending = AsyncExitStack()
+        self._reader: asyncio.Task[None] | None = None
+        self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        async with AsyncExitStack() as ending:
-            await ending.enter_async_context(self.cluster)
-            ending.push_async_callback(self._close)
+        async with AsyncExitStack() as stack:
+            await stack.enter_async_context(self.cluster)
+            stack.push_async_callback(self._close)
             for name in GATEWAYS:
                 await self.start_gateway(name)
-            await self.complete()
-            self._ending = ending.pop_all()
+            await self.wait_until_healthy()
+            self._stack = stack.pop_all()
         return self
 
     async def __aexit__(
@@ -67,27 +67,27 @@ class Stage:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._ending.aclose()
+        await self._stack.aclose()
 
     async def start_gateway(self, name: str) -> None:
         self.gateways[name] = await self._run(
             "gateway", name, f"--ledger={self.ledger}", f"--claims={self._claims(name)}"
         )
 
-    async def open_doors(self) -> None:
-        """Customers come, and pay until `close_doors`."""
+    async def start_clients(self) -> None:
+        """Start the clients, which pay until `stop_clients`."""
         self._customers = await self._run("customers", pipe=True)
-        self._listening = asyncio.create_task(self._listen(self._customers))
+        self._reader = asyncio.create_task(self._read_acknowledgements(self._customers))
 
-    async def close_doors(self) -> None:
-        """Every customer finishes the payment at hand."""
-        if self._customers and self._listening:
+    async def stop_clients(self) -> None:
+        """Stop the clients after their payments in progress."""
+        if self._customers and self._reader:
             self._customers.terminate()
             async with asyncio.timeout(TIMEOUT_S):
-                await self._listening
+                await self._reader
 
     async def kill_gateway(self, name: str) -> None:
-        """SIGKILL, at once; returns when the process is gone."""
+        """Send SIGKILL and wait for the process to exit."""
         self.gateways[name].kill()
         await self.gateways[name].wait()
 
@@ -105,27 +105,27 @@ class Stage:
             if self._claims(name).exists()
         }
 
-    def primary(self, after_term: int = 0) -> Reign | None:
-        """Who says "I am primary" now, under a term later than this one."""
-        lately = time.monotonic_ns() - SILENT_NS
-        reigns = [
-            Reign(name, claims[-1])
+    def primary(self, after_term: int = 0) -> PrimaryClaim | None:
+        """Return the gateway that claims to be primary now, under a term above `after_term`."""
+        cutoff_ns = time.monotonic_ns() - STALE_NS
+        candidates = [
+            PrimaryClaim(name, claims[-1])
             for name, claims in self.claims().items()
-            if claims and self.alive(name) and claims[-1].to_ns > lately
+            if claims and self.alive(name) and claims[-1].to_ns > cutoff_ns
         ]
-        reigns = [reign for reign in reigns if reign.claim.term > after_term]
-        return max(reigns, key=lambda reign: reign.claim, default=None)
+        candidates = [candidate for candidate in candidates if candidate.claim.term > after_term]
+        return max(candidates, key=lambda candidate: candidate.claim, default=None)
 
-    async def reign(self, after_term: int = 0) -> Reign:
-        """Waits until there is a primary, under a term later than this one."""
+    async def wait_for_primary(self, after_term: int = 0) -> PrimaryClaim:
+        """Wait for a primary with a term above `after_term`."""
         async with asyncio.timeout(TIMEOUT_S):
             while True:
                 if found := self.primary(after_term):
                     return found
                 await asyncio.sleep(POLL_S)
 
-    async def complete(self) -> None:
-        """Waits until all nodes agree, and all gateways are there: a primary and its standbys."""
+    async def wait_until_healthy(self) -> None:
+        """Wait until all nodes agree, and the gateways are one primary and two standbys."""
         await self.cluster.ready()
         async with asyncio.timeout(TIMEOUT_S), coord.Client(self.cluster.endpoints) as client:
             while True:
@@ -138,14 +138,14 @@ class Stage:
         return overlaps(self.claims().values())
 
     def booked(self) -> set[str]:
-        """The payments that stand in the ledger."""
+        """Return the IDs of the payments in the ledger."""
         with closing(sqlite3.connect(self.ledger)) as database:
             return {row[0] for row in database.execute("SELECT id FROM payments")}
 
     def accounts(self) -> Accounts:
-        """Every payment is of 1, so the account holds as much as payments had an effect."""
+        """Every payment has the amount 1, so the balance counts how often payments were applied."""
         with closing(sqlite3.connect(self.ledger)) as database:
-            # One look at both: payments may still be coming in.
+            # Read both in one query, because payments may still be arriving.
             rows = database.execute(
                 "SELECT id, (SELECT balance FROM account) FROM payments"
             ).fetchall()
@@ -171,14 +171,14 @@ class Stage:
             endpoints=self.cluster.endpoints,
         )
 
-    async def _listen(self, customers: asyncio.subprocess.Process) -> None:
+    async def _read_acknowledgements(self, customers: asyncio.subprocess.Process) -> None:
         assert customers.stdout is not None
         async for line in customers.stdout:
             self.acknowledged.append(json.loads(line)["paid"])
 
     async def _close(self) -> None:
-        if self._listening:
-            self._listening.cancel()
+        if self._reader:
+            self._reader.cancel()
         processes = [*self.gateways.values(), *([self._customers] if self._customers else [])]
         for process in processes:
             if process.returncode is None:

@@ -1,6 +1,6 @@
-"""Three PostgreSQL servers with their agents on this machine, and a cluster that watches them.
+"""Three PostgreSQL servers with their agents, and a coord cluster, on this machine.
 
-Everything is a process of its own, on ports of its own, with its files in one folder.
+Each is a separate process on its own ports. All files are in one temporary directory.
 """
 
 import asyncio
@@ -27,10 +27,10 @@ from coord.errors import Unavailable
 GROUP = "orders"
 MEMBERS = ("db-1", "db-2", "db-3")
 TIMEOUT_S = 120.0
-"""For anything that takes seconds on an idle machine."""
+"""For steps that take seconds on an idle machine."""
 POLL_S = 0.02
 MEMORY = "/dev/shm"
-"""For those who do not mind to lose the data with the machine, and would rather not wait."""
+"""Data is kept here when fsync is off, which is faster."""
 PASSWORD = "only-for-this-example"
 FIRST_SQL = "CREATE TABLE payments (id bigint PRIMARY KEY, at timestamptz DEFAULT now());\n"
 AGENT = """
@@ -54,17 +54,17 @@ state = "state"
 Found = TypeVar("Found")
 
 
-async def until(look: Callable[[], Awaitable[Found]], timeout_s: float = TIMEOUT_S) -> Found:
-    """What `look` finds, once it is something."""
+async def until(check: Callable[[], Awaitable[Found]], timeout_s: float = TIMEOUT_S) -> Found:
+    """Poll `check` until its result is truthy, and return that."""
     async with asyncio.timeout(timeout_s):
         while True:
-            if found := await look():
+            if found := await check():
                 return found
             await asyncio.sleep(POLL_S)
 
 
 class PostgresGroup:
-    """`synchronous`: as in agent.toml. Entering waits for a primary and two standbys."""
+    """`synchronous` is as in agent.toml. Entering waits for a primary and two standbys."""
 
     agent = AGENT
     first_sql = FIRST_SQL
@@ -73,7 +73,7 @@ class PostgresGroup:
     def __init__(
         self, *, lease: str = "3s", synchronous: str = "off", fsync: bool = True, nodes: int = 3
     ) -> None:
-        # Not below a folder that only its owner may enter: servers run as another user.
+        # The servers run as another user, who needs access to the whole path.
         memory = None if fsync or not os.path.isdir(MEMORY) else MEMORY
         self.folder = Path(tempfile.mkdtemp(prefix="coord-postgres-", dir=memory))
         self.folder.chmod(0o755)
@@ -85,20 +85,20 @@ class PostgresGroup:
         self.agents: dict[str, asyncio.subprocess.Process] = {}
         self._synchronous = synchronous
         self._fsync = "on" if fsync else "off"
-        self._ending = AsyncExitStack()
+        self._stack = AsyncExitStack()
 
     def make_cluster(self, settings: str, nodes: int) -> LocalCluster:
         return LocalCluster(self.folder / "nodes", nodes=nodes, settings=settings)
 
     async def __aenter__(self) -> Self:
-        async with AsyncExitStack() as ending:
-            ending.callback(shutil.rmtree, self.folder, ignore_errors=True)
-            await ending.enter_async_context(self.cluster)
-            ending.push_async_callback(self._close)
+        async with AsyncExitStack() as stack:
+            stack.callback(shutil.rmtree, self.folder, ignore_errors=True)
+            await stack.enter_async_context(self.cluster)
+            stack.push_async_callback(self._close)
             for name in self.members:
                 await self.start(name)
             await self.wait_until_healthy()
-            self._ending = ending.pop_all()
+            self._stack = stack.pop_all()
         return self
 
     async def __aexit__(
@@ -107,10 +107,10 @@ class PostgresGroup:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._ending.aclose()
+        await self._stack.aclose()
 
     async def start(self, name: str) -> None:
-        """Starts the member's agent, which does the rest."""
+        """Start the member's agent, which initializes and starts its server."""
         home = self.folder / name
         home.mkdir(exist_ok=True)
         (home / "password").write_text(PASSWORD)
@@ -133,30 +133,30 @@ class PostgresGroup:
             endpoints=self.cluster.endpoints,
         )
 
-    # ---- looking ----
+    # ---- status ----
 
     async def status(self, name: str) -> dict[str, Any]:
-        """What the member's agent says; nothing if there is none."""
+        """Return the status of the member's agent, or {} if it does not answer."""
         try:
             return await ask(str(self.folder / name / "state/agent.sock"), "status")
         except Unavailable:
             return {}
 
     async def primary(self, *, other_than: str = "") -> str:
-        """Who is primary, once there is one; not `other_than`."""
+        """Wait for a primary, and return its name."""
 
-        async def look() -> str:
+        async def check() -> str:
             for name in self.members:
                 if name != other_than and (await self.status(name)).get("role") == "primary":
                     return name
             return ""
 
-        return await until(look)
+        return await until(check)
 
     async def wait_until_healthy(self) -> str:
-        """Waits until all standbys stream from the primary and may follow it. Returns that one."""
+        """Wait until all standbys stream and are promotable, and return the primary."""
 
-        async def look() -> str:
+        async def check() -> str:
             primary = await self.primary()
             try:
                 async with await self.connect(primary) as server:
@@ -168,24 +168,26 @@ class PostgresGroup:
                     row = await cursor.fetchone()
             except psycopg.Error:
                 return ""
-            complete = row == (len(self.members) - 1,) and await self._heirs() == set(self.members)
+            complete = row == (len(self.members) - 1,) and await self._get_promotable() == set(
+                self.members
+            )
             return primary if complete else ""
 
-        return await until(look)
+        return await until(check)
 
-    async def _heirs(self) -> set[str]:
-        """The primary, and who may follow it."""
+    async def _get_promotable(self) -> set[str]:
+        """Return the primary and its promotable standbys, which the API calls heirs."""
         async with grpc.aio.insecure_channel(self.cluster.endpoints[0]) as channel:
             try:
-                told = await member_pb2_grpc.MemberServiceStub(channel).Heirs(
+                reply = await member_pb2_grpc.MemberServiceStub(channel).Heirs(
                     member_pb2.HeirsRequest(group=GROUP)
                 )
             except grpc.aio.AioRpcError:
                 return set()
-            return set(told.heirs)
+            return set(reply.heirs)
 
     def dsn(self, *names: str, **more: object) -> str:
-        """For libpq. Of several servers, the one that takes writes."""
+        """Return a libpq DSN. With several servers, it selects the writable one."""
         names = names or self.members
         settings = {
             "host": ",".join(self.places[name].address for name in names),
@@ -205,22 +207,22 @@ class PostgresGroup:
     def server_pid(self, name: str) -> int:
         return int((self.folder / name / "data/postmaster.pid").read_text().split()[0])
 
-    # ---- killing ----
+    # ---- faults ----
 
     async def kill_server(self, name: str) -> None:
-        """SIGKILL for PostgreSQL's first process. Returns when another one is there."""
+        """Send SIGKILL to the postmaster, and wait until a new one runs."""
         killed = self.server_pid(name)
         os.kill(killed, signal.SIGKILL)
 
-        async def look() -> bool:
+        async def check() -> bool:
             with suppress(OSError, IndexError):
                 return self.server_pid(name) != killed
             return False
 
-        await until(look)
+        await until(check)
 
     async def kill_agents(self) -> None:
-        """SIGKILL for all agents, and nothing else. Returns when others have gone on for them."""
+        """Send SIGKILL to the agents only, and wait until new ones have taken over."""
         before = {name: await self.status(name) for name in self.members}
         for state in before.values():
             os.kill(state["agent"], signal.SIGKILL)
@@ -228,31 +230,30 @@ class PostgresGroup:
             await self.replaced(name, before[name])
 
     async def replaced(self, name: str, before: dict[str, Any]) -> dict[str, Any]:
-        """What the member's next agent says, once it is where the last one was."""
+        """Wait until a new agent has the role that the old one had, and return its status."""
 
-        async def look() -> dict[str, Any]:
+        async def check() -> dict[str, Any]:
             state = await self.status(name)
             other = state.get("agent") not in (None, before["agent"])
             return state if other and state["role"] == before["role"] else {}
 
-        return await until(look)
+        return await until(check)
 
     async def kill_host(self, name: str) -> None:
-        """SIGKILL for everything of a member in one stroke: as if its host had lost its power.
-        Nobody is left who could tell."""
-        # Stopped first: whoever sees another one die must not get to say so.
+        """Kill all of a member's processes at once, as a power cut does. None can report it."""
+        # Stop them all first, so that none can report the death of another.
         for number in (signal.SIGSTOP, signal.SIGKILL):
-            for pid in self.family(name):
+            for pid in self.list_pids(name):
                 with suppress(ProcessLookupError):
                     os.kill(pid, number)
 
     async def restart_host(self, name: str) -> None:
-        """After `kill_host`."""
+        """Start the member again after `kill_host`."""
         await self.agents[name].wait()
         await self.start(name)
 
-    def family(self, name: str) -> list[int]:
-        """The member's processes: its agent's, and all that come from it."""
+    def list_pids(self, name: str) -> list[int]:
+        """Return the PIDs of the member's agent and all its descendants."""
         agent = self.agents[name].pid
         parents = {}
         for name in os.listdir("/proc"):
@@ -262,13 +263,13 @@ class PostgresGroup:
                 except OSError:
                     continue
                 parents[int(name)] = int(stat.rpartition(b")")[2].split()[1])
-        family = {agent}
-        while more := {pid for pid, parent in parents.items() if parent in family} - family:
-            family |= more
-        return sorted(family)
+        pids = {agent}
+        while more := {pid for pid, parent in parents.items() if parent in pids} - pids:
+            pids |= more
+        return sorted(pids)
 
     async def switchover(self) -> None:
-        """Hands over to whichever standby is best."""
+        """Switch over to the best standby."""
         async with grpc.aio.insecure_channel(self.cluster.endpoints[0]) as channel:
             await admin_pb2_grpc.AdminServiceStub(channel).Switchover(
                 admin_pb2.SwitchoverRequest(group=GROUP)
@@ -286,7 +287,7 @@ class PostgresGroup:
 
 
 async def main() -> None:
-    """Starts the three and leaves them running until Ctrl-C."""
+    """Run a group until Ctrl-C."""
     async with PostgresGroup() as group:
         print(json.dumps({"primary": await group.primary(), "dsn": group.dsn()}, indent=2))
         await asyncio.Event().wait()

@@ -1,7 +1,7 @@
-"""Draws what happens while it happens: one column each half second, one row for each process.
+"""A live timeline for the terminal: one row for each process, one column for each half second.
 
-On a terminal the picture is drawn again and again in the same place, news above it. Elsewhere (a
-file, a CI log) there are only the news, a line each.
+On a terminal it is redrawn in place, below the event messages. In a file or a CI log, only the
+messages are printed.
 """
 
 import os
@@ -13,15 +13,15 @@ from typing import TextIO
 
 COLUMN_S = 0.5
 MARGIN = 14
-"""Columns for the names at the left and the numbers at the right."""
+"""Columns reserved for the names on the left, and for the numbers on the right."""
 SPARKS = " ▁▂▃▄▅▆▇█"
 
 PRIMARY, LEADER, STANDBY, DEAD = "█", "▓", "─", "·"
 COLOURS = {PRIMARY: 32, LEADER: 34, DEAD: 31}
 
 
-class Picture:
-    """`rows` names the processes, in order; `measure` is what the last row counts."""
+class Timeline:
+    """`rows` names the processes, in order. `measure` labels the rate in the last row."""
 
     def __init__(
         self, rows: list[str], measure: str, output: TextIO = sys.stdout, *, silent: bool = False
@@ -33,21 +33,25 @@ class Picture:
         self._rows: dict[str, list[str]] = {name: [] for name in rows}
         self._measure = measure
         self._counts: list[int] = []
-        self._began = time.monotonic()
+        self._started = time.monotonic()
         self._first = 0.0
         self._drawn = 0
 
-    def tell(self, news: str) -> None:
-        """One line that stays."""
+    def log(self, message: str) -> None:
+        """Print a message above the timeline."""
         if self._silent:
             return
-        self._wipe()
-        print(f"{time.monotonic() - self._began:5.1f} s  {news}", file=self._output, flush=True)
+        self._erase()
+        print(
+            f"{time.monotonic() - self._started:5.1f} s  {message}", file=self._output, flush=True
+        )
         self._draw()
 
-    def show(self, marks: Mapping[str, str], count: int) -> None:
-        """What each process is now, and how much was counted since the last call. The first call
-        begins the picture; a column keeps the last mark of its half second."""
+    def record(self, marks: Mapping[str, str], count: int) -> None:
+        """Record each process's state, and the count since the last call.
+
+        The first call starts the timeline. A column shows the last state of its half second.
+        """
         self._first = self._first or time.monotonic()
         column = int((time.monotonic() - self._first) / COLUMN_S)
         for name, row in self._rows.items():
@@ -55,14 +59,14 @@ class Picture:
             row[column] = marks.get(name, " ")
         self._counts.extend([0] * (column + 1 - len(self._counts)))
         self._counts[column] += count
-        self._wipe()
+        self._erase()
         self._draw()
 
     def close(self) -> None:
-        """Leaves the picture where it is."""
+        """Leave the timeline on the screen."""
         self._drawn = 0
 
-    def _wipe(self) -> None:
+    def _erase(self) -> None:
         if self._drawn:
             self._output.write(f"\x1b[{self._drawn}A\x1b[J")
             self._drawn = 0
@@ -77,7 +81,7 @@ class Picture:
         ]
         most = max(*self._counts, 1)
         sparks = "".join(SPARKS[-(-count * 8 // most)] for count in self._counts[-width:])
-        # The last column is not full yet: the one before it tells the rate.
+        # The last column is incomplete, so the rate comes from the one before.
         rate = self._counts[-2:][0] / COLUMN_S
         lines.append(f"{self._measure:<{MARGIN}}{sparks} {rate:.0f}")
         self._output.write("\n".join(lines) + "\n")

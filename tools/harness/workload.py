@@ -1,4 +1,4 @@
-"""A customer who pays all the time, and knows what the database has acknowledged."""
+"""A PostgreSQL client that inserts payments continuously and records which were acknowledged."""
 
 import asyncio
 import os
@@ -12,35 +12,35 @@ from typing import Any, NamedTuple
 import psycopg
 
 TIMEOUT_S = 120.0
-"""For the first payment after a failure, on a busy machine."""
-TRY_S = 3.0
-"""For one payment. In a failover the answer never comes."""
+"""The wait for the first payment after a failure, on a busy machine."""
+ATTEMPT_TIMEOUT_S = 3.0
+"""The timeout of one payment. During a failover the reply never arrives."""
 PAUSE_S = 0.005
 STANDBY_S = 0.02
-"""Until a standby is asked again."""
+"""The pause after a standby has refused a write."""
 PAY = """
 INSERT INTO payments (id) VALUES (%s) RETURNING left(pg_walfile_name(pg_current_wal_lsn()), 8)"""
 
 
 class Payment(NamedTuple):
     number: int
-    begun_s: float
+    started_s: float
     done_s: float
     """On the monotonic clock."""
     timeline: int
-    """Each promotion of a server begins a new one."""
+    """Each promotion starts a new timeline."""
 
 
 class PaymentClient:
-    """Pays from `start` to `stop`, through whatever `dsn` leads to."""
+    """Writes to `dsn` from `start` until `stop`."""
 
     def __init__(self, dsn: str, first: int = 1) -> None:
-        self.troubles: list[float] = []
-        """When a payment failed, on the monotonic clock."""
+        self.failures: list[float] = []
+        """The times of failed payments, on the monotonic clock."""
         self._dsn = dsn
         self._next = first
         self.payments: list[Payment] = []
-        """Those acknowledged."""
+        """The acknowledged payments."""
         self._paying: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -53,73 +53,72 @@ class PaymentClient:
                 await self._paying
 
     async def paid_after(self, at_s: float) -> float:
-        """When the first payment was acknowledged that was begun after this time."""
+        """Wait for a payment that started after `at_s`, and return when it was acknowledged."""
         async with asyncio.timeout(TIMEOUT_S):
             while True:
-                later = [one.done_s for one in self.payments if one.begun_s > at_s]
+                later = [one.done_s for one in self.payments if one.started_s > at_s]
                 if later:
                     return later[0]
                 await asyncio.sleep(PAUSE_S)
 
     async def back_after(self, at_s: float) -> float:
-        """When something could be paid again after the failure that began then."""
+        """Wait for a failure after `at_s`, and return when the next payment was acknowledged."""
         while True:
-            if troubles := [one for one in self.troubles if one > at_s]:
-                return await self.paid_after(troubles[0])
+            if failures := [one for one in self.failures if one > at_s]:
+                return await self.paid_after(failures[0])
             await asyncio.sleep(PAUSE_S)
 
     async def lost(self, dsn: str = "") -> set[int]:
-        """Acknowledged payments that the database (the one at `dsn`) does not know any more."""
+        """Return the acknowledged payments that the database does not have."""
         async with await psycopg.AsyncConnection.connect(dsn or self._dsn) as connection:
             cursor = await connection.execute("SELECT id FROM payments")
-            known = {row[0] for row in await cursor.fetchall()}
-        return {one.number for one in self.payments} - known
+            stored = {row[0] for row in await cursor.fetchall()}
+        return {one.number for one in self.payments} - stored
 
     async def _pay(self) -> None:
         connection: psycopg.AsyncConnection[Any] | None = None
         while True:
             number, self._next = self._next, self._next + 1
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             try:
                 if connection is None:
                     connection = await psycopg.AsyncConnection.connect(self._dsn, autocommit=True)
-                hanging_up = asyncio.get_running_loop().call_later(TRY_S, hang_up, connection)
+                timer = asyncio.get_running_loop().call_later(ATTEMPT_TIMEOUT_S, abort, connection)
                 try:
                     cursor = await connection.execute(PAY, (number,))
                 finally:
-                    hanging_up.cancel()
+                    timer.cancel()
                 row = await cursor.fetchone()
                 assert row is not None
-                self.payments.append(Payment(number, begun_s, time.monotonic(), int(row[0], 16)))
+                self.payments.append(Payment(number, started_s, time.monotonic(), int(row[0], 16)))
             except psycopg.errors.ReadOnlySqlTransaction:
-                self.troubles.append(time.monotonic())
+                self.failures.append(time.monotonic())
                 await asyncio.sleep(STANDBY_S)
             except psycopg.Error:
-                self.troubles.append(time.monotonic())
+                self.failures.append(time.monotonic())
                 if connection is not None:
                     await connection.close()
                 connection = None
             await asyncio.sleep(PAUSE_S)
 
 
-def hang_up(connection: psycopg.AsyncConnection[Any]) -> None:
-    """Ends a connection that says nothing any more. Cancelling the query would ask the server, and
-    wait for it."""
+def abort(connection: psycopg.AsyncConnection[Any]) -> None:
+    """Close an unresponsive connection. Cancelling the query would wait for the server."""
     with (
         suppress(OSError, psycopg.Error),
-        socket.socket(fileno=os.dup(connection.fileno())) as line,
+        socket.socket(fileno=os.dup(connection.fileno())) as duplicate,
     ):
-        line.shutdown(socket.SHUT_RDWR)
+        duplicate.shutdown(socket.SHUT_RDWR)
 
 
 def overlaps(payments: Iterable[Payment]) -> int:
-    """How often a server took a payment that was begun after its successor had taken one."""
-    reigns: dict[int, list[Payment]] = {}
+    """Count payments that started on an old timeline after a commit on the next one."""
+    by_timeline: dict[int, list[Payment]] = {}
     for payment in payments:
-        reigns.setdefault(payment.timeline, []).append(payment)
-    ordered = [reigns[timeline] for timeline in sorted(reigns)]
+        by_timeline.setdefault(payment.timeline, []).append(payment)
+    ordered = [by_timeline[timeline] for timeline in sorted(by_timeline)]
     return sum(
-        one.begun_s > min(later.done_s for later in following)
+        one.started_s > min(later.done_s for later in following)
         for earlier, following in pairwise(ordered)
         for one in earlier
     )

@@ -21,6 +21,7 @@ from coord.errors import Unavailable
 from tools.bench.cases import members, scale
 from tools.bench.cluster import MemberGroup
 from tools.bench.kills import find_failure, find_smallest_stable, measure_failover_ms
+from tools.bench.load import measure_heartbeats, measure_writes
 from tools.bench.process_stats import rss_mb
 from tools.bench.programs import build_client_command
 from tools.bench.report import POSTGRES, SCALE, Samples, print_progress
@@ -35,7 +36,6 @@ from tools.bench.systems.registry import (
     install_peers,
 )
 from tools.bench.timing import CANDIDATES, DEFAULT_TIMING, Timing
-from tools.bench.load import measure_heartbeats, measure_writes
 
 PATRONI = "patroni"
 WITNESSED = "coord, agent"

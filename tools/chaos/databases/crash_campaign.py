@@ -44,7 +44,7 @@ class Result:
 
 
 def both_writable(first: Callable[[], bool], second: Callable[[], bool]) -> bool:
-    """The first is asked again, so that a failover between two answers does not count."""
+    """The first is queried again, so that a failover between the two queries does not count."""
     return first() and second() and first()
 
 
@@ -86,7 +86,11 @@ class Clients:
     def _write(self, host: Host) -> None:
         user = "coord" if self._cluster.database == "postgres" else "app"
         while not self._stopped.wait(0.3):
-            with suppress(*SQL_ERRORS), host.connect(user=user) as link, link.cursor() as cursor:
+            with (
+                suppress(*SQL_ERRORS),
+                host.connect(user=user) as connection,
+                connection.cursor() as cursor,
+            ):
                 while not self._stopped.wait(0.005):
                     number = next(self._numbers)
                     cursor.execute(f"INSERT INTO shop.t VALUES ({number})")
@@ -170,10 +174,10 @@ def run(
                 print(
                     f"{database} {number}/{rounds} {event}: ", end="", file=sys.stderr, flush=True
                 )
-                began = time.monotonic()
+                started = time.monotonic()
                 order = [host.name for host in inject(cluster, clients, event, rng, lease)]
                 verify(cluster, clients, result)
-                seconds = round(time.monotonic() - began, 1)
+                seconds = round(time.monotonic() - started, 1)
                 result.rounds.append({"event": event, "boot_order": order, "seconds": seconds})
                 print(f"booted {', '.join(order)}; {seconds} s", file=sys.stderr)
         except (AssertionError, *SQL_ERRORS) as error:
@@ -197,8 +201,21 @@ def main() -> int:
     )
     parser.add_argument("databases", nargs="*", help=f"default: {' '.join(DATABASES)}")
     parser.add_argument("--rounds", type=int, default=8, help="for each database (default: 8)")
-    parser.add_argument("--seed", type=int, default=random.randrange(10**6))
-    parser.add_argument("--events", nargs="+", choices=EVENTS, default=EVENTS)
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=random.randrange(10**6),
+        help="repeat the events of an earlier run",
+    )
+    parser.add_argument(
+        "--events",
+        nargs="+",
+        choices=EVENTS,
+        default=EVENTS,
+        metavar="EVENT",
+        help="what to crash: the primary, a standby, all hosts (outage), or the primary and after "
+        "the failover all hosts (failover-outage); default: all four",
+    )
     parser.add_argument("--lease", type=int, default=4, help="in seconds (default: 4)")
     parser.add_argument("--json", action="store_true", help="print the results as JSON")
     options = parser.parse_args()

@@ -1,8 +1,8 @@
-"""Fills the disk of a MariaDB primary while a customer pays, and frees it again; with the argument
-"mysql", of a MySQL primary.
+"""Fill the disk of a MariaDB primary while a client writes, then free it.
 
-To be run alone in namespaces (see campaign.py). Prints how much was lost, once the other server has
-taken over and both are well.
+With the argument "mysql" it uses MySQL. Run it in private namespaces (see
+`tools.chaos.namespaces`). It prints the number of lost commits once the standby has taken over and
+both servers are healthy.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ BLOCK = 1 << 20
 
 
 class Pair(MariaDbGroup):
-    """Each server has a disk of its own."""
+    """Two servers with a disk each."""
 
     members = ("db-1", "db-2")
 
@@ -34,12 +34,12 @@ class MysqlPair(Pair, MysqlGroup):
     pass
 
 
-async def main(pair_of: type[Pair]) -> None:
+async def main(group_type: type[Pair]) -> None:
     run("ip", "link", "set", "lo", "up")
     run("mount", "-t", "tmpfs", "none", MEMORY)
-    async with pair_of(synchronous="strict", fsync=False, nodes=1) as pair:
-        payer = MysqlPaymentClient(pair)
-        await payer.wait_for_payment()
+    async with group_type(synchronous="strict", fsync=False, nodes=1) as pair:
+        client = MysqlPaymentClient(pair)
+        await client.wait_for_payment()
         first = await pair.wait_until_healthy()
         ballast = pair.folder / first / "ballast"
         with ballast.open("wb", buffering=0) as file, suppress(OSError):
@@ -47,10 +47,10 @@ async def main(pair_of: type[Pair]) -> None:
                 file.write(bytes(BLOCK))
         await pair.primary(other_than=first)
         ballast.unlink()
-        # Commits wait for a standby: the old primary, once it has room.
-        await payer.wait_for_payment()
+        # Commits wait for a standby, which is the old primary once it has free space.
+        await client.wait_for_payment()
         await pair.wait_until_healthy()
-        print(f"lost {len(await payer.lost())}")
+        print(f"lost {len(await client.lost())}")
 
 
 if __name__ == "__main__":

@@ -1,12 +1,25 @@
-"""Kills, freezes, cuts off, fills up and switches three PostgreSQL servers while customers pay, and
-counts.
+"""Inject faults into three PostgreSQL servers while clients write to all of them.
 
-Every server has a customer of its own, on its host, who tries to pay there all the time: so two
-servers that take payments at one time would be seen. With --synchronous on or strict no
-acknowledged payment may be lost; else the last moments before a failover may.
+Each server has its own client on its host, so two servers that accept writes at the same time are
+detected. With --synchronous on or strict, no acknowledged commit may be lost. With off, the last
+commits before a failover may be.
 
-Exit: 0 all fine; 1 a promise was broken; 3 this system lets nobody make hosts, so nothing was found
-out (without the events cut, cut-standby and disk, none are needed).
+Events, which hit the primary unless noted:
+
+    server         kill the server
+    host           kill all processes of its host
+    agent          kill coord-agent's parent process
+    agents         kill the agents of all members; the servers must keep running
+    freeze         stop all processes of its host for 8 s
+    freeze-server  stop the server; its health check must detect that
+    switchover     switch over
+    standby        kill all processes of a standby's host
+    cut            partition its host
+    cut-standby    partition a standby from the primary, then kill the primary's host
+    disk           fill its disk
+
+Exit status: 0 passed; 1 a guarantee was violated; 77 this system cannot create namespaces, which
+the events cut, cut-standby and disk need.
 """
 
 import argparse
@@ -21,7 +34,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-from tools.chaos.databases.postgres_testbed import Town
+from tools.chaos.databases.postgres_testbed import PostgresTestbed
 from tools.chaos.namespaces import REAPER, UNSUPPORTED, build_namespace_prefix
 from tools.chaos.network import run
 from tools.harness.postgres import MEMBERS, MEMORY, PostgresGroup
@@ -30,17 +43,17 @@ from tools.harness.workload import PaymentClient, overlaps
 MODULE = "tools.chaos.databases.postgres_campaign"
 FROZEN_S = 8.0
 """More than two leases."""
-ON_HOSTS = ("cut", "cut-standby", "disk")
+NEED_NAMESPACES = ("cut", "cut-standby", "disk")
 EVENTS = (
     *("server", "host", "agent", "agents", "freeze", "freeze-server", "switchover", "standby"),
-    *ON_HOSTS,
+    *NEED_NAMESPACES,
 )
-APART = "COORD_CAMPAIGN_APART"
-"""Set where this program already is in namespaces of its own."""
+IN_NAMESPACES = "COORD_CAMPAIGN_IN_NAMESPACES"
+"""Set when this program already runs in private namespaces."""
 
 
-async def befall(group: PostgresGroup, event: str, rng: random.Random) -> None:
-    """Does it to the primary (or to a standby), and mends it."""
+async def inject(group: PostgresGroup, event: str, rng: random.Random) -> None:
+    """Inject one fault, and repair it."""
     primary = await group.primary()
     victim = primary if event != "standby" else rng.choice([m for m in MEMBERS if m != primary])
     match event:
@@ -52,7 +65,7 @@ async def befall(group: PostgresGroup, event: str, rng: random.Random) -> None:
                 await group.primary(other_than=victim)
             await group.restart_host(victim)
         case "agents":
-            # Each server runs on under its next agent.
+            # Each server must keep running under its new agent.
             servers = {name: group.server_pid(name) for name in MEMBERS}
             await group.kill_agents()
             await group.wait_until_healthy()
@@ -62,118 +75,132 @@ async def befall(group: PostgresGroup, event: str, rng: random.Random) -> None:
             await group.agents[victim].wait()
             await group.start(victim)
         case "freeze":
-            family = group.family(victim)
+            pids = group.list_pids(victim)
             for number in (signal.SIGSTOP, signal.SIGCONT):
-                for pid in family:
+                for pid in pids:
                     with suppress(ProcessLookupError):
                         os.kill(pid, number)
                 if number == signal.SIGSTOP:
                     await asyncio.sleep(FROZEN_S)
         case "freeze-server":
-            # Nobody wakes it: its check has to notice.
+            # It is never resumed: the health check has to detect it.
             os.kill(group.server_pid(victim), signal.SIGSTOP)
         case "switchover":
             await group.switchover()
         case _:
-            assert isinstance(group, Town)
-            await befall_host(group, event, victim, rng)
+            assert isinstance(group, PostgresTestbed)
+            await inject_host_fault(group, event, victim, rng)
 
 
-async def befall_host(town: Town, event: str, primary: str, rng: random.Random) -> None:
+async def inject_host_fault(
+    testbed: PostgresTestbed, event: str, primary: str, rng: random.Random
+) -> None:
     match event:
         case "cut":
-            with town.cut_off(primary):
-                await town.primary(other_than=primary)
+            with testbed.cut_off(primary):
+                await testbed.primary(other_than=primary)
         case "cut-standby":
-            # It cannot copy, but the coordinator sees it well: it must not follow.
+            # The standby stops replicating but keeps its session. It must not be promoted.
             standby = rng.choice([name for name in MEMBERS if name != primary])
-            with town.cut_off(standby, only_from=(primary,)):
+            with testbed.cut_off(standby, only_from=(primary,)):
                 await asyncio.sleep(rng.uniform(1, FROZEN_S))
-                await town.kill_host(primary)
-                await town.primary(other_than=primary)
-            await town.restart_host(primary)
+                await testbed.kill_host(primary)
+                await testbed.primary(other_than=primary)
+            await testbed.restart_host(primary)
         case "disk":
-            with town.full_disk(primary):
-                await town.primary(other_than=primary)
+            with testbed.full_disk(primary):
+                await testbed.primary(other_than=primary)
 
 
-async def campaign(
+async def run_campaign(
     rounds: int, seed: int, synchronous: str, events: Sequence[str], nodes: int
 ) -> bool:
     rng = random.Random(seed)
-    kind = Town if set(events) & set(ON_HOSTS) else PostgresGroup
+    kind = PostgresTestbed if set(events) & set(NEED_NAMESPACES) else PostgresGroup
     async with kind(synchronous=synchronous, fsync=False, nodes=nodes) as group:
-        inside = group.inside if isinstance(group, Town) else group.dsn
-        payers = [
-            PaymentClient(inside(name), 10**9 * place) for place, name in enumerate(MEMBERS, 1)
+        dsn_of = group.local_dsn if isinstance(group, PostgresTestbed) else group.dsn
+        clients = [
+            PaymentClient(dsn_of(name), 10**9 * number) for number, name in enumerate(MEMBERS, 1)
         ]
-        for payer in payers:
-            payer.start()
-        await payers[MEMBERS.index(await group.primary())].paid_after(0)
-        left = list(events)
-        rng.shuffle(left)
+        for client in clients:
+            client.start()
+        await clients[MEMBERS.index(await group.primary())].paid_after(0)
+        remaining = list(events)
+        rng.shuffle(remaining)
         for _ in range(rounds):
-            # Each once, then by chance.
-            event = left.pop() if left else rng.choice(events)
-            began_s = time.monotonic()
-            await befall(group, event, rng)
+            # Each event once, then random ones.
+            event = remaining.pop() if remaining else rng.choice(events)
+            started_s = time.monotonic()
+            await inject(group, event, rng)
             primary = await group.wait_until_healthy()
-            # Complete may be what it was before somebody noticed.
-            await payers[MEMBERS.index(primary)].paid_after(time.monotonic())
+            # The group may look healthy only because the fault is not yet detected.
+            await clients[MEMBERS.index(primary)].paid_after(time.monotonic())
             print(
-                f"{event:<14} nobody could pay for {silence(payers, began_s):5.2f} s, "
-                f"all well after {time.monotonic() - began_s:5.2f} s, primary {primary}",
+                f"{event:<14} write downtime {longest_downtime_s(clients, started_s):5.2f} s, "
+                f"recovered after {time.monotonic() - started_s:5.2f} s, primary {primary}",
                 flush=True,
             )
-        for payer in payers:
-            await payer.stop()
+        for client in clients:
+            await client.stop()
         primary = await group.primary()
-        lost = [number for payer in payers for number in await payer.lost(group.dsn(primary))]
-        payments = [payment for payer in payers for payment in payer.payments]
-        twice = overlaps(payments)
-    print(f"payments {len(payments)}, lost {len(lost)}, taken by two primaries at a time {twice}")
-    return bool(payments) and not twice and not (lost and synchronous != "off")
+        lost = [number for client in clients for number in await client.lost(group.dsn(primary))]
+        payments = [payment for client in clients for payment in client.payments]
+        overlapping = overlaps(payments)
+    print(
+        f"payments {len(payments)}, lost {len(lost)}, taken by two primaries at a time {overlapping}"
+    )
+    return bool(payments) and not overlapping and not (lost and synchronous != "off")
 
 
-def silence(payers: list[PaymentClient], since_s: float) -> float:
-    """The longest time without a payment anywhere, in seconds."""
-    done = sorted(one.done_s for payer in payers for one in payer.payments)
+def longest_downtime_s(clients: list[PaymentClient], since_s: float) -> float:
+    """Return the longest time without a commit on any server, in seconds."""
+    done = sorted(one.done_s for client in clients for one in client.payments)
     return max(later - earlier for earlier, later in pairwise(done) if later > since_s)
 
 
-def apart() -> int:
-    """This program once more, where it can make hosts."""
+def rerun_in_namespaces() -> int:
+    """Run this program again in private namespaces."""
     try:
         command = [*build_namespace_prefix(), *REAPER, sys.executable, "-m", MODULE, *sys.argv[1:]]
     except OSError as error:
-        print(f"this system lets it make no hosts, so nothing was run: {error}", file=sys.stderr)
+        print(f"cannot create network namespaces, so nothing was tested: {error}", file=sys.stderr)
         return UNSUPPORTED
-    return subprocess.run(command, env={**os.environ, APART: "yes"}).returncode
+    return subprocess.run(command, env={**os.environ, IN_NAMESPACES: "yes"}).returncode
 
 
 def main() -> int:
-    options = argparse.ArgumentParser(
+    parser = argparse.ArgumentParser(
         prog="./scripts/postgres-campaign",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    options.add_argument("--rounds", type=int, default=20)
-    options.add_argument("--seed", type=int)
-    options.add_argument("--synchronous", choices=("off", "on", "strict"), default="on")
-    options.add_argument("--events", nargs="+", choices=EVENTS, default=list(EVENTS))
-    options.add_argument("--nodes", type=int, default=3, help="of coord")
-    chosen = options.parse_args()
-    if set(chosen.events) & set(ON_HOSTS) and APART not in os.environ:
-        return apart()
-    if APART in os.environ:
-        # Gone with the namespace, whatever is left there.
-        run("mount", "-t", "tmpfs", "none", MEMORY)
-    seed = random.randrange(10**6) if chosen.seed is None else chosen.seed
-    print(f"--seed {seed} --synchronous {chosen.synchronous}", flush=True)
-    good = asyncio.run(
-        campaign(chosen.rounds, seed, chosen.synchronous, chosen.events, chosen.nodes)
+    parser.add_argument("--rounds", type=int, default=20, help="faults to inject (default: 20)")
+    parser.add_argument("--seed", type=int, help="repeat the events of an earlier run")
+    parser.add_argument(
+        "--synchronous",
+        choices=("off", "on", "strict"),
+        default="on",
+        help="the replication mode, as in agent.toml (default: on)",
     )
-    return 0 if good else 1
+    parser.add_argument(
+        "--events",
+        nargs="+",
+        choices=EVENTS,
+        default=list(EVENTS),
+        metavar="EVENT",
+        help="the events to inject (default: all)",
+    )
+    parser.add_argument("--nodes", type=int, default=3, help="coord nodes (default: 3)")
+    args = parser.parse_args()
+    if set(args.events) & set(NEED_NAMESPACES) and IN_NAMESPACES not in os.environ:
+        return rerun_in_namespaces()
+    if IN_NAMESPACES in os.environ:
+        # The data disappears with the namespace, even after a crash.
+        run("mount", "-t", "tmpfs", "none", MEMORY)
+    seed = random.randrange(10**6) if args.seed is None else args.seed
+    print(f"--seed {seed} --synchronous {args.synchronous}", flush=True)
+    passed = asyncio.run(run_campaign(args.rounds, seed, args.synchronous, args.events, args.nodes))
+    return 0 if passed else 1
 
 
 if __name__ == "__main__":

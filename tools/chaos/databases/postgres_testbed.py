@@ -1,7 +1,7 @@
-"""The three PostgreSQL servers, each on a host of its own: with its own network and disk.
+"""Three PostgreSQL servers, each on a host with its own network and disk.
 
-Whoever makes a `Town` must be alone in namespaces (see scripts/chaos.d/chaos.py), so that all of it
-is gone when that process is.
+Use it only in private namespaces (see `tools.chaos.namespaces`), so that the hosts and mounts
+disappear with the process.
 """
 
 import os
@@ -10,23 +10,25 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from coord.daemon.local import LocalCluster, Place
-from tools.chaos.network import Host, Network, Weather, run
+from tools.chaos.network import Host, LinkConditions, Network, run
 from tools.harness.postgres import AGENT, MEMBERS, PostgresGroup
 
 DISK = "600m"
-"""For a database and its copy while it is cloned."""
-SERVANT = 1000
-"""A user's number, for servers that must not run as root where there is only root."""
+"""Enough for a database and its copy during a clone."""
+SERVER_UID = 1000
+"""The user ID for servers in a user namespace that has only root. They refuse to run as root."""
 BLOCK = bytes(1 << 20)
 
 
-class Town(PostgresGroup):
-    """Each server also listens at a socket in its host's files, which no cut of the network
-    reaches: so customers on the host itself can say whether it still takes payments."""
+class PostgresTestbed(PostgresGroup):
+    """Each server also listens on a Unix socket, which a network partition does not affect.
+
+    A client on the same host can therefore detect that an isolated server still accepts writes.
+    """
 
     agent = AGENT.replace(
         '"unix_socket_directories="',
-        '"unix_socket_directories={home}/door", "wal_keep_size=64MB", "max_wal_size=64MB", '
+        '"unix_socket_directories={home}/sockets", "wal_keep_size=64MB", "max_wal_size=64MB", '
         '"min_wal_size=32MB", "max_slot_wal_keep_size=128MB"',
     )
 
@@ -34,18 +36,19 @@ class Town(PostgresGroup):
         self._network = Network(self.folder, 0)
         names = [*MEMBERS, *(f"n{number}" for number in range(1, nodes + 1))]
         self._hosts = {
-            name: self._network.host(f"host-{name}", number) for number, name in enumerate(names, 1)
+            name: self._network.add_host(f"host-{name}", number)
+            for number, name in enumerate(names, 1)
         }
-        self._here = self._network.host("here", len(names) + 1, here=True)
+        self._here = self._network.add_host("here", len(names) + 1, here=True)
         self._network.start()
         for name in MEMBERS:
             home = self.folder / name
             home.mkdir()
             run("mount", "-t", "tmpfs", "-o", f"size={DISK},mode=755", "none", str(home))
-            (home / "door").mkdir()
-            (home / "door").chmod(0o777)
+            (home / "sockets").mkdir()
+            (home / "sockets").chmod(0o777)
             host = self._hosts[name]
-            self.places[name] = Place(host.address, (*host.enter, *_as_somebody()))
+            self.places[name] = Place(host.address, (*host.enter, *_unprivileged_prefix()))
         return LocalCluster(
             self.folder / "nodes",
             nodes=nodes,
@@ -56,26 +59,26 @@ class Town(PostgresGroup):
             ],
         )
 
-    def inside(self, name: str) -> str:
-        """For libpq: the member's server, from its own host."""
-        return self.dsn(name, host=self.folder / name / "door")
+    def local_dsn(self, name: str) -> str:
+        """Return the libpq DSN of the member's Unix socket."""
+        return self.dsn(name, host=self.folder / name / "sockets")
 
     @contextmanager
     def cut_off(self, name: str, *, only_from: tuple[str, ...] = ()) -> Iterator[None]:
-        """Nothing gets from the host to any other or to these, nor back."""
+        """Drop all packets between the host and all others, or only those in `only_from`."""
         others = [self._hosts[one] for one in only_from or self._hosts if one != name]
         others += [] if only_from else [self._here]
-        with self._silence([self._hosts[name]], others), self._silence(others, [self._hosts[name]]):
+        with self._drop([self._hosts[name]], others), self._drop(others, [self._hosts[name]]):
             yield
 
     @contextmanager
-    def _silence(self, senders: list[Host], receivers: list[Host]) -> Iterator[None]:
-        with self._network.weather(senders, receivers, Weather()):
+    def _drop(self, senders: list[Host], receivers: list[Host]) -> Iterator[None]:
+        with self._network.impair(senders, receivers, LinkConditions()):
             yield
 
     @contextmanager
     def full_disk(self, name: str) -> Iterator[None]:
-        """Not a byte is left on the host's disk, nor can the server free any."""
+        """Fill the host's disk with a file that the server cannot free."""
         ballast = self.folder / name / "ballast"
         with ballast.open("wb", buffering=0) as file:
             for size in (len(BLOCK), 4096):
@@ -88,10 +91,13 @@ class Town(PostgresGroup):
             ballast.unlink()
 
 
-def _as_somebody() -> tuple[str, ...]:
-    """PostgreSQL refuses to run as root. Root can run it as another user; who only is root in a
-    namespace of his own has no other, but may call himself something else."""
-    everybody = Path("/proc/self/uid_map").read_text().split()[2] == str(2**32 - 1)
-    if os.geteuid() != 0 or everybody:
+def _unprivileged_prefix() -> tuple[str, ...]:
+    """Return a command prefix under which PostgreSQL does not run as root, which it refuses.
+
+    Real root needs none, because the agent switches users. Root in a user namespace has no second
+    user, but can map itself to another ID.
+    """
+    all_ids_mapped = Path("/proc/self/uid_map").read_text().split()[2] == str(2**32 - 1)
+    if os.geteuid() != 0 or all_ids_mapped:
         return ()
-    return ("unshare", "--user", f"--map-user={SERVANT}", f"--map-group={SERVANT}", "--")
+    return ("unshare", "--user", f"--map-user={SERVER_UID}", f"--map-group={SERVER_UID}", "--")
