@@ -63,7 +63,8 @@ def parse_options() -> argparse.Namespace:
         default=[],
         metavar="FAULT",
         help='inject only these: a name ("without power"), a pattern ("guardian *"), a target '
-        "(nodes, members, agents) or a kind (disks, clocks); repeat the option or separate with commas",
+        "(nodes, members, agents) or a kind (disks, clocks); repeat the option or separate "
+        "with commas",
     )
     parser.add_argument(
         "--skip",

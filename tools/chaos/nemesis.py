@@ -164,8 +164,8 @@ async def run(args: argparse.Namespace) -> int:
         REQUIREMENTS["disks"] & names.keys() for names in selected.values()
     ):
         print(
-            f"chaos {testbed.unavailable['disks']}\nNothing was tested. Give it access to /dev/fuse, "
-            "or run it with --skip disks.",
+            f"chaos {testbed.unavailable['disks']}\nNothing was tested. "
+            "Give it access to /dev/fuse, or run it with --skip disks.",
             file=sys.stderr,
         )
         return NO_FUSE

@@ -1,7 +1,6 @@
-"""Three MariaDB or MySQL servers with their agents on this machine, and a client who pays all the
-time.
+"""Three MariaDB or MySQL servers with their agents on this machine, and a client that writes.
 
-As `group.py` in examples/postgres, from which it has everything that is not these servers' own.
+It extends the PostgreSQL harness with what is specific to these servers.
 """
 
 import asyncio

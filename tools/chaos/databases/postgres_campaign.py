@@ -147,7 +147,8 @@ async def run_campaign(
         payments = [payment for client in clients for payment in client.payments]
         overlapping = overlaps(payments)
     print(
-        f"payments {len(payments)}, lost {len(lost)}, taken by two primaries at a time {overlapping}"
+        f"payments {len(payments)}, lost {len(lost)}, "
+        f"taken by two primaries at a time {overlapping}"
     )
     return bool(payments) and not overlapping and not (lost and synchronous != "off")
 
