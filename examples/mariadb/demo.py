@@ -13,8 +13,8 @@ from tools.harness.mysql import MariaDbGroup, MysqlGroup, MysqlPaymentClient
 async def main(kind: str) -> None:
     print(f"starting three nodes, three {kind} servers and a customer ...", flush=True)
     async with GROUPS[kind](synchronous="strict") as group:
-        payer = MysqlPaymentClient(group)
-        await payer.wait_for_payment()
+        client = MysqlPaymentClient(group)
+        await client.wait_for_payment()
         for event in ("primary's host killed", "switchover"):
             primary = await group.wait_until_healthy()
             began_s = time.monotonic()
@@ -23,7 +23,7 @@ async def main(kind: str) -> None:
             else:
                 await group.kill_host(primary)
             now = await group.primary(other_than=primary)
-            await payer.wait_for_payment()
+            await client.wait_for_payment()
             took_s = time.monotonic() - began_s
             print(
                 f"{event:<26} writes resumed after {took_s:4.1f} s   {primary} -> {now}", flush=True
@@ -31,7 +31,7 @@ async def main(kind: str) -> None:
             if event != "switchover":
                 await group.restart_host(primary)
         await group.wait_until_healthy()
-        print(f"payments lost: {len(await payer.lost())} of {len(payer.acknowledged)}")
+        print(f"payments lost: {len(await client.lost())} of {len(client.acknowledged)}")
 
 
 GROUPS = {"mariadb": MariaDbGroup, "mysql": MysqlGroup}

@@ -35,7 +35,7 @@ async def run_demo(*, keep: bool) -> bool:
             else:
                 await group.switchover()
                 await group.primary(other_than=primary)
-            gap_s = await client.back_after(since_s) - since_s
+            gap_s = await client.recovered_after(since_s) - since_s
             successor = await group.primary()
             print(f"{event:<34}{gap_s * 1000:>19.0f} ms   {primary} -> {successor}", flush=True)
             if event.startswith("host"):

@@ -40,9 +40,9 @@ def format_summaries(benchmarks: Mapping[str, str]) -> str:
     return "\n".join(lines)
 
 
-def format_table(figures: Mapping[str, object]) -> str:
-    width = max(map(len, figures)) + 2
-    return "\n".join(f"{name:<{width}}{figure:>10}" for name, figure in figures.items())
+def format_table(measurements: Mapping[str, object]) -> str:
+    width = max(map(len, measurements)) + 2
+    return "\n".join(f"{name:<{width}}{value:>10}" for name, value in measurements.items())
 
 
 async def run(module: ModuleType, **options: object) -> Mapping[str, object]:
@@ -50,8 +50,8 @@ async def run(module: ModuleType, **options: object) -> Mapping[str, object]:
     assert task is not None
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    figures: Mapping[str, object] = await module.measure(**options)
-    return figures
+    measurements: Mapping[str, object] = await module.measure(**options)
+    return measurements
 
 
 def main() -> None:
@@ -121,15 +121,15 @@ def main() -> None:
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     try:
-        figures = asyncio.run(run(module, quick=args.quick, **given))
+        measurements = asyncio.run(run(module, quick=args.quick, **given))
     except asyncio.CancelledError:
         sys.exit(130)
     except (CoordError, TimeoutError) as error:
         sys.exit(f"the benchmark failed: {error!r}")
-    output = getattr(module, "format_table", format_table)(figures)
+    output = getattr(module, "format_table", format_table)(measurements)
     print(output, file=sys.stderr if args.json else sys.stdout, flush=True)
     if args.json:
-        print(json.dumps(figures))
+        print(json.dumps(measurements))
 
 
 if __name__ == "__main__":

@@ -73,8 +73,8 @@ async def measure_writes(cluster: LocalCluster, program: Sequence[str]) -> dict[
             output, _ = await load.communicate()
         if load.returncode:
             raise Unavailable(log.read_text()[-1000:])
-        figures: dict[str, float] = json.loads(output)
-        return figures
+        measurements: dict[str, float] = json.loads(output)
+        return measurements
     except TimeoutError:
         print(f"{program[-1]} timed out; its results are omitted", file=sys.stderr)
         return {}

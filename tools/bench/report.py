@@ -26,12 +26,12 @@ class Samples:
         self._system = system
         self._values: dict[str, list[float]] = {}
 
-    def add(self, figures: Mapping[str, float]) -> None:
-        for name, value in figures.items():
+    def add(self, measurements: Mapping[str, float]) -> None:
+        for name, value in measurements.items():
             self._values.setdefault(name, []).append(value)
             print_progress(f"{self._system}: {name} {format_number(value)}")
 
-    def figures(self) -> dict[str, Any]:
+    def measurements(self) -> dict[str, Any]:
         """Return the medians, each with its range (NAME_spread) and sample count (NAME_n)."""
         found: dict[str, Any] = {}
         for name, values in self._values.items():
@@ -103,21 +103,23 @@ SCALE_ROWS = (
 )
 
 
-def format_table(figures: Mapping[str, Any]) -> str:
+def format_table(measurements: Mapping[str, Any]) -> str:
     """Format the comparison of systems, the scale results and, if measured, PostgreSQL."""
-    systems = {name: one for name, one in figures.items() if isinstance(one, dict)}
+    systems = {name: one for name, one in measurements.items() if isinstance(one, dict)}
     postgres, scale = systems.pop(POSTGRES, None), systems.pop(SCALE)
     text = [
-        f"On {figures['machine']}:",
+        f"On {measurements['machine']}:",
         format_comparison("", systems, ROWS),
         format_scale_table(scale),
     ]
     return "\n\n".join([*text, format_postgres_table(postgres)] if postgres else text)
 
 
-def format_postgres_table(figures: Mapping[str, Any]) -> str:
+def format_postgres_table(measurements: Mapping[str, Any]) -> str:
     return format_comparison(
-        "PostgreSQL", {system: figures[system] for system in ("coord", "patroni")}, POSTGRES_ROWS
+        "PostgreSQL",
+        {system: measurements[system] for system in ("coord", "patroni")},
+        POSTGRES_ROWS,
     )
 
 

@@ -61,7 +61,7 @@ class PaymentClient:
                     return later[0]
                 await asyncio.sleep(PAUSE_S)
 
-    async def back_after(self, at_s: float) -> float:
+    async def recovered_after(self, at_s: float) -> float:
         """Wait for a failure after `at_s`, and return when the next payment was acknowledged."""
         while True:
             if failures := [one for one in self.failures if one > at_s]:

@@ -46,8 +46,8 @@ async def run(directory: Path, sessions: int) -> dict[str, float]:
         raise
     if process.returncode:
         raise Unavailable(log.read_text()[-1000:])
-    figures: dict[str, float] = json.loads(output)
-    return {name: round(figure, 3 if figure < 10 else 1) for name, figure in figures.items()}
+    measurements: dict[str, float] = json.loads(output)
+    return {name: round(value, 3 if value < 10 else 1) for name, value in measurements.items()}
 
 
 def format_table(results: Mapping[str, Mapping[str, float]]) -> str:
@@ -56,8 +56,8 @@ def format_table(results: Mapping[str, Mapping[str, float]]) -> str:
     width = max(map(len, names)) + 2
     lines = [f"{'sessions':<{width}}" + "".join(f"{size:>12}" for size in results)]
     for name in names:
-        figures = [one[name] for one in results.values()]
-        lines.append(f"{name:<{width}}" + "".join(f"{figure:>12}" for figure in figures))
+        measurements = [one[name] for one in results.values()]
+        lines.append(f"{name:<{width}}" + "".join(f"{value:>12}" for value in measurements))
     lines += ["", f"{'relative to smallest':<{width + 10}}1{'10':>{DECADE}}{'100':>{DECADE}}"]
     for name in names:
         for size, one in list(results.items())[1:]:

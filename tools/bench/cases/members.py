@@ -95,12 +95,12 @@ async def compare(
     return found
 
 
-def format_table(figures: Mapping[str, object]) -> str:
+def format_table(measurements: Mapping[str, object]) -> str:
     """Format one column for each system."""
-    systems = {name: found for name, found in figures.items() if isinstance(found, dict)}
-    plan = Plan._make(figures[name] for name in Plan._fields)
+    systems = {name: found for name, found in measurements.items() if isinstance(found, dict)}
+    plan = Plan._make(measurements[name] for name in Plan._fields)
     return format_comparison(
-        plan.description, systems if COORD in systems else {COORD: figures}, SCALE_ROWS
+        plan.description, systems if COORD in systems else {COORD: measurements}, SCALE_ROWS
     )
 
 
@@ -128,7 +128,7 @@ async def _measure_system(cluster: LocalCluster, plan: Plan, name: str) -> dict[
         if len(reports.ack_ms) > 1:
             percentiles = quantiles(reports.ack_ms, n=100)
             grown_mb = sum(map(rss_mb, pids)) - before_mb
-            found |= samples.figures() | {
+            found |= samples.measurements() | {
                 "ack_p50_ms": round(percentiles[49], 1),
                 "ack_p99_ms": round(percentiles[98], 1),
                 "kib_per_member": round(grown_mb * 1e6 / 1024 / plan.members, 1),

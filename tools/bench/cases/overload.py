@@ -225,6 +225,6 @@ def summarize_reads(codes: Mapping[str, Mapping[str, int]], seconds: float) -> d
     }
 
 
-def format_table(figures: Mapping[str, object]) -> str:
-    width = max(map(len, figures)) + 2
-    return "\n".join(f"{name:<{width}}{figure}" for name, figure in figures.items())
+def format_table(measurements: Mapping[str, object]) -> str:
+    width = max(map(len, measurements)) + 2
+    return "\n".join(f"{name:<{width}}{value}" for name, value in measurements.items())

@@ -56,14 +56,14 @@ async def compare_failovers(
         stacks = {name: await stack.enter_async_context(AsyncExitStack()) for name in systems}
         groups: dict[str, MemberGroup] = {}
         for _ in range(rounds):
-            for figure, with_leader in KILLS.items():
+            for metric, with_leader in KILLS.items():
                 for name, system in systems.items():
                     try:
                         if name not in groups:
                             standing = system.start_group()
                             groups[name] = await stacks[name].enter_async_context(standing)
                         delay_ms = await measure_failover_ms(groups[name], with_leader=with_leader)
-                        samples[name].add({figure: delay_ms})
+                        samples[name].add({metric: delay_ms})
                         # Otherwise the next system would be measured while these processes start.
                         await groups[name].wait_until_healthy()
                     except Unavailable as error:
@@ -131,7 +131,7 @@ async def measure(
         peer_clusters, samples, rounds=1 if quick else 3, seconds=3 if quick else 10
     )
     for name, system in systems.items():
-        found[name] |= samples[name].figures() | {
+        found[name] |= samples[name].measurements() | {
             "lease": f"{system.lease_ms} ms",
             "settings": system.settings,
             "cut_off": system.when_partitioned,
@@ -139,13 +139,13 @@ async def measure(
         }
     print_progress(str(found))
     scale_peers = ",".join(name for name in peer_clusters if name in members.PEERS)
-    figures: dict[str, object] = {"machine": describe_machine(), **found}
-    figures[SCALE] = await scale.measure(quick, scale_peers)
+    measurements: dict[str, object] = {"machine": describe_machine(), **found}
+    measurements[SCALE] = await scale.measure(quick, scale_peers)
     if PATRONI in peers.split(","):
         from tools.bench.cases import postgres  # Needs PostgreSQL's client library.
 
-        figures[POSTGRES] = await postgres.measure(quick)
-    return figures
+        measurements[POSTGRES] = await postgres.measure(quick)
+    return measurements
 
 
 def describe_machine() -> str:

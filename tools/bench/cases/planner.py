@@ -85,10 +85,12 @@ async def measure(quick: bool) -> dict[str, float]:
     leader.planner.touch(GroupName("group-1"))
     changed_ms = leader.plan_until_idle()
     for _ in range(1 if quick else 3):
-        dying = {group.slots[0].owner for group in leader.state.groups.values()}
+        dead_primaries = {group.slots[0].owner for group in leader.state.groups.values()}
         leader.advance_clock(LEASE_MS // 2)
-        living: list[Handle] = [handle for handle in leader.state.sessions if handle not in dying]
-        leader.commit(Renew(handles=tuple(living), sequences=(1,) * len(living)))
+        survivors: list[Handle] = [
+            handle for handle in leader.state.sessions if handle not in dead_primaries
+        ]
+        leader.commit(Renew(handles=tuple(survivors), sequences=(1,) * len(survivors)))
         leader.advance_clock(LEASE_MS * 6 // 10)
         leader.plan_until_idle()
     return {

@@ -34,13 +34,13 @@ async def measure(quick: bool) -> dict[str, object]:
             await server.execute(FIRST_SQL)
         both = Database("coord", group, LEASE_S), Database("patroni", patroni, SETTINGS["ttl"])
         for _ in range(rounds):
-            for figure in ("server_s", "host_s", "host_leader_s"):
+            for metric in ("server_s", "host_s", "host_leader_s"):
                 for database in both:
-                    await database.kill_primary(figure)
+                    await database.kill_primary(metric)
             for database in both:
                 await database.kill_leader()
     coord_results, patroni_results = (
-        one.samples.figures()
+        one.samples.measurements()
         | {"lost_transactions": one.lost, "lost_of": f"{one.replaced} of {rounds}"}
         for one in both
     )
@@ -67,25 +67,25 @@ class Database:
         self.lost = self.replaced = 0
         self._group, self._lease_s = group, lease_s
 
-    async def kill_primary(self, figure: str) -> None:
+    async def kill_primary(self, metric: str) -> None:
         """Kill the primary while a client writes, and wait until the group has recovered."""
-        group, payer = self._group, PaymentClient(self._group.dsn(), first=time.monotonic_ns())
+        group, client = self._group, PaymentClient(self._group.dsn(), first=time.monotonic_ns())
         victim, leader = await group.wait_until_healthy(), await group.cluster.ready()
-        payer.start()
-        await payer.paid_after(0)
+        client.start()
+        await client.paid_after(0)
         # Vary the point in the heartbeat interval at which the kill happens.
         await asyncio.sleep(random.uniform(0, self._lease_s / 2))
         at_s = time.monotonic()
-        await (group.kill_server if figure == "server_s" else group.kill_host)(victim)
-        if figure == "host_leader_s":
+        await (group.kill_server if metric == "server_s" else group.kill_host)(victim)
+        if metric == "host_leader_s":
             await group.cluster.kill(leader)
-        self.samples.add({figure: await payer.back_after(at_s) - at_s})
-        await payer.stop()
+        self.samples.add({metric: await client.recovered_after(at_s) - at_s})
+        await client.stop()
         await group.cluster.start(leader)
-        if figure != "server_s":
+        if metric != "server_s":
             await group.restart_host(victim)
         await group.wait_until_healthy()
-        self.lost += len(await payer.lost())
+        self.lost += len(await client.lost())
 
     async def kill_leader(self) -> None:
         group = self._group

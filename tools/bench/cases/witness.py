@@ -28,12 +28,12 @@ async def measure(quick: bool, peers: str = "") -> dict[str, float]:
             for name, group in groups.items():
                 if not name or number < peer_rounds:
                     delays_ms[name].append(await measure_failover_ms(group))
-    figures: dict[str, float] = {"lease_ms": LEASE_MS}
+    measurements: dict[str, float] = {"lease_ms": LEASE_MS}
     for name, found in delays_ms.items():
         of = f"{name}_" if name else ""
-        figures |= {
+        measurements |= {
             f"{of}n": len(found),
             f"{of}median_ms": round(median(found), 1),
             f"{of}worst_ms": round(max(found), 1),
         }
-    return figures
+    return measurements
