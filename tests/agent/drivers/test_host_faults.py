@@ -22,7 +22,7 @@ def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_ful
     )
     if done.returncode == UNSUPPORTED:
         # Some sandboxes let nobody make hosts. Then it has to say just that, and to claim nothing.
-        assert "this system lets it make no hosts" in done.stderr
+        assert "cannot create network namespaces" in done.stderr
         assert not done.stdout
         return
     assert done.returncode == 0, done.stdout + done.stderr

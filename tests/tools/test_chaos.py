@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.requirements import unavailable
 from tools.chaos import agents
 from tools.chaos.checker import (
     SLACK_MS,
@@ -28,7 +29,7 @@ from tools.chaos.log_pipe import LogPipe
 from tools.chaos.namespaces import UNSUPPORTED
 from tools.harness.ownership import Claim
 
-ROOT = Path(__file__).parent.parent.parent
+ROOT = Path(__file__).parents[2]
 MS = 1_000_000
 BOUND_MS = 1000
 CLEAN, VIOLATION, OUTAGE, NO_RESULT = range(4)
@@ -48,7 +49,7 @@ def chaos(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
 def run_campaign(*options):
     done = chaos("--json", *options)
     if done.returncode == UNSUPPORTED:
-        pytest.skip(done.stderr)
+        unavailable(done.stderr)
     return done
 
 
@@ -164,7 +165,7 @@ def test_without_fuse_it_exits_as_unsupported(tmp_path: Path) -> None:
     mount.chmod(0o755)
     done = chaos("--json", PATH=f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
     if "cannot create network namespaces" in done.stderr:
-        pytest.skip(done.stderr)
+        unavailable(done.stderr)
     assert done.returncode == UNSUPPORTED
     assert "cannot mount a FUSE file system" in done.stderr
     assert not done.stdout

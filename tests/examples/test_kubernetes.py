@@ -14,7 +14,7 @@ import yaml
 from coord.config import load
 from coord.daemon.local import LocalCluster, spawn
 
-EXAMPLE = Path(__file__).parent.parent / "examples/kubernetes"
+EXAMPLE = Path(__file__).parents[2] / "examples/kubernetes"
 OLDEST = "1.29"
 """The first version in which sidecars need no feature gate."""
 LEASE_S = 60.0

@@ -11,6 +11,7 @@ import pytest
 
 from coord.daemon.local import LocalCluster, spawn
 from tests.cluster.routes import ROUTES, open_route
+from tests.requirements import unavailable
 
 NODE = shutil.which("node")
 ROOT = Path(__file__).parents[2]
@@ -31,7 +32,7 @@ async def wait_for_output(service: asyncio.subprocess.Process, text: str) -> int
 def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the example, with its packages installed."""
     if not (NODE and shutil.which("npm")):
-        pytest.skip("no Node.js or npm: scripts/setup installs them")
+        unavailable("no Node.js or npm: scripts/setup installs them")
     root = tmp_path_factory.mktemp("javascript")
     example = root / "examples" / "javascript"
     shutil.copytree(ROOT / "examples" / "javascript", example)

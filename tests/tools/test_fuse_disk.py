@@ -4,11 +4,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
+from tests.requirements import unavailable
 from tools.chaos.namespaces import build_namespace_prefix
 
-ROOT = Path(__file__).parent.parent.parent
+ROOT = Path(__file__).parents[2]
 WRITER = """
 import os, signal, sys
 from coord.system import SystemDisk
@@ -49,7 +48,7 @@ def test_unsynced_writes_survive_a_kill_but_not_a_power_loss(
     try:
         prefix = build_namespace_prefix()
     except OSError as error:
-        pytest.skip(f"cannot create namespaces: {error}")
+        unavailable(f"cannot create namespaces: {error}")
     done = subprocess.run(
         [*prefix, sys.executable, "-c", POWER_LOSS, str(tmp_path), WRITER],
         cwd=ROOT,
@@ -57,5 +56,5 @@ def test_unsynced_writes_survive_a_kill_but_not_a_power_loss(
         text=True,
     )
     if done.stderr.startswith("cannot mount FUSE"):
-        pytest.skip(done.stderr)
+        unavailable(done.stderr)
     assert done.stdout.splitlines() == ["durable, then unsynced", "durable"], done

@@ -6,7 +6,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-EXAMPLES = Path(__file__).parent.parent / "examples"
+import pytest
+
+EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 def test_services_keep_responding_while_a_region_is_drained() -> None:
@@ -34,6 +36,7 @@ def test_a_systemd_service_fails_over_without_overlap() -> None:
     assert (result["ran_on"], result["ran_twice_at_once"]) == (3, False)
 
 
+@pytest.mark.needs("systemd")
 def test_systemd_accepts_the_drop_in(tmp_path: Path) -> None:
     unit = (EXAMPLES.parent / "deploy/systemd/coord-agent@.service").read_text()
     unit = unit.replace("/opt/coord/bin/", f"{Path(sys.executable).parent}/")
