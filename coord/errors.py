@@ -1,26 +1,28 @@
-"""Every exception that coord raises on purpose.
+"""The exceptions that coord raises deliberately.
+
+Their hierarchy:
 
     CoordError
-    ├── Rejected            nothing happened: the state says no; asking again changes nothing
-    │   ├── InvalidArgument     the request itself is wrong
-    │   ├── NotFound            no such group, member, slot, session
+    ├── Rejected            nothing changed, and a retry gives the same result
+    │   ├── InvalidArgument     the request is malformed
+    │   ├── NotFound            no such group, member, slot or session
     │   ├── AlreadyExists       the name is taken, or the member is live elsewhere
-    │   ├── Conflict            the state is not such that this can be done now
-    │   ├── PermissionDenied    this caller may not
-    │   ├── Unauthenticated     nobody knows who this caller is
-    │   ├── TooMuch             a bound was reached: size, rate, count
-    │   ├── StaleTerm           a newer primary exists (told by a fencing guard)
-    │   └── SessionLost         the session ended; the member must open a new one
-    ├── Unavailable         nothing happened: try again, here or at another node
-    │   └── NotLeader           only the leader can; `leader` says who, if known
-    ├── OutcomeUnknown      it may have happened: retry WITH THE SAME request id
-    └── Fatal               this process must not go on
-        ├── ConfigError         the configuration is wrong: every finding, with its line
-        ├── StorageError        the disk failed, is full, damaged, or in use
-        └── BrokenInvariant     a rule of the system itself was found broken
+    │   ├── Conflict            the current state does not allow the operation
+    │   ├── PermissionDenied    the caller lacks the permission
+    │   ├── Unauthenticated     the caller has no valid credentials
+    │   ├── TooMuch             a size, rate or count limit was reached
+    │   ├── StaleTerm           a newer primary exists (raised by a fencing guard)
+    │   └── SessionLost         the session has ended; the member must open a new one
+    ├── Unavailable         nothing changed: retry, on this node or another
+    │   └── NotLeader           only the leader can do this; the fact `leader` names it, if known
+    ├── OutcomeUnknown      it may have taken effect: retry with the same request ID
+    └── Fatal               the process must stop
+        ├── ConfigError         the configuration is invalid; `findings` lists every problem
+        ├── StorageError        the disk has failed, or is full, corrupt or in use
+        └── BrokenInvariant     an internal invariant is violated
 
-Facts are attributes (`facts`, a dict of strings) so that programs need not parse sentences. The
-sentence says what failed, on what, and what to do next.
+The message states what failed and what to do next. `facts` has the details as a dictionary of
+strings, so that programs need not parse it. Class names are sent to clients and stored in the log.
 """
 
 from collections.abc import Iterator, Sequence
@@ -31,10 +33,10 @@ from coord.compat import add_aliases
 
 
 class CoordError(Exception):
-    """Root of the tree. `facts` travel to clients as metadata of google.rpc.ErrorInfo."""
+    """The base class. `facts` are sent to clients as the metadata of google.rpc.ErrorInfo."""
 
     code: ClassVar[str] = "UNKNOWN"
-    """Name of the gRPC status code that this error is told as."""
+    """The name of the gRPC status code for this error."""
 
     def __init__(self, message: str, **facts: object) -> None:
         super().__init__(message)
@@ -104,10 +106,10 @@ class Fatal(CoordError):
 
 
 class Finding(NamedTuple):
-    """One thing that is wrong, or doubtful, in a configuration file."""
+    """One error or warning in a configuration file."""
 
     line: int
-    """0: nowhere in particular."""
+    """0: no particular line."""
     path: str
     """The key's full name: "timing.heartbeat", "node[n2].peer". Empty: the file as a whole."""
     message: str
@@ -135,12 +137,19 @@ def reason_of(kind: type[CoordError]) -> str:
     return "".join(f"_{c}" if c.isupper() and i else c for i, c in enumerate(name)).upper()
 
 
-def _tree(kind: type[CoordError]) -> list[type[CoordError]]:
-    return [kind, *(found for child in kind.__subclasses__() for found in _tree(child))]
+def _with_subclasses(kind: type[CoordError]) -> list[type[CoordError]]:
+    return [
+        kind,
+        *(subclass for child in kind.__subclasses__() for subclass in _with_subclasses(child)),
+    ]
 
 
-BY_NAME: dict[str, type[CoordError]] = {kind.__name__: kind for kind in _tree(CoordError)}
-BY_REASON: dict[str, type[CoordError]] = {reason_of(kind): kind for kind in _tree(CoordError)}
+BY_NAME: dict[str, type[CoordError]] = {
+    kind.__name__: kind for kind in _with_subclasses(CoordError)
+}
+BY_REASON: dict[str, type[CoordError]] = {
+    reason_of(kind): kind for kind in _with_subclasses(CoordError)
+}
 
 
 def error_from_name(name: str, message: str, **facts: object) -> CoordError:
@@ -185,7 +194,8 @@ text identifies them, so newer nodes must not use it for an Unavailable."""
 
 
 def correct_legacy_error(error: CoordError) -> CoordError:
-    """What another node's error means for a request that changes something."""
+    """Converts an older node's Unavailable to OutcomeUnknown if the change may still take
+    effect."""
     if isinstance(error, Unavailable) and any(text in error.message for text in _UNRELIABLE):
         return OutcomeUnknown(
             f"{cause_text(error)}; the request may still take effect", **error.facts

@@ -1,51 +1,51 @@
-"""What coord needs of the machine it runs on: protocols only.
+"""Protocols for the clock, random source and disk.
 
-`system.py` has the real ones, the simulator its own. Everything below `daemon` takes these as
-arguments, which is why the simulator can run the real code.
+`coord.system` has the real implementations, and the simulator has its own. All layers below
+`daemon` take them as arguments, so the simulator can run the production code.
 """
 
 from typing import Protocol
 
 
 class Clock(Protocol):
-    """Steady clocks of this machine, in ms from an arbitrary start; none ever steps back."""
+    """The machine's clocks. All but `wall_ms` are monotonic and have an arbitrary origin."""
 
     def node_ms(self) -> int:
-        """For judging others' leases: advances by the SMALLER of what CLOCK_BOOTTIME and
-        CLOCK_MONOTONIC_RAW show, so that a node never waits too short."""
+        """For expiring members' leases. Advances by the smaller of the CLOCK_BOOTTIME and
+        CLOCK_MONOTONIC_RAW increments, so that a node never expires a lease early."""
         ...
 
     def member_ms(self) -> int:
-        """For one's own lease: advances by the LARGER of the two, so that a member never believes
-        too long."""
+        """For a member's own lease. Advances by the larger of the two increments, so that a member
+        never steps down late."""
         ...
 
     def engine_s(self) -> float:
-        """For elections and retries, in seconds: cheap, steady, may stand still in suspend."""
+        """For elections and retries, in seconds. Cheap to read, and may stop during a suspend."""
         ...
 
     def wall_ms(self) -> int:
-        """UTC since 1970, to show to people. May jump; no rule reads it."""
+        """Milliseconds since 1970 (UTC). It may jump, so no safety rule depends on it."""
         ...
 
 
 class RandomSource(Protocol):
-    """Randomness, so that a simulated run can be repeated."""
+    """A source of randomness. The simulator's is seeded, so that runs are reproducible."""
 
     def fraction(self) -> float:
         """Uniform in [0, 1)."""
         ...
 
     def token(self, size: int) -> bytes:
-        """`size` bytes that nobody can guess."""
+        """`size` unpredictable bytes."""
         ...
 
 
 class Disk(Protocol):
-    """One directory of a node, flat: names hold no separator.
+    """A node's data directory. It is flat: file names contain no separator.
 
-    Any method may raise OSError. After a failed `append` or `sync` nobody knows what is on the
-    disk: the process must stop (fsync does not report the same loss twice).
+    Any method may raise OSError. After a failed `append` or `sync` the disk's contents are unknown
+    and the process must stop, because fsync does not report the same loss twice.
     """
 
     def names(self) -> list[str]: ...
@@ -78,9 +78,9 @@ class Disk(Protocol):
     def free_bytes(self) -> int: ...
 
     def lock(self) -> None:
-        """Takes the directory for this process alone; StorageError if another one has it."""
+        """Locks the directory for this process. Raises StorageError if another process has it."""
         ...
 
     def close(self) -> None:
-        """Closes every file and gives the lock back. Syncs nothing."""
+        """Closes all files and releases the lock, without syncing."""
         ...

@@ -1,7 +1,7 @@
-"""The real ports: this machine's clocks, dice and disk.
+"""The real clock, random source and disk (see `coord.ports`), and other operating system services.
 
-The only file that reads a clock, rolls dice or syncs a file. Whatever takes its ports as arguments
-can therefore be run by the simulator too.
+Only this module reads clocks or system randomness. Code that takes its ports as arguments can
+therefore also run in the simulator.
 """
 
 import os
@@ -19,8 +19,8 @@ from typing import NamedTuple
 from coord.errors import Fatal, StorageError
 
 
-def _reader(*clocks: str) -> Callable[[], int]:
-    """Reads, in ns, the first of these clocks that the platform has."""
+def _clock_reader(*clocks: str) -> Callable[[], int]:
+    """Returns a function that reads, in ns, the first of these clocks that the platform has."""
     for name in clocks:
         if hasattr(time, name):
             clock: int = getattr(time, name)
@@ -28,18 +28,18 @@ def _reader(*clocks: str) -> Callable[[], int]:
     return time.monotonic_ns
 
 
-_boot_ns = _reader("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
-"""Goes on while the machine is suspended; its rate follows NTP's corrections."""
-_raw_ns = _reader("CLOCK_MONOTONIC_RAW", "CLOCK_MONOTONIC")
-"""The bare oscillator: stands still in suspend, heeds no correction."""
+_boot_ns = _clock_reader("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
+"""Keeps running during a suspend. NTP adjusts its rate."""
+_raw_ns = _clock_reader("CLOCK_MONOTONIC_RAW", "CLOCK_MONOTONIC")
+"""Stops during a suspend. NTP does not adjust it."""
 
 _STEP_NS = 10_000_000
-"""The two clocks are not read at the same instant. Were every reading a step of its own, these
-microseconds would add up; over 10 ms they stay far below the drift that leases allow for."""
+"""The minimum length of a step. The two clocks are read microseconds apart, and with one step per
+reading that error would accumulate. Over 10 ms it is far below the drift that leases allow for."""
 
 
 class _Step(NamedTuple):
-    """Where the present step began on both clocks, and what had passed by then."""
+    """Both clocks' readings at the start of the current step, and the time elapsed before it."""
 
     boot_ns: int
     raw_ns: int
@@ -47,9 +47,10 @@ class _Step(NamedTuple):
 
 
 class _Elapsed:
-    """Time since the start, in ms, each step of it judged by two clocks.
+    """Elapsed time in ms, where each step is the smaller or larger of two clocks' increments.
 
-    Step by step, because the clocks drift apart: over a week their difference would hide a suspend.
+    Comparing totals would not work: the clocks drift apart, and after a week their difference could
+    hide a suspend.
     """
 
     def __init__(
@@ -61,8 +62,8 @@ class _Elapsed:
         self._choose = choose
         self._boot_ns = boot_ns
         self._raw_ns = raw_ns
-        # Readers are in several threads, and a signal handler may read amid a reading: hence a lock
-        # that may be taken twice, and a step that is replaced as a whole.
+        # Several threads read the clock, and a signal handler may interrupt a reading. So the lock
+        # is reentrant, and the step is replaced atomically.
         self._lock = threading.RLock()
         self._step = _Step(boot_ns(), raw_ns(), 0)
 
@@ -99,27 +100,29 @@ class SystemClock:
 
 
 def steady_ns() -> tuple[int, int]:
-    """CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW as they are. All processes of this machine read the
-    same, so one can tell another a deadline; it has passed when either clock shows it."""
+    """The raw readings of CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW. They are the same in all
+    processes of a machine, so they can express a shared deadline, which has passed when either
+    clock reaches it."""
     return _boot_ns(), _raw_ns()
 
 
 def process_start_time(pid: int | str = "self") -> int | None:
-    """When a process began, in the kernel's own ticks since boot: with it a pid names one process
-    for ever. None if there is no such process (any more), or the system does not tell."""
+    """A process's start time in clock ticks since boot, which identifies it even if its PID is
+    reused. None if the process does not exist or /proc is unavailable."""
     try:
-        with open(f"/proc/{pid}/stat", "rb") as told:
-            # The second field, the program's name, may hold anything, also brackets.
-            return int(told.read().rpartition(b")")[2].split()[19])
+        with open(f"/proc/{pid}/stat", "rb") as file:
+            # The second field, the program's name, may contain any character, including
+            # parentheses.
+            return int(file.read().rpartition(b")")[2].split()[19])
     except (OSError, IndexError, ValueError):
         return None
 
 
 def resident_bytes() -> int:
-    """Memory that this process has in use; 0 where the system does not tell."""
+    """The resident memory of this process, or 0 if /proc is unavailable."""
     try:
-        with open("/proc/self/statm") as told:
-            return int(told.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        with open("/proc/self/statm") as file:
+            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except (OSError, IndexError, ValueError):
         return 0
 
@@ -144,39 +147,39 @@ class SystemRandomSource:
 
 
 LOCK = "lock"
-"""Holds the pid of the process that has the directory, for whoever wonders."""
+"""The lock file. It contains the PID of the process that holds it, for error messages."""
 
 _fdatasync: Callable[[int], None] = getattr(os, "fdatasync", os.fsync)
 
 
 class ServiceManager:
-    """Tells systemd how this process does; without systemd, nobody. See sd_notify(3)."""
+    """Reports this process's state to systemd, if it runs under systemd. See sd_notify(3)."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
         self._address = environment.get("NOTIFY_SOCKET", "").replace("@", "\0", 1)
-        watched_us = environment.get("WATCHDOG_USEC", "")
-        self.watchdog_s = int(watched_us) / 2_000_000 if watched_us.isdecimal() else None
-        """How often to `notify(WATCHDOG="1")`, at half the time after which systemd kills."""
+        timeout_us = environment.get("WATCHDOG_USEC", "")
+        self.watchdog_s = int(timeout_us) / 2_000_000 if timeout_us.isdecimal() else None
+        """How often to call `notify(WATCHDOG="1")`: half of systemd's watchdog timeout."""
 
-    def notify(self, **facts: str) -> None:
-        """Such as READY="1", STATUS="..."; never fails: that nobody listens harms nobody."""
+    def notify(self, **fields: str) -> None:
+        """Sends fields such as READY="1" or STATUS="...". Errors are ignored."""
         if not self._address:
             return
-        message = "\n".join(f"{name}={value}" for name, value in facts.items())
+        message = "\n".join(f"{name}={value}" for name, value in fields.items())
         with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.setblocking(False)
             manager.sendto(message.encode(), self._address)
 
 
 class SystemDisk:
-    """See `ports.Disk`. Makes the directory if need be.
+    """See `ports.Disk`. Creates the directory if needed.
 
-    Threads may work on different files at once. Files are opened once and stay open: opening
-    costs as much as writing.
+    Threads may work on different files concurrently. Files stay open, because opening one costs as
+    much as a write.
     """
 
     def __init__(self, directory: str | os.PathLike[str]) -> None:
-        """StorageError if the directory cannot be made or opened."""
+        """Raises StorageError if the directory cannot be created or opened."""
         self.directory = os.path.abspath(os.fspath(directory))
         self._files: dict[str, int] = {}
         self._lock: int | None = None
@@ -216,20 +219,20 @@ class SystemDisk:
 
     def rename(self, old: str, new: str) -> None:
         os.replace(self._path(old), self._path(new))
-        self._forget(new)
+        self._close_file(new)
         if old in self._files:
             self._files[new] = self._files.pop(old)
 
     def remove(self, name: str) -> None:
         os.unlink(self._path(name))
-        self._forget(name)
+        self._close_file(name)
 
     def sync_names(self) -> None:
         os.fsync(self._directory)
 
     def free_bytes(self) -> int:
-        room = os.fstatvfs(self._directory)
-        return room.f_bavail * room.f_frsize
+        stats = os.fstatvfs(self._directory)
+        return stats.f_bavail * stats.f_frsize
 
     def lock(self) -> None:
         import fcntl  # Not on Windows, where clients run too, but no nodes.
@@ -273,35 +276,35 @@ class SystemDisk:
             file = self._files[name] = os.open(self._path(name), flags, 0o600)
         return file
 
-    def _forget(self, name: str) -> None:
+    def _close_file(self, name: str) -> None:
         file = self._files.pop(name, None)
         if file is not None:
             os.close(file)
 
 
-THREAD_S = 10
-"""A thread begins within milliseconds, also on a busy machine."""
+THREAD_START_TIMEOUT_S = 10
+"""How long to wait for threads to start. It takes milliseconds, even on a busy machine."""
 
 
 def start_thread_pool(count: int, name: str) -> ThreadPoolExecutor:
-    """Threads that run from now on, not from when they are needed: then there may be no room for
-    them. Raises Fatal if there is none now.
+    """Returns a pool whose threads are all running, because starting them on demand could fail
+    later. Raises Fatal if they cannot be started now.
 
-    Python waits for ever for a thread that the system made and that found no memory to begin. So a
-    process whose main thread waits like that is ended, with a word on standard error.
+    Python waits forever for a thread that the kernel created but that has no memory to run. If the
+    main thread hangs like that, the process exits with a message on standard error.
     """
-    pool, go = ThreadPoolExecutor(count, name), threading.Event()
+    pool, release = ThreadPoolExecutor(count, name), threading.Event()
     guarded = threading.current_thread() is threading.main_thread() and hasattr(signal, "SIGALRM")
     if guarded:
-        before = signal.signal(signal.SIGALRM, _end_without_thread)
-        signal.alarm(THREAD_S)
+        before = signal.signal(signal.SIGALRM, _exit_without_thread)
+        signal.alarm(THREAD_START_TIMEOUT_S)
     try:
         for _ in range(count):
-            pool.submit(go.wait)
+            pool.submit(release.wait)
     except (RuntimeError, MemoryError) as error:
         raise Fatal(f"{NO_THREAD} ({error})") from error
     finally:
-        go.set()
+        release.set()
         if guarded:
             signal.alarm(0)
             signal.signal(signal.SIGALRM, before)
@@ -314,14 +317,14 @@ NO_THREAD = (
 )
 
 
-def _end_without_thread(*_: object) -> None:
+def _exit_without_thread(*_: object) -> None:
     os.write(2, f"{NO_THREAD}\n".encode())
     os._exit(1)
 
 
 def trim_memory() -> None:
-    """Gives free memory back to the system: what a large snapshot took for a moment stays with the
-    process otherwise."""
+    """Returns free heap memory to the system. The process would otherwise keep the peak of a large
+    snapshot."""
     with suppress(Exception):  # Only glibc has it, and a sandbox may forbid what ctypes needs.
         import ctypes
 

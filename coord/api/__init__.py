@@ -1,7 +1,7 @@
-"""The public contract, as code: what services, clients, operators and other programs say to a node.
+"""Generated code for the public gRPC API.
 
-Generated from `proto/coord/api` by `scripts/gen_protos` and committed, so that nobody needs a
-compiler to run coord. Read the .proto files instead: each rpc says what it does, who may call it
-and what can fail. Fields are only ever added; a released one keeps its number and its meaning.
-`coord.wire.api` is where these messages meet the records that the rules work on.
+`scripts/gen_protos` generates it from `proto/coord/api`. It is committed, so that running coord
+needs no protobuf compiler. Read the .proto files instead: they document each RPC, who may call it
+and how it can fail. Fields are only added; a released field keeps its number and meaning.
+`coord.wire.api` converts these messages to and from the records of `coord.core`.
 """

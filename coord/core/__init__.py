@@ -1,15 +1,18 @@
-"""The rules: who may be primary, and when a slot may change hands.
+"""The replicated state machine and the failover planner.
 
-Nothing here knows a socket, a disk or a clock; "now" is always an argument. Every node applies the
-same commands in the same order to the same state, and so every node comes to the same owner.
+This package does no I/O and reads no clock: the time is always an argument. Every node applies the
+same commands in the same order, so all nodes agree on the owner of each slot.
 
-Two ideas carry everything. A session's lease can be ended by others only through a compare-and-set
-in the log (`commands.Ending`), so it does not matter who proposes it, nor how late. And a slot
-changes hands in ONE entry that both ends the old owner and grants the new one, with a term that was
-never given before.
+Safety rests on two rules. A session expires only through a compare-and-set in the log
+(`commands.Ending`), so it does not matter which node proposes the expiry, or how late. And a single
+log entry both ends the old owner and grants the slot to the new one, with a term that has never
+been used.
 
-Read `state` and `commands` for the words, `machine` for what each command does, `leases` for the
-arithmetic that keeps two members from believing the same thing at the same time, `planner` for who
-acts when, `succession` and `placement` for who is chosen, `explain` for why, `agenda` for what is
-done later, `invariants` for what must always hold.
+Read in this order:
+
+- `state`, `spec`, `commands` and `events`: the data model.
+- `leases`: the lease arithmetic that prevents two primaries at a time.
+- `fsm`: applies commands, on every node.
+- `planning`: decides which commands to propose, on the leader.
+- `invariants`: what must hold in every state.
 """

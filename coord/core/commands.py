@@ -1,7 +1,10 @@
-"""The closed union of everything that may enter the log.
+"""The commands that can appear in the Raft log.
 
-Time stamps and random numbers come WITH a command: applying it reads no clock and rolls no dice.
-`request_id` names the asker's wish: the same id applied twice has one effect and one answer.
+Timestamps and random values are part of the command, so applying it is deterministic. `request_id`
+is an idempotency key: a command that is applied again with the same ID changes nothing and returns
+the first outcome.
+
+Class and field names match the messages in proto/coord/store/v1 and cannot change.
 """
 
 from dataclasses import dataclass
@@ -23,8 +26,8 @@ from coord.core.state import Cause, Group, GroupSpec, Lineage, Opening, Settings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """The cluster's first command: what all nodes agree on from now on. Applied again, it only adds
-    groups that no configuration has named before."""
+    """Bootstraps ("founds") the cluster with the settings that all nodes share. If it is applied
+    again, it only adds groups that no earlier configuration contained."""
 
     settings: Settings
     groups: tuple[Group, ...] = ()
@@ -33,15 +36,15 @@ class Found:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Barrier:
-    """Changes nothing. Whoever sees it applied has seen all that was committed before it was asked
-    for: this is how linearizable reads are made."""
+    """Changes nothing. A node that has applied it has also applied everything that was committed
+    before it was requested, which makes reads linearizable."""
 
     tokens: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Open:
-    """A member asks for a session."""
+    """Opens a session for a member."""
 
     request_id: str
     opening: Opening
@@ -50,7 +53,7 @@ class Open:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Taken:
-    """A new owner confirmed its term; measured by the leader."""
+    """A new owner confirmed that it has taken over this term. The leader measures the delay."""
 
     handle: Handle
     slot: SlotIndex
@@ -68,7 +71,7 @@ class Progress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Renew:
-    """The heartbeats of one window, from all nodes. `handles[i]` goes with `sequences[i]`."""
+    """A batch of heartbeats from all nodes. `sequences[i]` belongs to `handles[i]`."""
 
     handles: tuple[Handle, ...] = ()
     sequences: tuple[int, ...] = ()
@@ -84,13 +87,14 @@ class Ending:
     handle: Handle
     cause: Cause
     renewed_index: LogIndex = LogIndex(0)
-    """For EXPIRED: the session's newest renewal as judged. If it has been renewed since, nothing
-    happens: this compare-and-set is what makes an expiry safe, whoever proposes it."""
+    """For EXPIRED: the log index of the last renewal that the leader saw. If the session has been
+    renewed since, the ending has no effect. This compare-and-set makes an expiry safe, whichever
+    node proposes it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Release:
-    """The owner gave up one slot (its session goes on). Counts only for the term it names."""
+    """The owner releases one slot and keeps its session. Ignored unless `term` is current."""
 
     handle: Handle
     slot: SlotIndex
@@ -99,9 +103,9 @@ class Release:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetHeirs:
-    """The owner of a slot says which data its group has, and who may follow it (`Group.heirs`).
-    Counts only while it owns the slot under the term that it names: a late word of an owner before
-    changes nothing."""
+    """Records a group's database identifier and its promotable members (`Group.heirs`). Rejected
+    unless the slot is still owned under `term`, so a delayed request from a former owner changes
+    nothing."""
 
     request_id: str
     group: GroupName
@@ -117,7 +121,8 @@ class SetHeirs:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Grant:
-    """Gives a slot to a session, if the slot still is as it was judged."""
+    """Grants a slot to a session, provided that the slot's term and owner are still those that the
+    leader saw (`judged_term` and `judged_owner`)."""
 
     group: GroupName
     slot: SlotIndex
@@ -131,7 +136,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reasoning:
-    """Why a group's slots move in this entry: recorded with the transition."""
+    """Why a group's slots move in this entry. Recorded in the transition."""
 
     group: GroupName
     cause: Cause
@@ -144,9 +149,9 @@ class Reasoning:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transfer:
-    """Ending the old owner and the new owner's grant, in ONE entry.
+    """Ends or releases old owners and grants their slots to new ones, atomically.
 
-    A member's goodbye or release reaches the leader without grants; the leader's planner adds them.
+    A member's close or release reaches the leader without grants. The leader's planner adds them.
     """
 
     request_id: str = ""
@@ -162,13 +167,13 @@ class AskedRelease:
     group: GroupName
     slot: SlotIndex
     term: Term
-    """The term that the owner shall give up; another one: nothing happens."""
+    """The term to release. If the slot has another term by now, nothing happens."""
     to: MemberId = MemberId("")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AskRelease:
-    """Asks live owners to give slots up: switchover, drain, rebalance, failback."""
+    """Asks live owners to release slots, for a switchover, drain, rebalance or failback."""
 
     request_id: str = ""
     asked: tuple[AskedRelease, ...] = ()
@@ -177,13 +182,13 @@ class AskRelease:
     actor: str = ""
     forced: bool = False
     cancel: bool = False
-    """Take the request back instead (the target is gone, the operator changed their mind)."""
+    """Cancels the request instead, because the target is gone or the operator withdrew it."""
     at_ms: WallMs = WallMs(0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refuse:
-    """Refuses a session's renewals from now on; it ends with its lease, and loses ALL its slots."""
+    """Refuses further renewals of a session. When its lease expires, it loses all its slots."""
 
     handle: Handle
     reason: str
@@ -225,8 +230,8 @@ class SetPause:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetDrain:
-    """Keeps slots away from one member (group and member given) or from a place (place given, such
-    as "zone:b" or "region:eu"). Moving what is there already is the planner's work."""
+    """Drains one member (`group` and `member`) or a zone or region (`place`, such as "zone:b" or
+    "region:eu"), so that it gets no more slots. The planner moves the slots that it has."""
 
     request_id: str
     group: GroupName = GroupName("")
@@ -240,7 +245,8 @@ class SetDrain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoveMember:
-    """Forgets a member id. A live session is refused first; the name is free when it has ended."""
+    """Removes a member. A live session is refused first, and the ID can be reused once it has
+    ended."""
 
     request_id: str
     group: GroupName
@@ -251,7 +257,7 @@ class RemoveMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Note:
-    """Writes a line into the audit log and changes nothing else (a drill and how it went)."""
+    """Adds an entry to the audit log, such as the result of a drill."""
 
     request_id: str
     actor: str = ""
@@ -263,7 +269,7 @@ class Note:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PutAppointment:
-    """Something is to be done later. Its id is made of this entry's index."""
+    """Adds a scheduled operation. Its ID is this entry's log index."""
 
     request_id: str
     appointment: Appointment
@@ -272,16 +278,16 @@ class PutAppointment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeepAppointment:
-    """A leader begins what is due, or tells how it went. Counts only for the time that it names: so
-    only one leader begins."""
+    """Marks a scheduled operation as started, or records its outcome. Rejected unless `due_ms`
+    matches, so only one leader can start each run."""
 
     request_id: str
     id: str
     due_ms: WallMs
     outcome: str = ""
-    """Empty: it begins now."""
+    """Empty: the operation starts now."""
     next_ms: WallMs = WallMs(0)
-    """When it is due again; 0: it is over and done with."""
+    """The next due time. 0 removes the operation from the schedule."""
     at_ms: WallMs = WallMs(0)
 
 
@@ -295,16 +301,16 @@ class DropAppointment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndQuiet:
-    """A leader has waited for `State.quiet_ms`, from the beginning of its leadership: slots may be
-    granted again after a restore."""
+    """Ends the quiet period after a restore, so that slots can be granted again. A leader proposes
+    it once it has led for `State.quiet_ms`."""
 
     at_ms: WallMs = WallMs(0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetNodes:
-    """The cluster's nodes are these from now on. The engine lets it into the log only if it may
-    follow the list before, and goes by it from that moment: see `coord.engine.raft.membership`."""
+    """Replaces the cluster configuration. The engine validates the change before it appends the
+    entry, and uses the new configuration from then on: see `coord.engine.raft.membership`."""
 
     request_id: str
     roster: Roster

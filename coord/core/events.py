@@ -1,6 +1,7 @@
-"""The closed union of everything that applying a command may report.
+"""The events that applying a command can produce.
 
-Events drive whatever is not replicated: answers, pushes to members, lease clocks, metrics, logs.
+Events drive everything that is not replicated: responses, notifications to members, lease clocks,
+metrics and logs. Their `repr` enters the state's digest, so class and field names cannot change.
 """
 
 from dataclasses import dataclass
@@ -13,7 +14,7 @@ from coord.core.state import Cause, Outcome, Session, Transition
 
 @dataclass(frozen=True, slots=True)
 class Answered:
-    """A request has its outcome (told again when the same request id is applied again)."""
+    """The outcome of a request. Emitted again if the same request ID is applied again."""
 
     request_id: str
     outcome: Outcome
@@ -21,27 +22,27 @@ class Answered:
 
 @dataclass(frozen=True, slots=True)
 class Passed:
-    """These barrier tokens have been applied."""
+    """A `Barrier` with these tokens was applied."""
 
     tokens: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A session began; its first lease counts from here."""
+    """A session was opened. Its first lease period starts here."""
 
     session: Session
 
 
 @dataclass(frozen=True, slots=True)
 class Renewed:
-    """`handles[i]`'s heartbeat `sequences[i]` was noted. Only these may be acknowledged."""
+    """Heartbeat `sequences[i]` of `handles[i]` was recorded. Only these may be acknowledged."""
 
     index: LogIndex
     handles: tuple[Handle, ...]
     sequences: tuple[int, ...]
     not_renewed: tuple[Handle, ...]
-    """Handles that were not renewed: ended, or refused."""
+    """Sessions in the batch that have ended or are refused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +61,7 @@ class Refused:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseAsked:
-    """This owner shall give this slot up."""
+    """The owner is asked to release this slot."""
 
     owner: Handle
     group: GroupName
@@ -72,7 +73,7 @@ class ReleaseAsked:
 
 @dataclass(frozen=True, slots=True)
 class SlotsChanged:
-    """Owners or terms of these slots are new."""
+    """The owner, term or release request of these slots changed."""
 
     group: GroupName
     slots: tuple[SlotIndex, ...]
@@ -80,28 +81,28 @@ class SlotsChanged:
 
 @dataclass(frozen=True, slots=True)
 class GroupChanged:
-    """Spec, pause, drains or membership of a group changed, or it is gone."""
+    """A group's settings, pause, drains or members changed, or the group was deleted."""
 
     group: GroupName
 
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """A transition, recorded in the history."""
+    """A transition was added to the history."""
 
     transition: Transition
 
 
 @dataclass(frozen=True, slots=True)
 class TakenOver:
-    """The new owner confirmed; the transition's delay is now known in full."""
+    """The new owner confirmed the takeover, so the transition's total delay is known."""
 
     transition: Transition
 
 
 @dataclass(frozen=True, slots=True)
 class NodesChanged:
-    """The cluster consists of these nodes now."""
+    """The cluster configuration or the feature level changed."""
 
     roster: Roster
 

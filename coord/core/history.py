@@ -1,7 +1,7 @@
-"""A group's past owners, in little memory.
+"""Compact storage of each group's transition history.
 
-Two hundred transitions are kept for each group, each with a verdict on every candidate. Mostly the
-same members are judged in the same way as the time before: those verdicts are kept once.
+Each group keeps 200 transitions, each with a verdict for every candidate. Most verdicts repeat
+those of the previous transition, so equal verdicts share one object.
 """
 
 from collections.abc import Iterable
@@ -13,35 +13,35 @@ from coord.core.ids import MemberId
 from coord.core.state import HISTORY_PER_GROUP, Transition, Verdict
 
 COMMON_VERDICTS = 1024
-"""Groups share verdicts, too, where their members have the same names: a hundred hosts' worth."""
+"""Cache size for verdicts that groups with the same member names share: enough for 100 hosts."""
 
 
 def append_transition(
     history: tuple[Transition, ...], transition: Transition
 ) -> tuple[Transition, ...]:
-    """With one more at the end, and without the oldest if there are too many."""
-    return (*history, *_sharing(history[-1:], (transition,)))[-HISTORY_PER_GROUP:]
+    """Returns the history with `transition` appended, keeping the newest HISTORY_PER_GROUP."""
+    return (*history, *_share_verdicts(history[-1:], (transition,)))[-HISTORY_PER_GROUP:]
 
 
 def load_history(transitions: Iterable[Transition]) -> tuple[Transition, ...]:
-    """A group's transitions as they were read from a snapshot."""
-    return tuple(_sharing((), transitions))
+    """Builds a group's history from the transitions in a snapshot."""
+    return tuple(_share_verdicts((), transitions))
 
 
-def _sharing(
+def _share_verdicts(
     last: tuple[Transition, ...], transitions: Iterable[Transition]
 ) -> Iterable[Transition]:
-    known = {_said(verdict): verdict for one in last for verdict in one.verdicts}
+    shared = {_verdict_key(verdict): verdict for previous in last for verdict in previous.verdicts}
     for transition in transitions:
-        said = list(map(_said, transition.verdicts))
-        verdicts = tuple([known.get(words) or _verdict(*words) for words in said])
-        known = dict(zip(said, verdicts, strict=True))
+        keys = list(map(_verdict_key, transition.verdicts))
+        verdicts = tuple([shared.get(key) or _cached_verdict(*key) for key in keys])
+        shared = dict(zip(keys, verdicts, strict=True))
         yield replace(transition, verdicts=verdicts) if verdicts else transition
 
 
-_said = attrgetter("member", "accepted", "reason")
+_verdict_key = attrgetter("member", "accepted", "reason")
 
 
 @lru_cache(maxsize=COMMON_VERDICTS)
-def _verdict(member: MemberId, accepted: bool, reason: str) -> Verdict:
+def _cached_verdict(member: MemberId, accepted: bool, reason: str) -> Verdict:
     return Verdict(member=member, accepted=accepted, reason=reason)

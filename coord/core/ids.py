@@ -1,4 +1,4 @@
-"""The names that everything else is told by, as types that cannot be mixed up."""
+"""Identifier and time types, kept distinct so that the type checker catches mix-ups."""
 
 import re
 from typing import Final, NewType
@@ -8,29 +8,30 @@ MemberId = NewType("MemberId", str)
 NodeName = NewType("NodeName", str)
 
 SessionId = NewType("SessionId", bytes)
-"""16 random bytes, known to the member alone: whoever shows them speaks for the session."""
+"""16 random bytes. Only the member is given them, and they authenticate requests for its
+session."""
 
 Handle = NewType("Handle", int)
-"""A session's short name inside one cluster: given by the state machine, never reused. 0: none."""
+"""A session's number in the cluster, assigned by the state machine and never reused. 0: none."""
 
 SlotIndex = NewType("SlotIndex", int)
 
 Term = NewType("Term", int)
-"""A slot's fencing token: 64 bits, grows with every grant, for ever. 0: never granted."""
+"""A slot's 64-bit fencing token, which increases with every grant. 0: never granted."""
 
 LogIndex = NewType("LogIndex", int)
 
 MonoMs = NewType("MonoMs", int)
-"""Milliseconds on ONE machine's steady clock; means nothing on another machine."""
+"""Milliseconds on one machine's monotonic clock. Not comparable between machines."""
 
 WallMs = NewType("WallMs", int)
-"""Milliseconds since 1970 (UTC), to show to people; no safety rule ever compares two of them."""
+"""Milliseconds since 1970 (UTC), for display and schedules. No safety rule depends on them."""
 
 NOBODY = Handle(0)
 TERM_COUNTER_BITS = 40
 """The low bits of a term count grants; the bits above are the cluster's restore epoch."""
 
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:@-]{0,127}")
-"""What names of clusters, nodes, groups, members and labels look like, in full: they stand in URLs,
+"""Valid names of clusters, nodes, groups, members and labels, for `fullmatch`. They appear in URLs,
 file names, metrics and tables."""
 NAME_RULE: Final = "1 to 128 letters, digits or . _ : @ -, the first a letter or digit"

@@ -1,27 +1,28 @@
-"""Which slot a key belongs to, the same in every program, language and release.
+"""Maps keys to slots, with the same result in every process, language and release.
 
-An active-active group shares its slots out over its members; clients share their keys (accounts,
-tenants, devices) out over the slots. Everybody must agree on the second step without asking.
+An active-active group distributes its slots over its members, and clients distribute their keys
+(accounts, tenants, devices) over the slots. All clients must compute the same slot for a key
+without asking the cluster.
 """
 
 import hashlib
 
 
 def slot_for(key: str | bytes, slots: int) -> int:
-    """The slot, of `slots` many, that `key` belongs to.
+    """Returns the slot that `key` belongs to, in a group with `slots` slots.
 
-    A jump consistent hash (Lamping and Veach, 2014) of the key's BLAKE2b digest: 8 bytes long,
-    unkeyed, read as a big-endian number; text counts as UTF-8. Two properties decide for it against
-    the digest modulo `slots`: when a group grows from n to n+1 slots, only one key in n+1 changes
-    its slot, always to the new one, where modulo would move nearly all; and it needs no table.
-    Python's own `hash` will not do: it differs from process to process.
+    This is the jump consistent hash (Lamping and Veach, 2014) of the key's unkeyed 8-byte BLAKE2b
+    digest, read as a big-endian number. Text is encoded as UTF-8. When a group grows from n to n+1
+    slots, only one key in n+1 moves, always to the new slot, whereas the digest modulo `slots`
+    would move nearly all keys. It also needs no lookup table. Python's `hash` is unsuitable because
+    it differs between processes.
 
     >>> slot_for("account-17", 8)
     5
     >>> slot_for("account-17", 9)
     5
 
-    Raises ValueError if there are no slots.
+    Raises ValueError if `slots` is less than 1.
     """
     if slots < 1:
         raise ValueError(f"a group has at least one slot, not {slots}")

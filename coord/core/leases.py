@@ -1,15 +1,15 @@
-"""The arithmetic that keeps two members from both believing that they are primary.
+"""Lease arithmetic, which prevents two members from acting as primary at the same time.
 
-A member's lease runs from the moment it SENT a heartbeat that a majority has committed. A node may
-propose the session's end only after it has waited longer than that, from a moment at which it HELD
-that very heartbeat's log entry:
+A member counts its lease from the moment it sent a heartbeat that a majority then committed. A node
+counts from the moment it held that heartbeat's log entry, and waits longer before it proposes that
+the session expires:
 
-    member:  sent s ........................... stops by itself at s + ttl * (1 - drift)
+    member:  sent s ........................... steps down at s + ttl * (1 - drift)
     node:            held h >= s ........................... may propose at h + ttl * (1 + drift)
 
-The entry cannot be held before it was sent. Each side measures a duration on its own clock, and as
-long as two clocks' RATES differ by less than `drift`, the node's wait is the longer one. No time of
-one machine is ever compared with a time of another.
+The node cannot hold the entry before the heartbeat was sent. Each side measures a duration on its
+own clock, so as long as the clock rates differ by less than `drift`, the node's wait ends later.
+Timestamps of different machines are never compared.
 """
 
 from collections import deque
@@ -25,54 +25,54 @@ IDLE_TICK_MAX_MS = 100
 
 STALLS_KEPT = 100
 STALL_WINDOW_MS = 600_000
-"""A machine that was busy an hour ago is nobody's worry now."""
+"""Only stalls within this period are reported."""
 
 
 def holder_deadline_ms(sent_at_ms: int, ttl_ms: int, drift_ppm: int) -> MonoMs:
-    """Until when a member may believe, on its own clock, after an acknowledged heartbeat."""
+    """When a member must step down, on its own clock, unless a later heartbeat is acknowledged."""
     return MonoMs(sent_at_ms + ttl_ms * (PPM - drift_ppm) // PPM)
 
 
-@lru_cache  # All sessions of one lease then share the number.
+@lru_cache  # Sessions with the same lease then share one int object.
 def expiry_wait_ms(ttl_ms: int, drift_ppm: int) -> int:
-    """How long a node waits, on its own clock, from holding a session's newest renewal until it may
-    propose the session's end."""
+    """How long a node waits after it holds a session's latest renewal, on its own clock, before it
+    may propose the expiry."""
     return -(-ttl_ms * (PPM + drift_ppm) // PPM)
 
 
 def stall_step_ms(shortest_wait_ms: int) -> int:
-    """The most that a lease clock advances between two readings: a third of the shortest lease. So
-    heartbeats that waited unread while the node stood still are read before anyone is judged."""
+    """The most that a lease clock advances between two readings: a third of the shortest lease.
+    After a stall, the node therefore reads the queued heartbeats before it expires any session."""
     return max(STALL_STEP_MIN_MS, min(STALL_STEP_MAX_MS, shortest_wait_ms // 3))
 
 
 def idle_tick_ms(step_ms: int) -> int:
-    """How often even an idle node reads its lease clock: the step cuts nothing but stalls short."""
+    """How often an idle node reads its lease clock, so that only real stalls exceed the step."""
     return min(IDLE_TICK_MAX_MS, step_ms // 2)
 
 
 class LeaseClock:
-    """When each live session may be judged dead, as far as THIS node can tell.
+    """Tracks when each live session expires, by this node's clock.
 
-    Never replicated, never in a snapshot: after a restart every lease counts anew.
+    It is neither replicated nor stored: after a restart, every lease starts again in full.
     """
 
     def __init__(self, reading_ms: int) -> None:
         self._reading_ms = reading_ms
         self.now_ms = MonoMs(0)
         self._stalls: deque[tuple[MonoMs, int]] = deque(maxlen=STALLS_KEPT)
-        """When this node stood still, and for how long."""
-        # One dictionary for each length of wait, oldest renewal first: entries are held in log
-        # order, so moving a renewed session to the end keeps them sorted.
+        """The time and duration of each recent stall of this node."""
+        # One dictionary per wait duration, ordered by renewal time. Entries arrive in log order, so
+        # moving a renewed session to the end keeps the order.
         self._waits: dict[int, dict[Handle, tuple[MonoMs, LogIndex]]] = {}
         self._usual_ms = 0
-        """The wait of the first session. Mostly all have the same."""
+        """The wait of the first session. Usually all sessions have the same."""
         self._unusual: dict[Handle, int] = {}
-        """The waits of those that do not."""
+        """The waits of sessions that have a different one."""
 
     def read(self, reading_ms: int) -> MonoMs:
-        """Advances to a new reading of `ports.Clock.node_ms`. Time beyond the step is dropped for
-        good, never caught up."""
+        """Advances to a new reading of `ports.Clock.node_ms`. Elapsed time beyond one step is
+        discarded and never made up for."""
         elapsed_ms = reading_ms - self._reading_ms
         self._reading_ms = reading_ms
         if elapsed_ms > STALL_STEP_MIN_MS:
@@ -88,11 +88,11 @@ class LeaseClock:
         return stall_step_ms(min(self._waits, default=STALL_STEP_MAX_MS * 3))
 
     def tick_ms(self) -> int:
-        """How long this clock may go unread."""
+        """The longest interval that should pass between two calls of `read`."""
         return idle_tick_ms(self._step_ms())
 
     def stalls_ms(self) -> list[int]:
-        """How long this node stood still, each time in the last ten minutes."""
+        """The durations of this node's stalls in the last ten minutes."""
         return [ms for at_ms, ms in self._stalls if self.now_ms - at_ms < STALL_WINDOW_MS]
 
     def opened(
@@ -106,17 +106,17 @@ class LeaseClock:
         self._waits.setdefault(wait_ms, {})[handle] = (held_ms, index)
 
     def renewed(self, handles: Iterable[Handle], index: LogIndex, held_ms: MonoMs) -> None:
-        """These sessions' heartbeats stand in entry `index`, which this node first held at
-        `held_ms`."""
-        noted = (held_ms, index)
+        """Records that entry `index`, which this node first held at `held_ms`, renewed these
+        sessions."""
+        renewal = (held_ms, index)
         usual = self._waits.get(self._usual_ms, {})
         for handle in handles:
             if usual.pop(handle, None):
-                usual[handle] = noted
+                usual[handle] = renewal
             elif handle in self._unusual:
-                line = self._waits[self._unusual[handle]]
-                del line[handle]
-                line[handle] = noted
+                queue = self._waits[self._unusual[handle]]
+                del queue[handle]
+                queue[handle] = renewal
 
     def _wait_of(self, handle: Handle) -> int | None:
         usual = handle in self._waits.get(self._usual_ms, ())
@@ -135,37 +135,38 @@ class LeaseClock:
         self._unusual.clear()
 
     def due(self) -> list[tuple[Handle, LogIndex]]:
-        """Sessions that may be judged dead now, with the renewal that was judged."""
-        found: list[tuple[Handle, LogIndex]] = []
-        for wait_ms, line in self._waits.items():
-            for handle, (held_ms, index) in line.items():
+        """The sessions whose lease has expired, each with the log index of its latest renewal."""
+        expired: list[tuple[Handle, LogIndex]] = []
+        for wait_ms, queue in self._waits.items():
+            for handle, (held_ms, index) in queue.items():
                 if held_ms + wait_ms > self.now_ms:
                     break
-                found.append((handle, index))
-        return found
+                expired.append((handle, index))
+        return expired
 
-    def next_due_ms(self, looked_ms: int) -> MonoMs | None:
-        """When `due` has something that it did not have at `looked_ms`, on this clock."""
+    def next_due_ms(self, after_ms: int) -> MonoMs | None:
+        """The earliest expiry after `after_ms`, on this clock."""
         earliest: int | None = None
-        for wait_ms, line in self._waits.items():
-            for held_ms, _ in line.values():
+        for wait_ms, queue in self._waits.items():
+            for held_ms, _ in queue.values():
                 due_ms = held_ms + wait_ms
-                if due_ms > looked_ms:
+                if due_ms > after_ms:
                     earliest = due_ms if earliest is None else min(earliest, due_ms)
                     break
         return None if earliest is None else MonoMs(earliest)
 
     def shortest_wait_ms(self) -> int | None:
-        """The shortest wait of any live session: about its lease."""
+        """The shortest wait of any live session, which is slightly longer than its lease."""
         return min(self._waits, default=None)
 
     def silent_ms(self, handle: Handle) -> int:
-        """Since this node held the session's newest renewal; -1 for an unknown session."""
+        """The time since this node held the session's latest renewal, or -1 if the session is
+        unknown."""
         wait_ms = self._wait_of(handle)
         return -1 if wait_ms is None else self.now_ms - self._waits[wait_ms][handle][0]
 
     def left_ms(self, handle: Handle) -> int:
-        """Until the session may be judged dead; 0 when that time has come."""
+        """The time until the session's lease expires, or 0 if it has expired."""
         wait_ms = self._wait_of(handle)
         if wait_ms is None:
             return 0

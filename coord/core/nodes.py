@@ -1,15 +1,16 @@
-"""Which nodes the cluster consists of, and how one list of them may follow another.
+"""The cluster configuration (`Roster`) and the rules for changing it.
 
-A roster is replicated like everything else, and numbered: its epoch grows by one with each change.
-Two rules make changes safe while the cluster works:
+The configuration is replicated, and its epoch increases by one with each change. Two rules make
+changes safe in a running cluster:
 
-- one voter comes or goes at a time. Then every majority of the old voters and every majority of the
-  new ones have a node in common, so the two can never decide differently;
-- a node begins as a learner: it gets all entries, and counts for nothing. It becomes a voter with a
-  second change, once it has what the others have.
+- Only one voter is added or removed at a time. Every majority of the old voters then overlaps every
+  majority of the new ones, so the two cannot decide differently.
+- A new node starts as a learner, which receives all entries but does not vote. A second change
+  makes it a voter once it has caught up.
 
-A node is its name AND the epoch at which it came (`since`). Whoever comes back under an old name
-with an emptied disk is another node: what it says never counts for the one that it replaced.
+The identity of a node is its name together with the epoch at which it joined (`since`). A node that
+rejoins under an old name with an empty disk is a different node, and its votes and acknowledgements
+never count for the one that it replaced.
 """
 
 from collections.abc import Iterable
@@ -19,20 +20,21 @@ from enum import IntEnum
 from coord.core.ids import NodeName
 
 FEATURE_LEVEL = 3
-"""What this version can read and write. 1: the nodes are those of the configuration. 2: rosters.
-3: `State.feature_level`, and the rules and fields that depend on it."""
+"""The highest feature level that this version supports. 1: the nodes are those in the configuration
+file. 2: membership changes. 3: `State.feature_level`, and the rules and fields that depend on
+it."""
 REMOVED_KEPT = 1000
-"""Incarnations of removed nodes that are remembered."""
+"""How many incarnations of removed nodes are remembered."""
 NODES_MAX = 64
-"""The leader sends every entry to each of them."""
+"""Limited because the leader sends every entry to every node."""
 
 
 class NodeRole(IntEnum):
     VOTER = 0
     LEARNER = 1
-    """Catches up, then becomes a voter by itself."""
+    """Becomes a voter automatically once it has caught up."""
     OBSERVER = 2
-    """Has everything and serves everybody, but never votes."""
+    """Replicates the log and serves clients, but never votes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,9 +44,9 @@ class Node:
     name: NodeName
     role: NodeRole = NodeRole.VOTER
     since: int = 0
-    """The epoch at which it came; 0: it was there from the beginning."""
+    """The epoch at which the node joined. 0: it is one of the initial nodes."""
     incarnation: bytes = b""
-    """Of its data directory; empty: not known yet."""
+    """The random ID of the node's data directory. Empty: not known yet."""
     peer: str = ""
     api: str = ""
     http: str = ""
@@ -53,13 +55,15 @@ class Node:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Roster:
+    """The cluster configuration: which nodes belong to the cluster, and in which role."""
+
     epoch: int = 0
-    """0: as the cluster was founded; nobody has written it down."""
+    """0: the initial configuration, which is not stored in the log."""
     level: int = 0
-    """Features that every node must know (see FEATURE_LEVEL)."""
+    """The feature level that every node must support (see FEATURE_LEVEL)."""
     nodes: tuple[Node, ...] = ()
     removed: tuple[bytes, ...] = ()
-    """Incarnations that never take part again."""
+    """Incarnations that may never rejoin."""
 
     def node(self, name: str) -> Node | None:
         return next((node for node in self.nodes if node.name == name), None)
@@ -68,10 +72,10 @@ class Roster:
     def voters(self) -> frozenset[tuple[NodeName, int]]:
         return frozenset((n.name, n.since) for n in self.nodes if n.role is NodeRole.VOTER)
 
-    # ---- the rosters that may follow this one ----
+    # ---- configuration changes ----
 
     def with_node(self, node: Node) -> "Roster":
-        """`node` comes, or takes the place of the one that had its name."""
+        """Adds `node` as a learner or observer, replacing any node of the same name."""
         epoch = self.epoch + 1
         rest = self.without_node(node.name)
         role = NodeRole.OBSERVER if node.role is NodeRole.OBSERVER else NodeRole.LEARNER
@@ -87,7 +91,7 @@ class Roster:
         )
 
     def with_voter(self, name: NodeName, incarnation: bytes) -> "Roster":
-        """The learner `name` has caught up; from now on only this incarnation is it."""
+        """Promotes the learner `name` to a voter, and binds the name to this incarnation."""
         nodes = tuple(
             replace(node, role=NodeRole.VOTER, incarnation=incarnation)
             if node.name == name
@@ -98,27 +102,27 @@ class Roster:
 
 
 def initial_roster(names: Iterable[NodeName]) -> Roster:
-    """Of a cluster that has never changed its nodes."""
+    """The configuration of a cluster whose membership has never changed."""
     return Roster(nodes=tuple(Node(name=name) for name in sorted(set(names))))
 
 
 def why_invalid_change(old: Roster, new: Roster) -> str:
-    """Why `new` may not follow `old`; empty: it may."""
+    """Why `new` cannot replace `old`. Empty if the change is valid."""
     names = [node.name for node in new.nodes]
     if new.epoch != old.epoch + 1:
-        return f"the nodes were changed meanwhile (epoch {old.epoch}): look, and try again"
+        return f"the cluster configuration changed meanwhile (epoch {old.epoch}); try again"
     if len(set(names)) != len(names) or len(names) > NODES_MAX:
-        return f"a cluster has at most {NODES_MAX} nodes, each with a name of its own"
+        return f"a cluster has at most {NODES_MAX} nodes, each with a unique name"
     if not new.voters:
-        return "the last voting node cannot go"
+        return "the last voting node cannot be removed"
     if len(old.voters ^ new.voters) > 1:
-        return "only one voting node can come or go at a time"
+        return "only one voting node can be added or removed at a time"
     if any(node.incarnation in new.removed for node in new.nodes):
-        return "a removed node cannot come back with the same data directory"
+        return "a removed node cannot rejoin with the same data directory"
     before = {(node.name, node.since) for node in old.nodes}
     for node in new.nodes:
         if (node.name, node.since) in before:
             continue
         if node.role is NodeRole.VOTER or node.since != new.epoch:
-            return f"node '{node.name}' must learn before it votes"
+            return f"node '{node.name}' must join as a learner before it can vote"
     return ""

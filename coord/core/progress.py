@@ -5,7 +5,6 @@ it is replicated (`Group.progress`), in the same log entry as the heartbeat that
 """
 
 from collections.abc import Mapping
-from dataclasses import replace
 
 from coord.core.commands import Progress
 from coord.core.ids import NOBODY, GroupName, Handle
@@ -25,12 +24,12 @@ class OwnerProgress:
         return bool(self._changed)
 
     def changed(self, name: GroupName) -> None:
-        """The group's reports, owners or settings have changed."""
+        """Notes that the group's reports, owners or settings have changed."""
         self._changed[name] = None
 
     def take(self, state: State, reports: Mapping[Handle, Report]) -> tuple[Progress, ...]:
         """Updates `latest`, and returns what has to be written to the log."""
-        found = []
+        updates = []
         changed, self._changed = self._changed, {}
         for name in changed:
             group = state.groups.get(name)
@@ -48,13 +47,5 @@ class OwnerProgress:
             self.latest[name] = progress
             replicated = group.spec.max_lag and state.feature_level >= GRANT_RULES_LEVEL
             if replicated and not progress == before == group.progress:
-                found.append(Progress(handle=owner, progress=progress))
-        return tuple(found)
-
-
-def record_progress(state: State, reported: Progress) -> None:
-    """Applies one element of `Renew.progress`."""
-    session = state.sessions.get(reported.handle)
-    if session is not None:
-        group = state.groups[session.group]
-        state.groups[group.name] = replace(group, progress=reported.progress)
+                updates.append(Progress(handle=owner, progress=progress))
+        return tuple(updates)

@@ -52,7 +52,7 @@ class Replication:
         return self.state in (ReplicationState.STREAMING, ReplicationState.CATCHING_UP)
 
     def why_unfit(self, *, has_primary: bool) -> str:
-        """Why a standby in this state should get no clients; empty: it may."""
+        """Why a standby in this state should get no clients. Empty if it can serve them."""
         if self.replicating or (self.state == ReplicationState.DISCONNECTED and not has_primary):
             return ""
         detail = f": {self.detail}" if self.detail else ""

@@ -1,8 +1,8 @@
-"""What is to be done later: switchovers at a time, drills every so many days.
+"""Scheduled operations (`Appointment`): switchovers at a given time, and recurring drills.
 
-Appointments are replicated, so that whoever leads when their time comes keeps them. Their times are
-the one place where wall clocks count: an appointment that is kept a minute late harms nobody. A
-drill is begun by an entry that only one leader can win; so a change of leader kills nothing twice.
+The schedule is replicated, so whichever node leads at the due time runs the operation. It follows
+the wall clock, which is safe because running a minute late does no harm. A drill starts with a log
+entry that only one leader can get accepted, so a change of leader cannot run it twice.
 """
 
 from dataclasses import dataclass
@@ -12,9 +12,9 @@ from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
 from coord.core.time_windows import STEPS_MAX, TimeWindow, find_allowed_time, parse_window
 
 APPOINTMENTS_MAX = 2_000
-"""In one cluster: a drill and a switchover for each of a thousand groups."""
+"""Per cluster: enough for a drill and a switchover in each of 1,000 groups."""
 LATE_MS = 600_000
-"""A switchover that could not be begun for so long after its time is not wanted any more."""
+"""A switchover that cannot start within this time after it is due is skipped."""
 
 
 class ScheduledAction(IntEnum):
@@ -24,34 +24,34 @@ class ScheduledAction(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Appointment:
-    """Something that an operator wants done later. Times in ms."""
+    """A scheduled operation. Times are in ms."""
 
     id: str = ""
-    """Given by the state machine; never reused."""
+    """Assigned by the state machine and never reused."""
     group: GroupName
     act: ScheduledAction = ScheduledAction.SWITCHOVER
     kind: str = ""
-    """Of a drill: "switchover", "crash" or "freeze"."""
+    """For a drill: "switchover", "crash" or "freeze"."""
     slot: SlotIndex = SlotIndex(0)
     to: MemberId = MemberId("")
     reason: str = ""
     actor: str = ""
     due_ms: WallMs = WallMs(0)
-    """Not before this time; hours may put it off further."""
+    """The earliest start. The time windows may delay it further."""
     every_ms: int = 0
-    """0: once."""
+    """The interval between runs. 0: it runs once."""
     within: tuple[str, ...] = ()
-    """Hours in which it may be kept (see `hours`); none: any."""
+    """Time windows in which it may run (see `time_windows`). Empty: at any time."""
     blocked: tuple[str, ...] = ()
-    """Hours and days in which it must not."""
+    """Time windows in which it must not run."""
     begun_ms: WallMs = WallMs(0)
-    """Not 0: it is being kept since then."""
+    """When the current run started. 0: it is not running."""
     outcome: str = ""
-    """How it went the last time."""
+    """The outcome of the last run."""
 
 
 def due_at_ms(appointment: Appointment, now_ms: int, steps: int = STEPS_MAX) -> WallMs | None:
-    """When it will be kept, seen from `now_ms`; None: not within `steps` looks at its hours."""
+    """The first allowed start at or after `now_ms`, or None if `steps` search steps find none."""
     return find_allowed_time(
         max(appointment.due_ms, now_ms),
         [parse_window(text) for text in appointment.within],
@@ -61,24 +61,28 @@ def due_at_ms(appointment: Appointment, now_ms: int, steps: int = STEPS_MAX) -> 
 
 
 def next_due_ms(appointment: Appointment, now_ms: int) -> WallMs:
-    """The time for the appointment after this one; 0: there is none."""
+    """The due time of the next run, or 0 if there is none."""
     if not appointment.every_ms:
         return WallMs(0)
-    # With hours given these decide. A tenth early, or each would begin a little later than the last
-    # one, until it misses its hours.
+    # With time windows, the next run is due a tenth of the interval early. Otherwise each run would
+    # start a little later than the last, until one misses its window.
     early_ms = appointment.every_ms // 10 if appointment.within else 0
     return WallMs(now_ms + appointment.every_ms - early_ms)
 
 
 def why_invalid(appointment: Appointment, now_ms: int) -> str:
-    """What is wrong with a new appointment; empty: nothing."""
+    """Why a new scheduled operation is invalid. Empty if it is valid.
+
+    Apply stores these messages in the replicated state, so they cannot be reworded. In them,
+    "hours" are time windows and "kept" means run.
+    """
     try:
-        every: list[TimeWindow] = [
+        windows: list[TimeWindow] = [
             parse_window(t) for t in (*appointment.within, *appointment.blocked)
         ]
     except ValueError as error:
         return str(error)
-    if len(every) > 32:
+    if len(windows) > 32:
         return "at most 32 hours and days can be named"
     if appointment.due_ms < now_ms:
         return "its time has passed already"

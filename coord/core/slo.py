@@ -1,4 +1,4 @@
-"""How long failovers took, and how much of the promised objective was kept."""
+"""Failover time statistics, measured against a group's objective."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from coord.core.state import Cause, Transition
 
 OUTAGES = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.ASSERTED})
-"""Causes where the old owner did not stop by itself: the delay was time without a primary."""
+"""Causes by which the old owner failed, so that the delay was time without a primary."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DelayStats:
-    """Of all failovers that the history knows. Times in ms."""
+    """Statistics of the failovers in a group's history. Times are in ms."""
 
     failovers: int = 0
     within_objective: int = 0
@@ -22,23 +22,23 @@ class DelayStats:
 
 
 def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayStats:
-    """Planned hand-overs do not count, nor what no new owner has acknowledged."""
-    found = sorted(
+    """Ignores planned handovers, and failovers that the new owner has not confirmed."""
+    delays_ms = sorted(
         transition.delay_ms
         for transition in history
         if transition.cause in OUTAGES
         and transition.acknowledged_ms
         and any(move.new for move in transition.moves)
     )
-    if not found:
+    if not delays_ms:
         return DelayStats()
     return DelayStats(
-        failovers=len(found),
-        within_objective=sum(delay_ms <= objective_ms for delay_ms in found),
-        median_ms=int(percentile(found, 50)),
-        p90_ms=int(percentile(found, 90)),
-        p99_ms=int(percentile(found, 99)),
-        worst_ms=found[-1],
+        failovers=len(delays_ms),
+        within_objective=sum(delay_ms <= objective_ms for delay_ms in delays_ms),
+        median_ms=int(percentile(delays_ms, 50)),
+        p90_ms=int(percentile(delays_ms, 90)),
+        p99_ms=int(percentile(delays_ms, 99)),
+        worst_ms=delays_ms[-1],
     )
 
 

@@ -1,8 +1,10 @@
-"""What is replicated: plain records in plain dictionaries.
+"""The replicated state: immutable records in dictionaries.
 
-Records are frozen; `State` is the only thing that changes, and `machine.apply` the only one who
-changes it. So a shallow copy of `State` is a consistent picture that another thread may write to
-disk while the cluster goes on.
+Only `State` itself is mutable, and only `fsm.machine.apply` changes it. A shallow copy is therefore
+a consistent snapshot, which another thread can write to disk while the node goes on applying
+entries.
+
+Record and field names match the messages in proto/coord/store/v1 and cannot change.
 """
 
 from collections.abc import Mapping
@@ -29,39 +31,39 @@ from coord.core.spec import ZonePreference as ZonePreference
 
 
 class Cause(IntEnum):
-    """Why a session ended or a slot changed hands."""
+    """Why a session ended or a slot changed its owner."""
 
     NONE = 0
     EXPIRED = 1
     """No heartbeat was committed for the whole lease."""
     CLOSED = 2
-    """The member said goodbye."""
+    """The member closed its session."""
     RELEASED = 3
-    """The owner gave the slot up of its own accord."""
+    """The owner released the slot without being asked."""
     SWITCHOVER = 4
     """An operator asked for it; the old owner released first."""
     WITNESSED = 5
     """The witness on the member's host saw its processes end."""
     ASSERTED = 6
-    """An operator declared the old owner dead, in their own name."""
+    """An operator declared the old owner dead, and is responsible for that being true."""
     VACANT = 7
-    """The slot had no owner (a new group, or nobody was fit before)."""
+    """The slot had no owner: the group is new, or no member was eligible before."""
     DRAINED = 8
     FAILBACK = 9
     REBALANCED = 10
     UNHEALTHY = 11
-    """The owner reported itself failed or degraded while a healthy member stood by."""
+    """The owner reported itself failed or degraded, and a healthier standby was available."""
     REMOVED = 12
-    """The group, slot or member was taken away by an operator."""
+    """An operator removed the group, slot or member."""
     DRILL = 13
     RESTORED = 14
     MANUAL = 15
-    """An operator failed the group over by hand."""
+    """An operator started a manual failover."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """What all nodes must agree on. Times in ms."""
+    """Cluster-wide settings that all nodes must agree on. Times are in ms."""
 
     cluster_id: str = ""
     cluster_name: str = ""
@@ -70,38 +72,38 @@ class Settings:
     lease_default_ms: int = 3000
     lease_max_ms: int = 60_000
     drift_ppm: int = 10_000
-    """How far clock RATES may differ, in parts per million (10_000 = 1 %)."""
+    """How much clock rates may differ, in parts per million (10_000 = 1 %)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReleaseRequest:
-    """The owner was asked to give the slot up."""
+    """A pending request that the owner release the slot."""
 
     to: MemberId = MemberId("")
-    """Who gets it; empty: whoever ranks first then."""
+    """The target member. Empty: the best candidate at the time of the release."""
     cause: Cause = Cause.SWITCHOVER
     forced: bool = False
     """An operator named `to` although it is drained, `nofailover` or failed its checks."""
     reason: str = ""
     actor: str = ""
     asked_index: LogIndex = LogIndex(0)
-    """The entry that asked, for whoever reads a snapshot."""
+    """The log index of the request. `forced` covers only sessions that were opened before it."""
     asked_at_ms: WallMs = WallMs(0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Slot:
-    """One unit of authority. `term` is that of the last grant, also while nobody owns the slot."""
+    """The unit of ownership. `term` is that of the last grant, even while the slot is vacant."""
 
     term: Term = Term(0)
     owner: Handle = NOBODY
     last_member: MemberId = MemberId("")
-    """Who owned it last (or owns it now)."""
+    """The current owner or, if the slot is vacant, the last one."""
     granted_at_ms: WallMs = WallMs(0)
     vacant_since_ms: WallMs = WallMs(0)
     vacant_cause: Cause = Cause.NONE
     vacant_detect_ms: int = 0
-    """If the last owner left without a successor: how long its end took to detect."""
+    """If the last owner had no immediate successor: how long it took to detect its failure."""
     release: ReleaseRequest | None = None
     vacant_request: ReleaseRequest | None = None
     """The last owner's `release`, kept until the next grant. From feature level 3."""
@@ -116,7 +118,7 @@ class Slot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Session:
-    """One life of a member. The lease belongs to it."""
+    """A member's registration with the cluster. It holds the lease and owns the slots."""
 
     handle: Handle
     id: SessionId
@@ -131,13 +133,14 @@ class Session:
     weight: int = 100
     """Active-active: the share of slots, relative to the other members'."""
     capacity: int = 0
-    """Active-active: at most so many slots; 0: any number."""
+    """Active-active: the most slots that it may own. 0: no limit."""
     nofailover: bool = False
     labels: tuple[tuple[str, str], ...] = ()
     witness: str = ""
     """Identity of the agent on the member's host that may report its processes dead."""
     identity: str = ""
-    """Who opened it, by certificate or token: nobody else may speak for it. Empty: anybody."""
+    """The certificate or token identity that opened the session. Only that identity may use it.
+    Empty: any may."""
     drillable: bool = False
     """The member agreed to be killed in drills."""
     ttl_ms: int = 0
@@ -150,7 +153,7 @@ class Session:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Opening:
-    """What a member says about itself when it asks for a session."""
+    """The parameters with which a member requests a session."""
 
     id: SessionId
     group: GroupName
@@ -168,19 +171,19 @@ class Opening:
     identity: str = ""
     drillable: bool = False
     resume: SessionId = SessionId(b"")
-    """The id of the member's last session, as proof that this is the same member."""
+    """The ID of the member's previous session, which proves that this is the same member."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """What is remembered of a member id, over all its sessions."""
+    """What is recorded about a member across its sessions."""
 
     id: MemberId
     session: Handle = NOBODY
     queued: Opening | None = None
-    """Opens in the entry that ends the present session."""
+    """A session that opens in the entry that ends the current one."""
     drained: str = ""
-    """Not empty: the operator's reason for keeping slots away from it."""
+    """The operator's reason for draining the member. Empty: it is not drained."""
     last_session: SessionId = SessionId(b"")
     address: str = ""
     zone: str = ""
@@ -188,12 +191,12 @@ class Member:
     ended_at_ms: WallMs = WallMs(0)
     ended_cause: Cause = Cause.NONE
     removing: bool = False
-    """An operator removed it; it is forgotten when its session has ended."""
+    """An operator removed the member. The record is deleted when its session has ended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pause:
-    """No automatic transition meanwhile."""
+    """Suspends a group's automatic transitions."""
 
     reason: str = ""
     actor: str = ""
@@ -204,7 +207,7 @@ class Pause:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """What was thought of one candidate, and why: the sentence is shown as it is."""
+    """Whether a candidate was eligible, and why. `reason` is displayed verbatim."""
 
     member: MemberId
     accepted: bool = False
@@ -215,21 +218,21 @@ class Verdict:
 class Move:
     slot: SlotIndex = SlotIndex(0)
     term: Term = Term(0)
-    """The new owner's term; 0 when nobody took the slot."""
+    """The new owner's term, or 0 if the slot became vacant."""
     old: MemberId = MemberId("")
     new: MemberId = MemberId("")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transition:
-    """A committed change of owner, with what is known about why and how fast. Times in ms."""
+    """A committed change of owner, with its cause and timing. Times are in ms."""
 
     index: LogIndex
     group: GroupName
     at_ms: WallMs = WallMs(0)
     cause: Cause = Cause.NONE
     moves: tuple[Move, ...] = ()
-    """The first MOVES_TOLD of them."""
+    """At most the first MOVES_RECORDED moves."""
     move_count: int = 0
     detect_ms: int = 0
     """From the last heartbeat's arrival (or the request) until the leader acted."""
@@ -265,16 +268,18 @@ class Group:
     name: GroupName
     spec: GroupSpec = field(default_factory=GroupSpec)
     generation: int = 1
-    """Grows with every change of the spec; an update names the one it read."""
+    """Increases with every change of the spec. An update must name the generation that it read."""
     slots: tuple[Slot, ...] = (Slot(),)
     pause: Pause | None = None
     deleting: bool = False
-    """Owners were asked to release; the name is free when the last one has."""
+    """The group is being deleted. Its name can be reused once its last session has ended."""
     data: str = ""
-    """Which data the members share (a database's own identifier), as the first primary said."""
+    """The identifier of the members' data, such as a database's system ID, set by the first
+    primary."""
     heirs: tuple[MemberId, ...] = ()
-    """Who has all that the primary promised to keep, the one who says so first: nobody else may
-    follow it. Empty: anybody may. After a restore: UNKNOWN_HEIRS."""
+    """The promotable members: the primary that set the list, then the standbys that have every
+    commit it acknowledged. No other member is eligible. Empty: no restriction. After a restore:
+    UNKNOWN_HEIRS."""
     progress: int = 0
     """With `max_lag`: the last progress that its owners reported; 0: none. From feature level 3."""
     lineage: Lineage | None = field(default=None, repr=False)
@@ -283,10 +288,10 @@ class Group:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """What became of a command, as told to whoever asked (also on a retry)."""
+    """The result of a command. A retry with the same request ID gets the same result."""
 
     error: str = ""
-    """Empty: done. Else the name of the error's class in `coord.errors`."""
+    """The name of a class in `coord.errors`, or empty on success."""
     message: str = ""
     index: LogIndex = LogIndex(0)
     handle: Handle = NOBODY
@@ -305,7 +310,7 @@ class Audit:
     target: str = ""
     outcome: str = ""
     previous: bytes = b""
-    """Digest of the entry before (see `core.audit`): none can be changed or left out unseen."""
+    """The digest of the previous entry (see `core.audit`), which makes tampering detectable."""
 
 
 GRANT_RULES_LEVEL = 3
@@ -316,18 +321,18 @@ UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""
 MOVES_RECORDED = 64
-"""A transition of a ten-thousand-slot group is recorded by its first moves and their number."""
+"""A transition records only this many moves, and their total: a group may have 10,000 slots."""
 HISTORY_PER_GROUP = 200
 DRILL = "drill"
-"""What a `Note` on a drill has as its action."""
+"""The `action` of a `Note` that records a drill."""
 DRILLS_KEPT = 100
-"""Of each group: two years of weekly ones."""
+"""Per group: two years of weekly drills."""
 AUDIT_KEPT = 2000
 REQUESTS_KEPT = 10_000
 """Outcomes remembered for retries: at 1,000 commands a second the last ten seconds."""
 DEPARTED_KEPT = 256
-"""Members without a session that a group remembers, or up to twice as many; the longest gone are
-forgotten first."""
+"""A group keeps between this many and twice as many members that have no session. Those that left
+first are dropped first."""
 
 
 @dataclass(slots=True)
@@ -343,38 +348,40 @@ class State:
     last_handle: int = 0
     groups: dict[GroupName, Group] = field(default_factory=dict)
     members: dict[GroupName, Mapping[MemberId, Member]] = field(default_factory=dict)
-    """To be changed by `mutable_members` only: pictures share them."""
+    """Shared with snapshots: modify only through `mutable_members`."""
     sessions: dict[Handle, Session] = field(default_factory=dict)
-    """Live ones only."""
+    """Live sessions only."""
     handles: dict[SessionId, Handle] = field(default_factory=dict)
     renewed: dict[Handle, tuple[LogIndex, int]] = field(default_factory=dict)
     """For each live session: log index of its newest renewal, and that heartbeat's sequence."""
     closed_places: dict[str, str] = field(default_factory=dict)
-    """"zone:b" or "region:eu" -> why: no slot goes there."""
+    """Drained zones and regions ("zone:b", "region:eu"), with the reason. They get no slots."""
     history: dict[GroupName, tuple[Transition, ...]] = field(default_factory=dict)
     audit: tuple[Audit, ...] = ()
     requests: dict[str, Outcome] = field(default_factory=dict)
     seeded: tuple[GroupName, ...] = ()
-    """Groups that were once made from the nodes' configuration: deleted ones do not come back."""
+    """Groups that were created from the configuration file. If deleted, they are not created
+    again."""
     drills: dict[GroupName, tuple[Audit, ...]] = field(default_factory=dict)
-    """The newest drills of each group: the record must not go when the audit log forgets."""
+    """Each group's latest drills, kept separately so that they outlive their audit entries."""
     appointments: dict[str, Appointment] = field(default_factory=dict)
-    """What is to be done later, by id."""
+    """Scheduled operations by ID."""
     quiet_ms: int = 0
-    """Not 0: restored from a backup. No slot is granted before a leader has waited for so long: the
-    lost cluster's primaries may believe in their leases until then."""
+    """The quiet period after a restore, or 0. No slot is granted until a leader has waited this
+    long, because primaries of the old cluster may hold valid leases until then."""
     roster: Roster = field(default_factory=Roster)
-    """The cluster's nodes, once they have been changed for the first time."""
+    """The cluster configuration. Empty until the first membership change."""
     feature_level: int = 0
     """The version of the rules that apply follows. 0, meaning the rules of levels 1 and 2, until
     every node supports a higher one (see `RaiseLevel`). It never decreases."""
     unshared: dict[GroupName, dict[MemberId, Member]] = field(
         default_factory=dict, compare=False, repr=False
     )
-    """Those of `members` that no picture has."""
+    """The dictionaries in `members` that no snapshot shares."""
 
     def mutable_members(self, group: GroupName) -> dict[MemberId, Member]:
-        """The group's members, for an entry that is being applied. An empty group is made."""
+        """The group's members, safe to modify while applying an entry. Creates the dictionary if
+        needed."""
         own = self.unshared.get(group)
         if own is None or own is not self.members.get(group):
             own = dict(self.members.get(group, {}))
@@ -382,9 +389,12 @@ class State:
         return own
 
     def copy(self) -> "State":
-        """A picture that stays as it is: the records are shared, the containers new. Only the
-        members of ten thousand groups would take longer to copy than a node may stand still: each
-        group's are copied when it changes for the first time after this."""
+        """Returns a snapshot that later entries do not affect. It shares the records and copies the
+        containers.
+
+        Copying the members of 10,000 groups would stall the node for too long, so each group's
+        dictionary is copied on its first change instead.
+        """
         self.unshared = {}
         # Not dict(...): that inserts key by key as soon as one was ever deleted.
         return State(
@@ -412,11 +422,11 @@ class State:
 
     def session_of(self, group: GroupName, member: MemberId) -> Session | None:
         """The member's live session, if it has one."""
-        known = self.members.get(group, {}).get(member)
-        return None if known is None else self.sessions.get(known.session)
+        record = self.members.get(group, {}).get(member)
+        return None if record is None else self.sessions.get(record.session)
 
     def owner_of(self, group: GroupName, slot: SlotIndex = SlotIndex(0)) -> Session | None:
-        found = self.groups.get(group)
-        if found is None or not 0 <= slot < len(found.slots):
+        record = self.groups.get(group)
+        if record is None or not 0 <= slot < len(record.slots):
             return None
-        return self.sessions.get(found.slots[slot].owner)
+        return self.sessions.get(record.slots[slot].owner)

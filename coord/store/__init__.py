@@ -1,7 +1,6 @@
-"""What coord writes to its disks and says between its nodes, as code.
+"""Generated code for the formats that nodes write to disk and send to each other.
 
-Generated from `proto/coord/store` by `scripts/gen_protos` and committed. Private: no program but a
-node reads it, and it may change as long as it only grows, since a node has to read what an older
-version wrote. `coord.wire.commands` and `coord.wire.states` turn it into the records that the rules
-work on, and back.
+`scripts/gen_protos` generates it from `proto/coord/store`, and it is committed. The formats are
+private to coord, but may only be extended, because a node must read what an older version wrote.
+`coord.wire.commands` and `coord.wire.states` convert them to and from the records of `coord.core`.
 """

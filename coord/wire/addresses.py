@@ -12,10 +12,10 @@ def split_address(address: str) -> tuple[str, int]:
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
     if not (port.isascii() and port.isdecimal() and 0 < int(port) < 65536):
-        raise ValueError("no port from 1 to 65535")
+        raise ValueError("the port must be 1 to 65535")
     if ":" in host:
         IPv6Address(host)
     elif not all(_LABEL.fullmatch(label) for label in host.removesuffix(".").split(".")):
-        raise ValueError("no host name")
+        raise ValueError("invalid host name")
     host.encode("idna")  # As `getaddrinfo` does. UnicodeError is a ValueError.
     return host, int(port)

@@ -1,8 +1,8 @@
-"""Records <-> the public contract (coord.api.v1).
+"""Converts between records and the messages of the public API (coord.api.v1).
 
-`..._told` is how a record is shown; `..._from` is what a caller's message means, with every limit
-checked, because what is let in here is kept by all nodes for as long as the session or group lives.
-InvalidArgument names the field, in its sentence and as the fact `field`.
+The `*_from_proto` functions for requests check every limit, because all nodes store what they
+accept for the lifetime of the session or group. InvalidArgument names the field in its message and
+in `facts["field"]`.
 """
 
 from collections.abc import Sequence
@@ -40,12 +40,12 @@ from coord.core.state import (
 from coord.errors import InvalidArgument
 
 TEXT_MAX: Final = 200
-"""Characters of an address, a zone, a reason: each is kept for every session, on every node."""
+"""Maximum length of an address, zone or reason. Every node stores these for every session."""
 LABELS_MAX: Final = 32
 WEIGHT_MAX: Final = 10_000
-"""A hundred times the default: more only means that the others should have none."""
+"""100 times the default. A higher weight would only leave the other members without slots."""
 LATEST_MS: Final = 253_402_128_000_000
-"""9999-12-30: in every time zone it has a date that JSON and `datetime` can show."""
+"""9999-12-30, which JSON and `datetime` can represent in every time zone."""
 DURATION_MAX_MS: Final = 315_576_000_000_000
 """10,000 years: the range of a protobuf Duration."""
 NUMBER_MAX: Final = (1 << 63) - 1
@@ -57,74 +57,78 @@ SESSION_ID_BYTES: Final = 16
 
 
 def duration_to_proto(ms: float) -> Duration:
-    """Clamped like `moment`."""
+    """Converts ms, clamped to the range of a Duration."""
     ms = max(-DURATION_MAX_MS, min(ms, DURATION_MAX_MS))
     return Duration(seconds=int(ms // 1000), nanos=int(ms % 1000 * 1_000_000))
 
 
 def timestamp_to_proto(at_ms: int) -> Timestamp:
-    """`at_ms`: since 1970, UTC. Clamped: earlier versions stored times that JSON cannot show."""
+    """Converts ms since 1970. Clamps, because earlier versions stored times that JSON cannot
+    show."""
     at_ms = max(0, min(at_ms, LATEST_MS))
     return Timestamp(seconds=at_ms // 1000, nanos=at_ms % 1000 * 1_000_000)
 
 
-def duration_from_proto(told: Duration) -> int:
-    """Whole ones: what is finer is dropped."""
-    return int(told.seconds * 1000 + told.nanos // 1_000_000)
+def duration_from_proto(message: Duration) -> int:
+    """Returns whole milliseconds, rounded down."""
+    return int(message.seconds * 1000 + message.nanos // 1_000_000)
 
 
-# ---- what callers ask for ----
+# ---- requests ----
 
 
-def check_name(what: str, name: str) -> None:
-    """Raises InvalidArgument with what is allowed."""
+def check_name(field: str, name: str) -> None:
+    """Raises InvalidArgument unless `name` is a valid name. `field` labels the error."""
     if not NAME.fullmatch(name):
-        shown = repr(name) if len(name) <= 140 else f"{name[:60]!r}... ({len(name)} characters)"
-        raise InvalidArgument(f"{what} {shown} is no name: {NAME_RULE}", field=what)
+        quoted = repr(name) if len(name) <= 140 else f"{name[:60]!r}... ({len(name)} characters)"
+        raise InvalidArgument(f"{field} {quoted} is not a valid name: {NAME_RULE}", field=field)
 
 
-def check_text(what: str, text: str) -> None:
+def check_text(field: str, text: str) -> None:
     if len(text) > TEXT_MAX or not text.isprintable():
         raise InvalidArgument(
-            f"{what} must be at most {TEXT_MAX} printable characters on one line, not {len(text)} "
+            f"{field} must be at most {TEXT_MAX} printable characters on one line, not {len(text)} "
             f"characters starting {text[:20]!r}",
-            field=what,
+            field=field,
         )
 
 
-def opening_from_proto(wish: member_pb2.Open, session: SessionId) -> Opening:
-    """What a member says about itself, for the session id that it will get."""
-    check_name("group", wish.group)
-    check_name("member", wish.member)
-    for what in ("request_id", "incarnation", "address", "zone", "region", "witness"):
-        check_text(what, getattr(wish, what))
-    if len(wish.labels) > LABELS_MAX:
+def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
+    """Converts a member's request for a session that will have the ID `session`."""
+    check_name("group", request.group)
+    check_name("member", request.member)
+    for field in ("request_id", "incarnation", "address", "zone", "region", "witness"):
+        check_text(field, getattr(request, field))
+    if len(request.labels) > LABELS_MAX:
         raise InvalidArgument(
-            f"labels: at most {LABELS_MAX}, not {len(wish.labels)}", field="labels"
+            f"labels must have at most {LABELS_MAX} entries, not {len(request.labels)}",
+            field="labels",
         )
-    for name, value in wish.labels.items():
+    for name, value in request.labels.items():
         check_name("label", name)
         check_text(f"label {name}", value)
-    if wish.weight > WEIGHT_MAX:
-        raise InvalidArgument(f"weight: at most {WEIGHT_MAX}, not {wish.weight}", field="weight")
-    # A token that is cut off proves as little as a wrong one: the member starts anew.
-    resume = wish.resume_token if len(wish.resume_token) == SESSION_ID_BYTES else b""
+    if request.weight > WEIGHT_MAX:
+        raise InvalidArgument(
+            f"weight must be at most {WEIGHT_MAX}, not {request.weight}", field="weight"
+        )
+    # A token of the wrong length is treated like a wrong one: the session does not resume.
+    resume = request.resume_token if len(request.resume_token) == SESSION_ID_BYTES else b""
     return Opening(
         id=session,
-        group=GroupName(wish.group),
-        member=MemberId(wish.member),
-        incarnation=wish.incarnation,
-        address=wish.address,
-        zone=wish.zone,
-        region=wish.region,
-        priority=wish.priority,
-        weight=wish.weight or 100,
-        capacity=wish.capacity,
-        nofailover=wish.nofailover,
+        group=GroupName(request.group),
+        member=MemberId(request.member),
+        incarnation=request.incarnation,
+        address=request.address,
+        zone=request.zone,
+        region=request.region,
+        priority=request.priority,
+        weight=request.weight or 100,
+        capacity=request.capacity,
+        nofailover=request.nofailover,
         # A map has no order of its own; the log needs one.
-        labels=tuple(sorted(wish.labels.items())),
-        witness=wish.witness,
-        drillable=wish.drillable,
+        labels=tuple(sorted(request.labels.items())),
+        witness=request.witness,
+        drillable=request.drillable,
         resume=SessionId(resume),
     )
 
@@ -167,7 +171,7 @@ def _setting_from_proto(setting: Setting, message: types_pb2.GroupSpec) -> Any:
     return value
 
 
-# ---- what is shown ----
+# ---- responses ----
 
 
 def cause_to_proto(cause: Cause) -> str:
@@ -190,29 +194,30 @@ def spec_to_proto(spec: GroupSpec) -> types_pb2.GroupSpec:
     return types_pb2.GroupSpec(**values)
 
 
-def slot_to_proto(place: int, slot: Slot, owner: Session | None) -> types_pb2.Slot:
-    """`owner`: the session behind `slot.owner`."""
-    return types_pb2.Slot(**_slot_fields(place, slot, owner))
+def slot_to_proto(index: int, slot: Slot, owner: Session | None) -> types_pb2.Slot:
+    """`owner` is the session that `slot.owner` refers to."""
+    return types_pb2.Slot(**_slot_fields(index, slot, owner))
 
 
-def _slot_fields(place: int, slot: Slot, owner: Session | None) -> dict[str, Any]:
-    """As arguments: a group may have thousands, and each message made apart would be copied."""
-    told: dict[str, Any] = {"index": place, "term": slot.term}
+def _slot_fields(index: int, slot: Slot, owner: Session | None) -> dict[str, Any]:
+    """Returns constructor arguments: a message built separately would be copied, and a group may
+    have thousands of slots."""
+    fields: dict[str, Any] = {"index": index, "term": slot.term}
     if owner is not None:
-        told["owner"] = owner.member
-        told["owner_address"] = owner.address
-        told["granted_at"] = _moment_fields(slot.granted_at_ms)
+        fields["owner"] = owner.member
+        fields["owner_address"] = owner.address
+        fields["granted_at"] = _timestamp_fields(slot.granted_at_ms)
     elif slot.term:
-        told["vacant_because"] = cause_to_proto(slot.vacant_cause)
-        told["vacant_since"] = _moment_fields(slot.vacant_since_ms)
+        fields["vacant_because"] = cause_to_proto(slot.vacant_cause)
+        fields["vacant_since"] = _timestamp_fields(slot.vacant_since_ms)
     if slot.release is not None:
-        told["moving_to"] = slot.release.to or "*"
-        told["moving_since"] = _moment_fields(slot.release.asked_at_ms)
-    return told
+        fields["moving_to"] = slot.release.to or "*"
+        fields["moving_since"] = _timestamp_fields(slot.release.asked_at_ms)
+    return fields
 
 
-def _moment_fields(at_ms: int) -> dict[str, int]:
-    """A Timestamp, as the arguments of one."""
+def _timestamp_fields(at_ms: int) -> dict[str, int]:
+    """The constructor arguments of a Timestamp."""
     return {"seconds": at_ms // 1000, "nanos": at_ms % 1000 * 1_000_000}
 
 
@@ -226,30 +231,30 @@ def pause_to_proto(pause: Pause) -> types_pb2.Pause:
 
 
 def group_to_proto(state: State, group: Group) -> types_pb2.Group:
-    """A group with its slots; members and warnings are the caller's to add."""
-    told = types_pb2.Group(
+    """A group with its slots. The caller adds members and warnings."""
+    message = types_pb2.Group(
         name=group.name,
         spec=spec_to_proto(group.spec),
         generation=group.generation,
         pause=None if group.pause is None else pause_to_proto(group.pause),
         deleting=group.deleting,
     )
-    add, sessions = told.slots.add, state.sessions
-    for place, slot in enumerate(group.slots):
-        add(**_slot_fields(place, slot, sessions.get(slot.owner)))
-    return told
+    add, sessions = message.slots.add, state.sessions
+    for index, slot in enumerate(group.slots):
+        add(**_slot_fields(index, slot, sessions.get(slot.owner)))
+    return message
 
 
 def delays_to_proto(state: State, group: Group) -> types_pb2.DelayRecord:
-    """How fast the group failed over so far."""
-    known = summarize_delays(state.history.get(group.name, ()), group.spec.objective_ms)
+    """The group's failover time statistics."""
+    stats = summarize_delays(state.history.get(group.name, ()), group.spec.objective_ms)
     return types_pb2.DelayRecord(
-        failovers=known.failovers,
-        within_objective=known.within_objective,
-        median=duration_to_proto(known.median_ms),
-        p90=duration_to_proto(known.p90_ms),
-        p99=duration_to_proto(known.p99_ms),
-        worst=duration_to_proto(known.worst_ms),
+        failovers=stats.failovers,
+        within_objective=stats.within_objective,
+        median=duration_to_proto(stats.median_ms),
+        p90=duration_to_proto(stats.p90_ms),
+        p99=duration_to_proto(stats.p99_ms),
+        worst=duration_to_proto(stats.worst_ms),
     )
 
 
@@ -267,8 +272,8 @@ def departed_member_to_proto(member: Member) -> types_pb2.Member:
 
 
 def member_to_proto(member: Member, session: Session, slots: Sequence[int]) -> types_pb2.Member:
-    """A live member that owns `slots`. What only the leader knows (health, progress, lease left) is
-    the caller's to add."""
+    """A live member that owns `slots`. The caller adds what only the leader knows: health, progress
+    and remaining lease."""
     return types_pb2.Member(
         id=member.id,
         role=types_pb2.ROLE_PRIMARY if slots else types_pb2.ROLE_STANDBY,
@@ -297,7 +302,7 @@ def verdict_to_proto(verdict: Verdict) -> types_pb2.Verdict:
 
 
 def transition_to_proto(transition: Transition) -> types_pb2.Transition:
-    known = transition.acknowledged_ms
+    acknowledged_ms = transition.acknowledged_ms
     return types_pb2.Transition(
         index=transition.index,
         group=transition.group,
@@ -310,7 +315,7 @@ def transition_to_proto(transition: Transition) -> types_pb2.Transition:
         move_count=transition.move_count,
         detect=duration_to_proto(transition.detect_ms),
         decide=duration_to_proto(transition.decide_ms),
-        acknowledged=duration_to_proto(known) if known else None,
+        acknowledged=duration_to_proto(acknowledged_ms) if acknowledged_ms else None,
         total=duration_to_proto(transition.delay_ms),
         evidence=transition.evidence,
         actor=transition.actor,
@@ -330,14 +335,14 @@ def audit_to_proto(entry: Audit) -> admin_pb2.AuditEntry:
     )
 
 
-def audit_from_proto(told: admin_pb2.AuditEntry) -> Audit:
-    """The entry again, exactly: a reader can then check the chain for himself."""
+def audit_from_proto(message: admin_pb2.AuditEntry) -> Audit:
+    """Restores the entry exactly, so that a client can verify the hash chain."""
     return Audit(
-        index=LogIndex(told.index),
-        at_ms=WallMs(told.at.ToMilliseconds()),
-        actor=told.actor,
-        action=told.action,
-        target=told.target,
-        outcome=told.outcome,
-        previous=told.previous,
+        index=LogIndex(message.index),
+        at_ms=WallMs(message.at.ToMilliseconds()),
+        actor=message.actor,
+        action=message.action,
+        target=message.target,
+        outcome=message.outcome,
+        previous=message.previous,
     )

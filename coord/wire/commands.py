@@ -1,4 +1,4 @@
-"""Commands <-> the bytes that stand in the log (coord.store.v1.Command)."""
+"""Encodes and decodes the commands in the Raft log (coord.store.v1.Command)."""
 
 import re
 from typing import Any, get_args
@@ -14,9 +14,9 @@ _CODECS: dict[str, Codec[Any]] = {
     re.sub(r"(?<=[a-z])(?=[A-Z])", "_", kind.__name__).lower(): codec(kind)
     for kind in get_args(Command)
 }
-"""By the name of the field in the message's `oneof`: AskRelease stands in `ask_release`."""
+"""Keyed by the field name in the message's `oneof`: AskRelease is stored in `ask_release`."""
 
-_NAMES = {found.kind: name for name, found in _CODECS.items()}
+_NAMES = {one.kind: name for name, one in _CODECS.items()}
 
 
 def encode_command(command: Command) -> bytes:
@@ -27,10 +27,8 @@ def encode_command(command: Command) -> bytes:
 
 
 def decode_command(data: bytes) -> Command:
-    """Raises ValueError, and nothing else, for whatever is not a command that this version knows.
-
-    So whoever applies the log can answer a bad entry instead of falling over it.
-    """
+    """Raises only ValueError if `data` is not a command that this version knows, so that the caller
+    can handle a bad log entry."""
     try:
         message = command_pb2.Command.FromString(data)
         name = message.WhichOneof("kind")
@@ -40,19 +38,20 @@ def decode_command(data: bytes) -> Command:
     except DecodeError as error:
         raise ValueError(f"not a command: {error}") from error
     except KeyError as error:
-        raise ValueError(f"a command with an unknown number for a choice: {error}") from error
+        raise ValueError(f"a command with an unknown enum value: {error}") from error
     if isinstance(command, Renew) and len(command.handles) != len(command.sequences):
-        raise ValueError("a renewal whose handles and sequences do not pair up")
+        raise ValueError("a renewal with different numbers of handles and sequences")
     return command
 
 
 _SET_NODES = command_pb2.Command(set_nodes={}).SerializeToString()[:-1]
-"""What every such command begins with: the field's number, which no other command has."""
+"""The prefix of every encoded SetNodes: its field tag, which no other command has."""
 
 
 def peek_roster(stored: bytes, start: int = 0) -> Roster | None:
-    """The list of nodes that the command at `start` sets; None for others, at next to no cost."""
+    """The configuration that the command at offset `start` sets. For other commands it returns None
+    without decoding them."""
     if not stored.startswith(_SET_NODES, start):
         return None
-    found = decode_command(stored[start:])
-    return found.roster if isinstance(found, SetNodes) else None
+    command = decode_command(stored[start:])
+    return command.roster if isinstance(command, SetNodes) else None

@@ -1,10 +1,9 @@
-"""How public messages look as JSON: for `coordctl -o json` and the HTTP pages alike.
+"""The JSON form of public messages, for `coordctl -o json` and the HTTP API.
 
-Protobuf's own JSON mapping, with the names as they stand in the .proto files: 64-bit numbers are
-strings (a term does not fit a JavaScript number), durations "1.500s", times RFC 3339, enums by
-name.
-Fields at their default are told too, so that a script finds every key; only absent messages and
-absent `optional` fields are left out.
+It is protobuf's JSON mapping with the field names of the .proto files. 64-bit numbers are strings
+(a term does not fit a JavaScript number), durations look like "1.500s", times are RFC 3339 and
+enums are names. Fields with default values are included, so that scripts find every key. Only
+absent messages and absent `optional` fields are omitted.
 """
 
 from typing import Any

@@ -46,6 +46,6 @@ def decode_replication(
     )
 
 
-def _clamp(number: int | None, most: int) -> int | None:
+def _clamp(number: int | None, maximum: int) -> int | None:
     """A lag can be negative: the two positions are not read at the same instant."""
-    return None if number is None else max(0, min(int(number), most))
+    return None if number is None else max(0, min(int(number), maximum))

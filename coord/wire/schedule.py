@@ -1,4 +1,4 @@
-"""Appointments <-> the public contract."""
+"""Converts scheduled operations (`Appointment`) to and from the public API."""
 
 from collections.abc import Mapping
 from functools import lru_cache
@@ -14,61 +14,66 @@ from coord.errors import InvalidArgument
 from coord.wire.api import check_text, duration_from_proto, duration_to_proto, timestamp_to_proto
 
 LOOKUPS_MAX: Final = 4_000
-"""Calendar steps times entries of `within` and `blocked`, to find a new appointment's time."""
+"""Limit on the search for a new operation's start time: steps times the number of windows."""
 
 
-def appointment_from_proto(asked: types_pb2.Appointment, now_ms: int) -> Appointment:
-    """What an operator wants done later. Raises InvalidArgument; what its hours mean is judged by
-    `core.agenda`."""
-    acts = {act.name.lower(): act for act in ScheduledAction}
-    if asked.act not in acts:
-        raise InvalidArgument(f"act: one of {', '.join(acts)}, not '{asked.act[:40]}'", field="act")
-    for what in ("to", "reason"):
-        check_text(what, getattr(asked, what))
-    every_ms = duration_from_proto(asked.every)
+def appointment_from_proto(message: types_pb2.Appointment, now_ms: int) -> Appointment:
+    """Converts a request, or raises InvalidArgument. `check_windows` validates the time windows."""
+    actions = {act.name.lower(): act for act in ScheduledAction}
+    if message.act not in actions:
+        raise InvalidArgument(
+            f"act must be one of {', '.join(actions)}, not '{message.act[:40]}'", field="act"
+        )
+    for field in ("to", "reason"):
+        check_text(field, getattr(message, field))
+    every_ms = duration_from_proto(message.every)
     if not 0 <= every_ms <= LONGEST_MS:
-        raise InvalidArgument(f"every: 0 to {LONGEST_MS} ms, not {every_ms}", field="every")
-    drill = acts[asked.act] is ScheduledAction.DRILL
+        raise InvalidArgument(
+            f"every must be 0 to {LONGEST_MS} ms, not {every_ms} ms", field="every"
+        )
+    drill = actions[message.act] is ScheduledAction.DRILL
     return Appointment(
-        group=GroupName(asked.group),
-        act=acts[asked.act],
-        kind=(asked.kind or "switchover") if drill else "",
-        slot=SlotIndex(asked.slot),
-        to=MemberId(asked.to),
-        reason=asked.reason,
-        due_ms=WallMs(asked.at.ToMilliseconds() if asked.HasField("at") else now_ms),
+        group=GroupName(message.group),
+        act=actions[message.act],
+        kind=(message.kind or "switchover") if drill else "",
+        slot=SlotIndex(message.slot),
+        to=MemberId(message.to),
+        reason=message.reason,
+        due_ms=WallMs(message.at.ToMilliseconds() if message.HasField("at") else now_ms),
         every_ms=every_ms,
-        within=tuple(asked.within),
-        blocked=tuple(asked.blocked),
+        within=tuple(message.within),
+        blocked=tuple(message.blocked),
     )
 
 
 def check_windows(appointment: Appointment, now_ms: int) -> None:
-    """Raises InvalidArgument if the search for its time, which every node repeats, is too long."""
+    """Raises InvalidArgument if a window is malformed, or if no start time is found within
+    LOOKUPS_MAX. Every node repeats this search when it applies the command."""
     entries = len(appointment.within) + len(appointment.blocked)
     steps = min(STEPS_MAX, LOOKUPS_MAX // max(1, entries))
     try:
         if due_at_ms(appointment, now_ms, steps) is not None:
             return
-        why = "its hours are all blocked"
+        why = "its time windows are all blocked"
         if steps < STEPS_MAX:
-            why += f" for {steps} days or periods in a row; name a later time, or fewer hours"
+            why += f" for {steps} days or periods in a row; give a later time or fewer windows"
         else:
-            why += ", so it would never be kept"
+            why += ", so it would never run"
     except ValueError as error:
         why = str(error)
     raise InvalidArgument(f"this cannot be scheduled: {why}")
 
 
 @lru_cache(maxsize=2 * APPOINTMENTS_MAX)
-def _searches(appointment: Appointment, day: int) -> dict[int, WallMs | None]:
-    """The day's last search for its time: when it was made, and the result."""
+def _search_cache(appointment: Appointment, day: int) -> dict[int, WallMs | None]:
+    """A cache cell for the day's last search: its time and its result."""
     return {}
 
 
 def _next_time(appointment: Appointment, now_ms: int) -> WallMs | None:
-    """`due_at_ms`, which is too slow to repeat for every read. Its result holds until it passes."""
-    last = _searches(appointment, now_ms // DAY_MS)
+    """Cached `due_at_ms`, which is too slow for every read. A result is valid until that time
+    passes."""
+    last = _search_cache(appointment, now_ms // DAY_MS)
     for searched_ms, at_ms in last.items():
         if searched_ms <= now_ms and (at_ms is None or now_ms <= at_ms):
             return at_ms
@@ -80,7 +85,7 @@ def _next_time(appointment: Appointment, now_ms: int) -> WallMs | None:
 def appointment_to_proto(
     appointment: Appointment, now_ms: int, waiting: str = ""
 ) -> types_pb2.Appointment:
-    """`waiting`: why it has not begun although it is due."""
+    """`waiting` is the reason why a due operation has not started."""
     at_ms = _next_time(appointment, now_ms)
     return types_pb2.Appointment(
         id=appointment.id,
@@ -103,11 +108,11 @@ def appointment_to_proto(
 def appointments_to_proto(
     state: State, now_ms: int, group: str = "", waiting: Mapping[str, str] | None = None
 ) -> list[types_pb2.Appointment]:
-    """Those of one group, or of all; the next first."""
-    told = [
+    """The scheduled operations of one group, or of all groups, earliest first."""
+    messages = [
         appointment_to_proto(one, now_ms, (waiting or {}).get(one.id, ""))
         for one in state.appointments.values()
         if group in ("", one.group)
     ]
-    told.sort(key=lambda one: (not one.HasField("at"), one.at.ToMilliseconds(), one.id))
-    return told
+    messages.sort(key=lambda one: (not one.HasField("at"), one.at.ToMilliseconds(), one.id))
+    return messages

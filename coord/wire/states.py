@@ -1,8 +1,8 @@
-"""A whole replicated state <-> the bytes of a snapshot (coord.store.v1.State).
+"""Encodes and decodes snapshots of the replicated state (coord.store.v1.State).
 
-A node that starts from a snapshot must go on exactly like one that replayed the log, so equality
-is not enough: the order of every dictionary comes back as well. What can be derived (a session's
-handle by its id) is not stored, but checked to be derivable before anything is written.
+A node that starts from a snapshot must behave exactly like one that replayed the log, so the order
+of every dictionary is preserved. Derived data (the index of sessions by ID) is not stored, but it
+is checked for consistency before anything is written.
 """
 
 from collections.abc import Iterable, Iterator
@@ -28,73 +28,71 @@ from coord.core.state import (
 )
 from coord.errors import BrokenInvariant
 from coord.store.v1 import record_pb2
-from coord.wire.records import codec, labels_back, labels_out
+from coord.wire.records import codec, decode_labels, encode_labels
 
 T = TypeVar("T")
-AT_ONCE = 100
-"""Records in one part: about a millisecond's work."""
+CHUNK_RECORDS = 100
+"""Records per chunk: about a millisecond of work."""
 _NOT_RENEWED = (LogIndex(-1), 0)
-"""Stands for a session that `State.renewed` says nothing about; no log has an index below 0."""
+"""Marks a session that has no entry in `State.renewed`. Real log indexes are never negative."""
 
 
 def encode_state(state: State) -> bytes:
-    """Equal states in equal order give equal bytes.
+    """Equal states with equal dictionary order give equal bytes.
 
-    Raises BrokenInvariant if the state contradicts itself: such a snapshot must not reach a disk.
+    Raises BrokenInvariant if the state is inconsistent, so that it is never written to disk.
     """
-    _check_derivable(state)
-    return b"".join(_parts(state))
+    _check_consistent(state)
+    return b"".join(_encode_chunks(state))
 
 
-def _parts(state: State) -> Iterator[bytes]:
-    """Messages written one after the other are read as one that has the fields of all. So a large
-    state is written in small parts: nobody waits for long, and none of it is in memory twice. The
-    fields come in the order of their numbers, as in one piece."""
-    yield _written(
+def _encode_chunks(state: State) -> Iterator[bytes]:
+    """Encodes the state in small chunks, so that other threads are not blocked for long and the
+    state is not in memory twice. Concatenated protobuf messages decode as one merged message. The
+    fields are in the order of their numbers, so the bytes equal those of a single message."""
+    yield _encode_fields(
         settings=codec(Settings).fields_of(state.settings),
         applied=state.applied,
         digest=state.digest,
         highest_term=state.highest_term,
         last_handle=state.last_handle,
     )
-    yield from _written_of("groups", Group, state.groups.values())
+    yield from _encode_records("groups", Group, state.groups.values())
     for group, members in state.members.items():
         fields_of = codec(Member).fields_of
-        yield _written(
+        yield _encode_fields(
             members=[{"group": group, "members": [fields_of(one) for one in members.values()]}]
         )
-    yield from _written_of("sessions", Session, state.sessions.values())
-    renewals = record_pb2.State(closed_places=labels_out(state.closed_places.items()))
-    for handles in _some(state.sessions):
+    yield from _encode_records("sessions", Session, state.sessions.values())
+    renewals = record_pb2.State(closed_places=encode_labels(state.closed_places.items()))
+    for handles in _batches(state.sessions):
         renewed = [state.renewed.get(handle, _NOT_RENEWED) for handle in handles]
         renewals.renewed_index.extend([index for index, _ in renewed])
         renewals.renewed_sequence.extend([sequence for _, sequence in renewed])
     yield renewals.SerializeToString(deterministic=True)
     for transitions in state.history.values():
-        yield from _written_of("history", Transition, transitions)
-    yield from _written_of("audit", Audit, state.audit)
+        yield from _encode_records("history", Transition, transitions)
+    yield from _encode_records("audit", Audit, state.audit)
     outcome = codec(Outcome).fields_of
-    for some in _some(state.requests.items()):
-        answers = [{"request_id": id_, "outcome": outcome(answer)} for id_, answer in some]
-        yield _written(requests=answers)
-    yield _written(seeded=state.seeded, history_groups=list(state.history))
-    yield from _written_of("appointments", Appointment, state.appointments.values())
+    for batch in _batches(state.requests.items()):
+        answers = [{"request_id": id_, "outcome": outcome(answer)} for id_, answer in batch]
+        yield _encode_fields(requests=answers)
+    yield _encode_fields(seeded=state.seeded, history_groups=list(state.history))
+    yield from _encode_records("appointments", Appointment, state.appointments.values())
     for drills in state.drills.values():
-        yield from _written_of("drills", Audit, drills)
-    yield _written(quiet_ms=state.quiet_ms, roster=codec(Roster).fields_of(state.roster))
-    yield _written(feature_level=state.feature_level)
+        yield from _encode_records("drills", Audit, drills)
+    yield _encode_fields(quiet_ms=state.quiet_ms, roster=codec(Roster).fields_of(state.roster))
+    yield _encode_fields(feature_level=state.feature_level)
 
 
 def decode_state(data: bytes) -> State:
-    """Raises ValueError, and nothing else, for whatever is not a state."""
+    """Raises only ValueError if `data` is not a valid state."""
     try:
-        return _state_of(record_pb2.State.FromString(data))
+        return _state_from_proto(record_pb2.State.FromString(data))
     except DecodeError as error:
         raise ValueError(f"not a state: {error}") from error
     except KeyError as error:
-        raise ValueError(
-            f"a state that contradicts itself, or a newer version's: {error}"
-        ) from error
+        raise ValueError(f"an inconsistent state, or one from a newer version: {error}") from error
 
 
 def stored_feature_level(data: bytes) -> int:
@@ -106,19 +104,19 @@ def stored_feature_level(data: bytes) -> int:
 
 
 def state_digest(state: State) -> bytes:
-    """32 bytes that differ if anything replicated differs, order included.
+    """A 32-byte digest of the whole replicated state, including dictionary order.
 
-    Costs as much as writing a snapshot; `State.digest` is the cheap one, kept with every command.
+    It costs as much as a snapshot. `State.digest` is the cheap one, updated with every command.
     """
     return sha256(encode_state(state)).digest()
 
 
-def _state_of(message: record_pb2.State) -> State:
+def _state_from_proto(message: record_pb2.State) -> State:
     if not len(message.sessions) == len(message.renewed_index) == len(message.renewed_sequence):
-        raise ValueError("a state whose sessions and renewals do not pair up")
-    sessions = {found.handle: found for found in map(codec(Session).record_of, message.sessions)}
+        raise ValueError("a state with different numbers of sessions and renewals")
+    sessions = {record.handle: record for record in map(codec(Session).record_of, message.sessions)}
     pairs = zip(message.renewed_index[:], message.renewed_sequence[:], strict=True)
-    noted = zip(sessions, pairs, strict=True)
+    renewals = zip(sessions, pairs, strict=True)
     member = codec(Member).record_of
     history: dict[GroupName, list[Transition]] = {
         GroupName(group): [] for group in message.history_groups
@@ -138,52 +136,52 @@ def _state_of(message: record_pb2.State) -> State:
         roster=codec(Roster).record_of(message.roster),
         feature_level=message.feature_level,
         last_handle=message.last_handle,
-        groups={found.name: found for found in map(codec(Group).record_of, message.groups)},
+        groups={record.name: record for record in map(codec(Group).record_of, message.groups)},
         members={
-            GroupName(part.group): {found.id: found for found in map(member, part.members)}
+            GroupName(part.group): {record.id: record for record in map(member, part.members)}
             for part in message.members
         },
         sessions=sessions,
         handles={session.id: handle for handle, session in sessions.items()},
         renewed={
             handle: (LogIndex(index), sequence)
-            for handle, (index, sequence) in noted
+            for handle, (index, sequence) in renewals
             if index != _NOT_RENEWED[0]
         },
-        closed_places=dict(labels_back(message.closed_places)),
+        closed_places=dict(decode_labels(message.closed_places)),
         history={group: load_history(transitions) for group, transitions in history.items()},
         audit=tuple(map(codec(Audit).record_of, message.audit)),
         requests={answer.request_id: outcome(answer.outcome) for answer in message.requests},
         seeded=tuple(map(GroupName, message.seeded)),
         drills=drills,
         appointments={
-            found.id: found for found in map(codec(Appointment).record_of, message.appointments)
+            record.id: record for record in map(codec(Appointment).record_of, message.appointments)
         },
     )
 
 
-def _written(**fields: Any) -> bytes:
+def _encode_fields(**fields: Any) -> bytes:
     return record_pb2.State(**fields).SerializeToString(deterministic=True)
 
 
-def _written_of(field: str, kind: type, records: Iterable[Any]) -> Iterator[bytes]:
+def _encode_records(field: str, kind: type, records: Iterable[Any]) -> Iterator[bytes]:
     fields_of = codec(kind).fields_of
-    for some in _some(records):
-        yield _written(**{field: [fields_of(record) for record in some]})
+    for batch in _batches(records):
+        yield _encode_fields(**{field: [fields_of(record) for record in batch]})
 
 
-def _some(records: Iterable[T]) -> Iterator[list[T]]:
+def _batches(records: Iterable[T]) -> Iterator[list[T]]:
     rest = iter(records)
-    while part := list(islice(rest, AT_ONCE)):
+    while part := list(islice(rest, CHUNK_RECORDS)):
         yield part
 
 
-def _check_derivable(state: State) -> None:
-    """One by one: while whole dictionaries are compared, no other thread gets a turn."""
+def _check_consistent(state: State) -> None:
+    """Compares entry by entry, because comparing whole dictionaries would hold the GIL."""
     handles, sessions = state.handles, state.sessions
     if len(handles) != len(sessions) or any(
         handles.get(session.id) != handle for handle, session in sessions.items()
     ):
-        raise BrokenInvariant("the index of sessions by id is not that of the live sessions")
+        raise BrokenInvariant("the index of sessions by id does not match the live sessions")
     if any(handle not in sessions for handle in state.renewed):
-        raise BrokenInvariant("renewals are noted for sessions that are not live")
+        raise BrokenInvariant("renewals are recorded for sessions that are not live")

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AdminServiceStub:
-    """Who may call: viewers what starts with Get, List, Explain; admins Backup, AddNode and
-    RemoveNode; operators the rest.
+    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
+    admin. All other calls require an operator.
     """
 
     def __init__(self, channel):
@@ -164,33 +164,34 @@ class AdminServiceStub:
 
 
 class AdminServiceServicer:
-    """Who may call: viewers what starts with Get, List, Explain; admins Backup, AddNode and
-    RemoveNode; operators the rest.
+    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
+    admin. All other calls require an operator.
     """
 
     def GetStatus(self, request, context):
-        """The whole cluster at a glance. Fails: never for want of a majority; then says so in warnings.
+        """Returns the status of all nodes and groups. Without a majority it still succeeds, with a
+        warning.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateGroup(self, request, context):
-        """Fails: ALREADY_EXISTS; INVALID_ARGUMENT a spec that cannot hold.
+        """Creates a group. Errors: ALREADY_EXISTS; INVALID_ARGUMENT for an invalid spec.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateGroup(self, request, context):
-        """Fails: NOT_FOUND; FAILED_PRECONDITION the generation is not the present one.
+        """Replaces a group's spec. Errors: NOT_FOUND; FAILED_PRECONDITION if `generation` is not current.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteGroup(self, request, context):
-        """Owners are asked to release first. Fails: NOT_FOUND.
+        """Deletes a group after its owners have released their slots. Errors: NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -209,7 +210,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Drain(self, request, context):
-        """Keeps slots away from a member, a zone or a region, and moves what is there. Fails: NOT_FOUND.
+        """Moves slots off a member, zone or region, and grants it no new ones. Errors: NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -222,30 +223,31 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RemoveMember(self, request, context):
-        """Forgets a member. A live one is made to end first. Fails: NOT_FOUND.
+        """Removes a member, after ending its session if it is live. Errors: NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Switchover(self, request, context):
-        """Planned: the owner releases, then the new one is granted; waits for both. Fails: NOT_FOUND;
-        FAILED_PRECONDITION nobody is fit, or the target is not; DEADLINE_EXCEEDED still under way.
+        """A planned handover: waits until the owner has released the slot and the target is granted it.
+        Errors: NOT_FOUND; FAILED_PRECONDITION if the target, or every standby, is ineligible;
+        DEADLINE_EXCEEDED if it is still in progress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Failover(self, request, context):
-        """Makes a member primary where automatic failover is off or found nobody. Waits for the old
-        owner's lease unless `now`. Fails: as Switchover.
+        """Promotes a member when automatic failover is off or found no candidate. Waits for the old
+        owner's lease unless `now` is set. Errors: as Switchover.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Pause(self, request, context):
-        """No automatic transition until resumed. Fails: NOT_FOUND.
+        """Suspends a group's automatic transitions until it is resumed. Errors: NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -258,7 +260,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Explain(self, request, context):
-        """Why this primary, what is thought of each candidate, and what would happen if.
+        """Explains the choice of primary, gives a verdict on each candidate and answers what-if
+        questions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -272,8 +275,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RunDrill(self, request, context):
-        """Really fails a group over, watches, and records how it went. Fails: FAILED_PRECONDITION no
-        standby is fit, or the primary did not agree to be killed.
+        """Causes a real failover, measures it and records the result. Errors: FAILED_PRECONDITION if no
+        standby is eligible, or the primary did not agree to be killed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -286,46 +289,47 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Schedule(self, request, context):
-        """Has a switchover or drills done later, by whichever node leads then. Fails: NOT_FOUND;
-        INVALID_ARGUMENT hours that mean nothing, or a time that has passed.
+        """Schedules a switchover or drills. The node that is leader at the time runs them. Errors:
+        NOT_FOUND; INVALID_ARGUMENT for an invalid time window or a time in the past.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListAppointments(self, request, context):
-        """The next first.
+        """Lists scheduled operations, earliest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CancelAppointment(self, request, context):
-        """What is being done already goes on. Fails: NOT_FOUND.
+        """Cancels a scheduled operation. A run in progress continues. Errors: NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Hands the cluster's leadership (not a group's) to another node. Fails: FAILED_PRECONDITION.
+        """Transfers the Raft leadership to another node. Errors: FAILED_PRECONDITION.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddNode(self, request, context):
-        """Adds a node, or lets it begin anew with an empty disk. It learns first; then, by itself, it votes.
-        Fails: ALREADY_EXISTS; FAILED_PRECONDITION the cluster would lose its majority, or a node is too
-        old.
+        """Adds a node, or replaces one that has lost its disk. It joins as a learner and becomes a voter
+        once it has caught up. Errors: ALREADY_EXISTS; FAILED_PRECONDITION if the cluster would lose
+        its majority, or a node's version is too old.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveNode(self, request, context):
-        """For good: with its data it never comes back. A leader hands over first. Fails: NOT_FOUND;
-        FAILED_PRECONDITION the cluster would lose its majority.
+        """Removes a node permanently: it cannot rejoin with the same data directory. A leader transfers
+        its leadership first. Errors: NOT_FOUND; FAILED_PRECONDITION if the cluster would lose its
+        majority.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -481,8 +485,8 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService:
-    """Who may call: viewers what starts with Get, List, Explain; admins Backup, AddNode and
-    RemoveNode; operators the rest.
+    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
+    admin. All other calls require an operator.
     """
 
     @staticmethod

@@ -60,30 +60,30 @@ class DiscoveryServiceServicer:
     """Missing associated documentation comment in .proto file."""
 
     def GetPrimary(self, request, context):
-        """The owner of a slot. Who may call: viewers. Fails: NOT_FOUND; UNAVAILABLE no majority (with
-        CONSISTENCY_LINEARIZABLE).
+        """Returns the owner of a slot. Permission: viewers. Errors: NOT_FOUND; UNAVAILABLE without a
+        majority (with CONSISTENCY_LINEARIZABLE).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListMembers(self, request, context):
-        """A group's members with what the leader knows of them. Fails as above.
+        """Returns a group's members with their status as known to the leader. Errors: as GetPrimary.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request, context):
-        """Groups as they are, then every change. Resumable: name the last index seen. Fails:
-        RESOURCE_EXHAUSTED the watcher reads too slowly (resume).
+        """Streams the current groups, then every change. To resume, pass the last index received. Errors:
+        RESOURCE_EXHAUSTED if the client reads too slowly (resume the watch).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckTerm(self, request, context):
-        """Is this still the newest term of its slot? Confirmed with a majority. Fails as GetPrimary.
+        """Checks with a majority whether a term is still the latest of its slot. Errors: as GetPrimary.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

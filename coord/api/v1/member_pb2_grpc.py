@@ -60,42 +60,49 @@ class MemberServiceServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Session(self, request_iterator, context):
-        """The main way: a stream that carries the sessions of one or many members. A broken stream ends no
-        session: go on, on a new one, with any node. Who may call: members of the group.
-        Fails: UNAVAILABLE while the node is leaving (a Redirect came first).
+        """A stream that carries the sessions of one or more members. A broken stream does not end its
+        sessions: continue them on a new stream to any node.
+
+        Permission: members of the group. Errors: UNAVAILABLE if the node is shutting down, after a
+        Redirect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Heartbeat(self, request, context):
-        """The unary form, for scripts and languages where a stream is a burden: opens the session if
-        `open` is given, notes the heartbeat, answers with the roles. Same semantics.
-        Fails: NOT_FOUND unknown group; ALREADY_EXISTS the member is live elsewhere; ABORTED the session
-        has ended (open a new one); UNAVAILABLE not sent; DEADLINE_EXCEEDED no majority confirmed it, and
-        it may still take effect.
+        """The unary form of Session, for scripts and languages without convenient streaming. Opens the
+        session if `open` is set, records the heartbeat and returns the roles.
+
+        Errors: NOT_FOUND for an unknown group; ALREADY_EXISTS if the member is live elsewhere; ABORTED
+        if the session has ended (open a new one); UNAVAILABLE if the heartbeat was not sent;
+        DEADLINE_EXCEEDED if no majority confirmed it, although it may still take effect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Witness(self, request, context):
-        """Every process of a member has ended, as the kernel of its host says: its session ends and its
-        slots move at once, whatever is left of the lease. Who may call: the witness that the member
-        named when it opened the session, which it proves by `secret`.
-        Fails: UNAVAILABLE or DEADLINE_EXCEEDED no majority (send it again).
+        """Reports that all processes of a member have exited, according to its host's kernel. The session
+        ends and its slots move immediately, without waiting for the lease. A witness is the agent that
+        monitors the member on its host, not a voter.
+
+        Permission: the witness named in the member's Open, authenticated by `secret`. Errors:
+        UNAVAILABLE or DEADLINE_EXCEEDED without a majority (retry).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Heirs(self, request, context):
-        """For members with data of their own. The owner of a slot says which data its group has, and which
-        members have all that it promised to keep: nobody else may follow it, until it says otherwise.
-        Without a term: only tells what was said last, confirmed with a majority.
-        Who may call: members of the group; with a term, only the identity that owns the slot.
-        Fails: NOT_FOUND unknown group; FAILED_PRECONDITION the term is over, or the group has other
-        data; PERMISSION_DENIED another identity or session owns the slot.
+        """For members that replicate data. The owner of a slot records the group's data identifier and
+        its promotable members ("heirs"): those that have every commit it acknowledged. No other member
+        is eligible until the list changes. Without a term, the call only reads the record, confirmed
+        with a majority.
+
+        Permission: members of the group; with a term, only the identity that owns the slot. Errors:
+        NOT_FOUND for an unknown group; FAILED_PRECONDITION if the term is over or the group has
+        another data identifier; PERMISSION_DENIED if another identity or session owns the slot.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -1,8 +1,11 @@
-"""Commands by which operators say what they want: groups, pauses, drains, removals."""
+"""Handlers for administrative commands: groups, pauses, drains, the schedule and membership.
+
+The messages here are stored in the replicated state and cannot be reworded (see `coord.core.fsm`).
+"""
 
 from dataclasses import replace
 
-from coord.core import schedule as agenda
+from coord.core import schedule
 from coord.core.commands import (
     DeleteGroup,
     DropAppointment,
@@ -43,12 +46,12 @@ def bootstrap(txn: Transaction, command: Found) -> Outcome:
             continue
         state.seeded = (*state.seeded, group.name)
         if group.name not in state.groups and not validate_spec(group.spec, state.settings):
-            _create(txn, group.name, group.spec)
+            _create_group(txn, group.name, group.spec)
     return Outcome()
 
 
 def validate_spec(spec: GroupSpec, settings: Settings) -> list[str]:
-    """Everything that is wrong with a spec, in sentences. Empty: it can be used."""
+    """Returns a message for each problem with the spec. An empty list means that it is valid."""
     lease_ms = spec.lease_ms or settings.lease_default_ms
     checks = [
         (1 <= spec.slots <= SLOTS_MAX, f"slots must be 1 to {SLOTS_MAX}, not {spec.slots}"),
@@ -84,41 +87,41 @@ def validate_spec(spec: GroupSpec, settings: Settings) -> list[str]:
 
 def put_group(txn: Transaction, command: PutGroup) -> Outcome:
     state, name = txn.state, command.name
-    wrong = validate_spec(command.spec, state.settings)
-    if wrong:
-        return rejected("InvalidArgument", f"group '{name}': {'; '.join(wrong)}")
-    known = state.groups.get(name)
+    problems = validate_spec(command.spec, state.settings)
+    if problems:
+        return rejected("InvalidArgument", f"group '{name}': {'; '.join(problems)}")
+    group = state.groups.get(name)
     if command.generation == 0:
-        if known is not None:
-            state_of = "is still being deleted" if known.deleting else "exists already"
+        if group is not None:
+            status = "is still being deleted" if group.deleting else "exists already"
             return rejected(
                 "AlreadyExists",
-                f"group '{name}' {state_of}; change it with: coordctl group set {name}",
+                f"group '{name}' {status}; change it with: coordctl group set {name}",
             )
         if len(state.groups) >= GROUPS_MAX:
             return rejected("TooMuch", f"the cluster holds {GROUPS_MAX} groups, its limit")
-        _create(txn, name, command.spec)
+        _create_group(txn, name, command.spec)
         txn.audit(command.actor, "group create", name)
         return Outcome(generation=1)
-    if known is None or known.deleting:
+    if group is None or group.deleting:
         return rejected("NotFound", f"there is no group '{name}'")
-    if known.generation != command.generation:
+    if group.generation != command.generation:
         return rejected(
             "Conflict",
-            f"group '{name}' was changed meanwhile (generation {known.generation}, not "
+            f"group '{name}' was changed meanwhile (generation {group.generation}, not "
             f"{command.generation}); read it again and repeat the change",
         )
-    slots = known.slots + (Slot(),) * (command.spec.slots - len(known.slots))
+    slots = group.slots + (Slot(),) * (command.spec.slots - len(group.slots))
     while len(slots) > command.spec.slots and slots[-1].owner == NOBODY:
         slots = slots[:-1]
-    generation = known.generation + 1
-    state.groups[name] = replace(known, spec=command.spec, slots=slots, generation=generation)
+    generation = group.generation + 1
+    state.groups[name] = replace(group, spec=command.spec, slots=slots, generation=generation)
     txn.group_changed(name)
     txn.audit(command.actor, "group set", name)
     return Outcome(generation=generation)
 
 
-def _create(txn: Transaction, name: GroupName, spec: GroupSpec) -> None:
+def _create_group(txn: Transaction, name: GroupName, spec: GroupSpec) -> None:
     txn.state.groups[name] = Group(
         name=name, spec=spec, slots=(Slot(),) * spec.slots, created_at_ms=txn.at_ms
     )
@@ -127,20 +130,20 @@ def _create(txn: Transaction, name: GroupName, spec: GroupSpec) -> None:
 
 
 def delete_group(txn: Transaction, command: DeleteGroup) -> Outcome:
-    """Frees the name at once if nobody is there; else when the last session has ended."""
-    known = txn.state.groups.get(command.name)
-    if known is None:
+    """Marks the group as deleted. It is removed as soon as it has no live session."""
+    group = txn.state.groups.get(command.name)
+    if group is None:
         return rejected("NotFound", f"there is no group '{command.name}'")
-    if not known.deleting:
-        txn.state.groups[command.name] = replace(known, deleting=True)
+    if not group.deleting:
+        txn.state.groups[command.name] = replace(group, deleting=True)
         txn.audit(command.actor, "group delete", command.name)
     txn.group_changed(command.name)
     return Outcome()
 
 
 def set_pause(txn: Transaction, command: SetPause) -> Outcome:
-    known = txn.state.groups.get(command.group)
-    if known is None:
+    group = txn.state.groups.get(command.group)
+    if group is None:
         return rejected("NotFound", f"there is no group '{command.group}'")
     pause = None
     if command.paused:
@@ -150,7 +153,7 @@ def set_pause(txn: Transaction, command: SetPause) -> Outcome:
             since_ms=command.at_ms,
             until_ms=command.until_ms,
         )
-    txn.state.groups[command.group] = replace(known, pause=pause)
+    txn.state.groups[command.group] = replace(group, pause=pause)
     txn.group_changed(command.group)
     if command.actor:
         action = "pause" if command.paused else "resume"
@@ -198,54 +201,65 @@ def remove_member(txn: Transaction, command: RemoveMember) -> Outcome:
 
 
 def put_appointment(txn: Transaction, command: PutAppointment) -> Outcome:
-    wanted, appointments = command.appointment, txn.state.appointments
-    group = txn.state.groups.get(wanted.group)
+    requested, appointments = command.appointment, txn.state.appointments
+    group = txn.state.groups.get(requested.group)
     if group is None or group.deleting:
-        return rejected("NotFound", f"there is no group '{wanted.group}'")
-    if not 0 <= wanted.slot < group.spec.slots:
-        return rejected("NotFound", f"group '{wanted.group}' has no slot {wanted.slot}")
-    if wrong := agenda.why_invalid(wanted, txn.at_ms):
-        return rejected("InvalidArgument", f"this cannot be scheduled: {wrong}")
-    if len(appointments) >= agenda.APPOINTMENTS_MAX:
-        return rejected("TooMuch", f"{agenda.APPOINTMENTS_MAX} appointments stand, the limit")
-    made = replace(wanted, id=str(txn.index), begun_ms=WallMs(0), outcome="")
-    appointments[made.id] = made
-    txn.group_changed(made.group)
-    txn.audit(made.actor, f"schedule {made.act.name.lower()}", made.group, made.reason or "done")
+        return rejected("NotFound", f"there is no group '{requested.group}'")
+    if not 0 <= requested.slot < group.spec.slots:
+        return rejected("NotFound", f"group '{requested.group}' has no slot {requested.slot}")
+    if problem := schedule.why_invalid(requested, txn.at_ms):
+        return rejected("InvalidArgument", f"this cannot be scheduled: {problem}")
+    if len(appointments) >= schedule.APPOINTMENTS_MAX:
+        return rejected("TooMuch", f"{schedule.APPOINTMENTS_MAX} appointments stand, the limit")
+    appointment = replace(requested, id=str(txn.index), begun_ms=WallMs(0), outcome="")
+    appointments[appointment.id] = appointment
+    txn.group_changed(appointment.group)
+    txn.audit(
+        appointment.actor,
+        f"schedule {appointment.act.name.lower()}",
+        appointment.group,
+        appointment.reason or "done",
+    )
     return Outcome()
 
 
 def advance_appointment(txn: Transaction, command: KeepAppointment) -> Outcome:
-    """Begins it, or notes its outcome and when it is due again."""
-    known = txn.state.appointments.get(command.id)
-    ends = bool(command.outcome)
-    if known is None or known.due_ms != command.due_ms or bool(known.begun_ms) != ends:
+    """Marks a scheduled operation as started, or records its outcome and its next due time."""
+    appointment = txn.state.appointments.get(command.id)
+    finished = bool(command.outcome)
+    if (
+        appointment is None
+        or appointment.due_ms != command.due_ms
+        or bool(appointment.begun_ms) != finished
+    ):
         return rejected("Conflict", f"appointment {command.id} was kept, or cancelled, meanwhile")
-    if not ends:
-        kept = replace(known, begun_ms=WallMs(max(1, txn.at_ms)))
+    if not finished:
+        updated = replace(appointment, begun_ms=WallMs(max(1, txn.at_ms)))
     else:
-        kept = replace(known, begun_ms=WallMs(0), outcome=command.outcome, due_ms=command.next_ms)
-    if ends and not command.next_ms:
-        del txn.state.appointments[known.id]
-        what = f"scheduled {known.act.name.lower()}"
-        txn.audit(known.actor, what, known.group, command.outcome)
+        updated = replace(
+            appointment, begun_ms=WallMs(0), outcome=command.outcome, due_ms=command.next_ms
+        )
+    if finished and not command.next_ms:
+        del txn.state.appointments[appointment.id]
+        action = f"scheduled {appointment.act.name.lower()}"
+        txn.audit(appointment.actor, action, appointment.group, command.outcome)
     else:
-        txn.state.appointments[known.id] = kept
-    txn.group_changed(known.group)
+        txn.state.appointments[appointment.id] = updated
+    txn.group_changed(appointment.group)
     return Outcome()
 
 
 def drop_appointment(txn: Transaction, command: DropAppointment) -> Outcome:
-    known = txn.state.appointments.pop(command.id, None)
-    if known is None:
+    appointment = txn.state.appointments.pop(command.id, None)
+    if appointment is None:
         return rejected("NotFound", f"there is no appointment '{command.id}'")
-    txn.group_changed(known.group)
-    txn.audit(command.actor, f"cancel {known.act.name.lower()}", known.group)
+    txn.group_changed(appointment.group)
+    txn.audit(command.actor, f"cancel {appointment.act.name.lower()}", appointment.group)
     return Outcome()
 
 
 def set_nodes(txn: Transaction, command: SetNodes) -> Outcome:
-    """Whether it may be is judged before it enters the log (`core.nodes.objection`)."""
+    """The change was validated before it entered the log (`core.nodes.why_invalid_change`)."""
     txn.state.roster = command.roster
     txn.events.append(NodesChanged(command.roster))
     if command.action:
@@ -253,7 +267,7 @@ def set_nodes(txn: Transaction, command: SetNodes) -> Outcome:
     return Outcome()
 
 
-def note(txn: Transaction, command: Note) -> Outcome:
+def add_note(txn: Transaction, command: Note) -> Outcome:
     txn.audit(command.actor, command.action, command.target, command.outcome)
     group = GroupName(command.target)
     if command.action == DRILL and group in txn.state.groups:

@@ -1,26 +1,26 @@
 """The replicated state machine: `apply(state, index, command) -> events`.
 
-Total and pure: every command, however absurd, gets an outcome; a command that cannot be done
-changes nothing; equal states and commands give equal results on every node. No clock, no
-randomness, no IO.
+It is total and deterministic. Every command gets an outcome, a rejected command changes nothing,
+and the same state and command give the same result on every node. It uses no clock, randomness or
+I/O.
 
-What each command does to a slot:
+The states of a slot:
 
-    vacant --Grant--> owned --AskRelease--> owned, asked --Release--> vacant (granted on at once)
-       ^                |                        |
-       +---- Ending ----+------- Ending ---------+   (expired, closed, witnessed, asserted)
+    vacant --Grant--> owned --AskRelease--> releasing --Release--> vacant (granted again at once)
+       ^                |                       |
+       +---- Ending ----+------- Ending --------+   (expired, closed, witnessed, asserted)
 
 Text that apply writes into the state or into events (errors, audit entries) is compared between
 nodes. Changing it, like changing a rule, needs a new `State.feature_level`.
 
-All steps of one entry happen together, in the order releases, endings, grants.
+The steps of one entry take effect together, in the order releases, endings, grants.
 """
 
 import hashlib
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import repeat
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.core.commands import (
     AskRelease,
@@ -33,6 +33,7 @@ from coord.core.commands import (
     KeepAppointment,
     Note,
     Open,
+    Progress,
     PutAppointment,
     PutGroup,
     RaiseLevel,
@@ -46,19 +47,14 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
-from coord.core.fsm import admin as operators
-from coord.core.fsm import restore as restoring
-from coord.core.fsm import transfers
+from coord.core.fsm import admin, restore, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
-from coord.core.progress import record_progress
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
-
-C = TypeVar("C")
 
 
 def apply(state: State, index: LogIndex, command: Command) -> list[Event]:
-    """Changes `state` by one log entry and tells what happened. Never raises for a bad command."""
+    """Applies one log entry to `state` and returns its events. Never raises for a bad command."""
     state.applied = index
     match command:
         case Renew():
@@ -70,26 +66,27 @@ def apply(state: State, index: LogIndex, command: Command) -> list[Event]:
 
 
 def update_digest(state: State, command: bytes, events: list[Event]) -> None:
-    """Chains one applied entry into the state's digest: equal digests, equal histories."""
-    told = [
+    """Adds an applied entry to the state's hash chain. Nodes with equal digests have equal
+    histories."""
+    summary = [
         event if not isinstance(event, Renewed) else (len(event.handles), event.not_renewed)
         for event in events
     ]
     chained = hashlib.blake2b(state.digest, digest_size=16)
     chained.update(state.applied.to_bytes(8, "big"))
     chained.update(command)
-    chained.update(repr(told).encode())
+    chained.update(repr(summary).encode())
     state.digest = chained.digest()
 
 
 def _apply_once(state: State, index: LogIndex, command: Command) -> list[Event]:
-    """Runs a command unless its request id was answered before; then only answers again."""
+    """Runs a command. If its request ID was seen before, only repeats the earlier outcome."""
     request_id = getattr(command, "request_id", "")
-    if request_id and (known := state.requests.get(request_id)) is not None:
-        return [Answered(request_id, known)]
+    if request_id and (earlier := state.requests.get(request_id)) is not None:
+        return [Answered(request_id, earlier)]
     txn = Transaction(state, index, getattr(command, "at_ms", 0))
-    step: Callable[[Transaction, Any], Outcome] = _HANDLERS[type(command)]
-    outcome = replace(step(txn, command), index=index)
+    handler: Callable[[Transaction, Any], Outcome] = _HANDLERS[type(command)]
+    outcome = replace(handler(txn, command), index=index)
     events = txn.finish()
     if request_id:
         # Lineage writes are frequent and idempotent: they must not evict other requests' outcomes.
@@ -102,7 +99,7 @@ def _apply_once(state: State, index: LogIndex, command: Command) -> list[Event]:
 
 
 def _renew(state: State, index: LogIndex, command: Renew) -> list[Event]:
-    """Notes heartbeats. Only those that are noted here may ever be acknowledged."""
+    """Records heartbeats. Only those recorded here may be acknowledged."""
     sessions, renewed = state.sessions, state.renewed
     handles: list[Handle] = []
     sequences: list[int] = []
@@ -112,35 +109,43 @@ def _renew(state: State, index: LogIndex, command: Renew) -> list[Event]:
         if session is None or session.refused:
             not_renewed.append(handle)
             continue
-        handles.append(session.handle)  # The same number, but one that is in memory anyway.
+        handles.append(session.handle)  # Reuses the session's int object to save memory.
         sequences.append(sequence)
     renewed.update(zip(handles, zip(repeat(index), sequences), strict=True))
     events: list[Event] = [Renewed(index, tuple(handles), tuple(sequences), tuple(not_renewed))]
     for reported in command.progress:
-        record_progress(state, reported)
+        _record_progress(state, reported)
     for taken in command.taken:
-        told = _taken_over(state, taken.handle, taken.slot, taken.term, taken.delay_ms)
-        if told is not None:
-            events.append(TakenOver(told))
+        transition = _record_takeover(state, taken.handle, taken.slot, taken.term, taken.delay_ms)
+        if transition is not None:
+            events.append(TakenOver(transition))
     return events
 
 
-def _taken_over(
+def _record_progress(state: State, reported: Progress) -> None:
+    """Applies one element of `Renew.progress`."""
+    session = state.sessions.get(reported.handle)
+    if session is not None:
+        group = state.groups[session.group]
+        state.groups[group.name] = replace(group, progress=reported.progress)
+
+
+def _record_takeover(
     state: State, handle: Handle, slot: int, term: int, delay_ms: int
 ) -> Transition | None:
-    """Completes the transition that granted this term with the time until it was taken up."""
+    """Adds the new owner's confirmation delay to the transition that granted this term."""
     session = state.sessions.get(handle)
     if session is None:
         return None
     history = state.history.get(session.group, ())
-    for place in range(len(history) - 1, -1, -1):
-        known = history[place]
-        if any(move.slot == slot and move.term == term for move in known.moves):
-            if known.acknowledged_ms >= max(1, delay_ms):
+    for position in range(len(history) - 1, -1, -1):
+        transition = history[position]
+        if any(move.slot == slot and move.term == term for move in transition.moves):
+            if transition.acknowledged_ms >= max(1, delay_ms):
                 return None
-            told = replace(known, acknowledged_ms=max(1, delay_ms))
-            state.history[session.group] = (*history[:place], told, *history[place + 1 :])
-            return told
+            updated = replace(transition, acknowledged_ms=max(1, delay_ms))
+            state.history[session.group] = (*history[:position], updated, *history[position + 1 :])
+            return updated
     return None
 
 
@@ -164,22 +169,22 @@ def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
 
 
 _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
-    Found: operators.bootstrap,
+    Found: admin.bootstrap,
     Open: transfers.open_session,
     Transfer: transfers.transfer,
     AskRelease: transfers.ask_release,
     SetHeirs: transfers.set_heirs,
     Refuse: _refuse,
-    PutGroup: operators.put_group,
-    DeleteGroup: operators.delete_group,
-    SetPause: operators.set_pause,
-    SetDrain: operators.set_drain,
-    RemoveMember: operators.remove_member,
-    Note: operators.note,
-    PutAppointment: operators.put_appointment,
-    KeepAppointment: operators.advance_appointment,
-    DropAppointment: operators.drop_appointment,
-    EndQuiet: restoring.end_quiet,
-    SetNodes: operators.set_nodes,
+    PutGroup: admin.put_group,
+    DeleteGroup: admin.delete_group,
+    SetPause: admin.set_pause,
+    SetDrain: admin.set_drain,
+    RemoveMember: admin.remove_member,
+    Note: admin.add_note,
+    PutAppointment: admin.put_appointment,
+    KeepAppointment: admin.advance_appointment,
+    DropAppointment: admin.drop_appointment,
+    EndQuiet: restore.end_quiet,
+    SetNodes: admin.set_nodes,
     RaiseLevel: _raise_level,
 }

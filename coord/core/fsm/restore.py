@@ -1,28 +1,28 @@
-"""A new cluster out of a lost one's backup.
+"""Builds the initial state of a new cluster from a backup.
 
-What the lost cluster did after the backup was taken is unknown: it may have granted terms that the
-backup has not heard of, to members that still act on them. So nothing of its authority is taken
-over, and two things keep the new cluster's apart from it:
+After the backup was taken, the old cluster may have granted terms to members that still act on
+them. The new cluster therefore takes over no sessions or owners, and two mechanisms separate it
+from the old one:
 
-- the restore epoch, which is above anything the lost cluster had, so that each new term is higher
-  than every old one;
-- `State.quiet_ms`: nobody becomes primary before every lease that the lost cluster could have
-  acknowledged has run out. It counts from when the new cluster has a leader, and from the beginning
-  again with each further one: too long is safe.
+- The restore epoch is higher than any epoch of the old cluster, so every new term is higher than
+  every old one.
+- The quiet period (`State.quiet_ms`) prevents grants until every lease that the old cluster could
+  have acknowledged has expired. It starts when the new cluster has a leader, and starts again with
+  each new leader, because waiting too long is safe.
 
-What the backup says about the members' data is stale as well: see `why_blocked_by_restore`.
+The backup's information about the members' data is stale too: see
+`planning.assignment.why_blocked_by_restore`.
 
-It presumes that the lost cluster is stopped, or it would go on granting.
+The old cluster must be stopped, or it would go on granting slots.
 """
 
 from dataclasses import replace
 
 from coord.core.commands import EndQuiet
 from coord.core.fsm.transaction import Transaction
-from coord.core.ids import NOBODY, TERM_COUNTER_BITS, LogIndex, WallMs
+from coord.core.ids import TERM_COUNTER_BITS, LogIndex, WallMs
 from coord.core.leases import expiry_wait_ms
 from coord.core.nodes import Roster
-from coord.core.planning.view import View
 from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, State
 
 EPOCH_START_MS = 1_735_689_600_000
@@ -33,10 +33,10 @@ EPOCH_MAX = (1 << (63 - TERM_COUNTER_BITS)) - 1
 
 
 def epoch_at(wall_ms: int, former: int) -> int:
-    """The epoch for a restore at this time of a state that had the epoch `former`: minutes since
-    2025. Raises ValueError if there is none left.
+    """The epoch for a restore at `wall_ms`: minutes since 2025, and at least the backup's epoch
+    `former` plus one. Raises ValueError if it does not fit into a term.
 
-    Two restores of one backup within a minute would get the same. With the usual `lease_max` the
+    Two restores of one backup within a minute get the same epoch. With the default `lease_max`, the
     first of these clusters has granted nothing by then.
     """
     epoch = max((wall_ms - EPOCH_START_MS) // EPOCH_MS, former + 1)
@@ -46,14 +46,16 @@ def epoch_at(wall_ms: int, former: int) -> int:
 
 
 def restore_state(state: State, cluster_id: str, epoch: int, *, cluster_name: str = "") -> State:
-    """What the new cluster begins with: every group, member, pause and record, and no authority.
+    """The new cluster's initial state: all groups, members, pauses and history, but no sessions.
 
-    Equal arguments give equal states: each new node makes its own. Raises ValueError unless the
-    cluster is another one and the epoch a later one.
+    It is deterministic, because each new node computes it separately. Raises ValueError unless the
+    cluster ID is new and the epoch is higher than the backup's.
     """
     former = state.settings
     if cluster_id == former.cluster_id:
-        raise ValueError(f"'{cluster_id}' is the id of the cluster that the backup is of")
+        raise ValueError(
+            f"'{cluster_id}' is the id of the cluster that was backed up; choose another"
+        )
     if not former.epoch < epoch <= EPOCH_MAX:
         raise ValueError(f"the epoch must be {former.epoch + 1} to {EPOCH_MAX}, not {epoch}")
     new = state.copy()
@@ -63,64 +65,35 @@ def restore_state(state: State, cluster_id: str, epoch: int, *, cluster_name: st
     name = cluster_name or former.cluster_name
     new.settings = replace(former, cluster_id=cluster_id, cluster_name=name, epoch=epoch)
     new.applied = LogIndex(state.applied + 1)
-    new.roster = Roster()  # The new cluster's nodes are those that are made from the backup.
-    # From the epoch, not from a clock: all nodes must write the same.
+    new.roster = Roster()  # The new cluster consists of the nodes that restore this backup.
+    # The timestamp is derived from the epoch, so that all nodes write the same one.
     txn = Transaction(new, new.applied, WallMs(EPOCH_START_MS + epoch * EPOCH_MS))
     for group in new.members:
         members = new.mutable_members(group)
         for member in members.values():
-            # Whoever waited for a session asks again.
+            # A member with a queued session has to request it again.
             members[member.id] = replace(member, queued=None)
     for session in list(new.sessions.values()):
         txn.end(session, Cause.RESTORED)
     txn.audit("", "restore", cluster_id, f"from a backup of '{former.cluster_id}'")
     txn.finish()
     new.groups = {group.name: _drop_stale_data(group) for group in new.groups.values()}
-    # A retry must not be told of a session that has ended here.
-    new.requests = {wish: told for wish, told in new.requests.items() if not told.handle}
+    # A retried request must not return a session that the restore has ended.
+    new.requests = {
+        request_id: outcome for request_id, outcome in new.requests.items() if not outcome.handle
+    }
     return new
 
 
 def _drop_stale_data(group: Group) -> Group:
-    """Any slot may have had another owner since the backup, and any standby may have fallen
-    behind."""
+    """Drops what may have changed since the backup: any slot may have had another owner, and any
+    standby may have fallen behind."""
     slots = tuple(
         replace(slot, vacant_cause=Cause.RESTORED, vacant_request=None) if slot.term else slot
         for slot in group.slots
     )
     heirs = UNKNOWN_HEIRS if group.heirs or group.data else ()
     return replace(group, slots=slots, heirs=heirs, lineage=None)
-
-
-def why_blocked_by_restore(view: View, group: Group) -> str:
-    """Why, because of a restore, this group gets no primary by itself; empty: it may."""
-    state = view.state
-    if state.quiet_ms:
-        return "restored from a backup: the lost cluster's leases must run out first"
-    if not state.settings.epoch or any(slot.owner != NOBODY for slot in group.slots):
-        return ""
-    first_term = state.settings.epoch << TERM_COUNTER_BITS
-    stale = 0 < max(slot.term for slot in group.slots) < first_term
-    command = f"coordctl failover {group.name} --to MEMBER"
-    if group.heirs == UNKNOWN_HEIRS or (stale and (group.heirs or group.data)):
-        # Progress cannot decide this: positions on histories that diverged are not comparable.
-        return (
-            f"restored from a backup, which cannot say who has every commit; find the member that "
-            f"was primary last, then: {command}"
-        )
-    if stale and group.spec.max_lag:
-        unused = view.max_progress(group) < 0
-        compared = {
-            c.session.member
-            for c in view.candidates(group)
-            if c.report.progress >= 0 or c.session.nofailover or (unused and not c.awaiting_report)
-        }
-        if missing := sorted(state.members[group.name].keys() - compared):
-            return (
-                f"restored from a backup, and max_lag cannot be checked without the progress of "
-                f"{', '.join(missing[:8])}; start what is missing, or: {command}"
-            )
-    return ""
 
 
 def end_quiet(txn: Transaction, command: EndQuiet) -> Outcome:

@@ -1,8 +1,8 @@
-"""One log entry while it is being applied: slots opened for writing, what changed, what to tell.
+"""The changes and events of one log entry while it is being applied.
 
-Groups keep their slots in tuples, so that a copy of the state is cheap; an entry that moves a
-hundred of ten thousand slots must not copy the tuple a hundred times. So slots are edited in lists
-here, and written back once, with one transition a group.
+Groups keep their slots in tuples, so that copying the state is cheap. An entry that moves 100 of
+10,000 slots must not copy the tuple 100 times, so a transaction edits the slots in lists and writes
+them back once, with one transition per group.
 """
 
 from collections.abc import Sequence
@@ -47,7 +47,7 @@ def rejected(error: str, message: str) -> Outcome:
 
 
 class Transaction:
-    """The state under one entry's hands."""
+    """Applies one entry's changes to the state. There is no rollback: handlers validate first."""
 
     def __init__(self, state: State, index: LogIndex, at_ms: int) -> None:
         self.state = state
@@ -56,7 +56,7 @@ class Transaction:
         self.events: list[Event] = []
         self.reasons: dict[GroupName, Reasoning] = {}
         self.successors: dict[Handle, Handle] = {}
-        """Sessions that ended in this entry -> the one that the same member had queued."""
+        """Maps each session that ended in this entry to the queued session that replaced it."""
         self._slots: dict[GroupName, list[Slot]] = {}
         self._before: dict[GroupName, dict[SlotIndex, Slot]] = {}
         self._causes: dict[GroupName, Cause] = {}
@@ -65,8 +65,8 @@ class Transaction:
     # ---- slots ----
 
     def slot(self, group: GroupName, slot: SlotIndex) -> Slot | None:
-        found = self.state.groups.get(group)
-        slots = self._slots.get(group) or (found.slots if found else ())
+        record = self.state.groups.get(group)
+        slots = self._slots.get(group) or (record.slots if record else ())
         return slots[slot] if 0 <= slot < len(slots) else None
 
     def slots(self, group: GroupName) -> Sequence[Slot]:
@@ -79,7 +79,7 @@ class Transaction:
         self._slots[group][slot] = new
 
     def vacate(self, group: GroupName, slot: SlotIndex, cause: Cause) -> None:
-        """The owner is gone; the term stays, and names the last grant."""
+        """Removes the slot's owner. The slot keeps the term of its last grant."""
         old = self.slot(group, slot)
         if old is None:
             return
@@ -102,7 +102,7 @@ class Transaction:
     def grant(
         self, group: GroupName, slot: SlotIndex, session: Session, *, forced: bool = False
     ) -> Term:
-        """Gives a vacant slot to a session under a term that no slot ever had."""
+        """Grants a vacant slot to a session, with a term that no slot has had before."""
         state = self.state
         state.highest_term += 1
         term = Term(state.settings.epoch << TERM_COUNTER_BITS | state.highest_term)
@@ -122,7 +122,7 @@ class Transaction:
     # ---- sessions ----
 
     def open(self, opening: Opening) -> Session:
-        """Begins a session. The caller has checked that the member has none."""
+        """Opens a session. The caller has checked that the member has none."""
         state = self.state
         group = state.groups[opening.group]
         state.last_handle += 1
@@ -153,9 +153,9 @@ class Transaction:
         state.handles[session.id] = session.handle
         state.renewed[session.handle] = (self.index, 0)
         members = state.mutable_members(opening.group)
-        known = members.get(opening.member) or Member(id=opening.member)
+        member = members.get(opening.member) or Member(id=opening.member)
         members[opening.member] = replace(
-            known,
+            member,
             session=session.handle,
             queued=None,
             address=session.address,
@@ -167,15 +167,16 @@ class Transaction:
         return session
 
     def end(self, session: Session, cause: Cause) -> None:
-        """Ends a session and all its ownership; opens the one that its member had queued."""
+        """Ends a session, vacates its slots, and opens the member's queued session if there is
+        one."""
         state = self.state
         del state.sessions[session.handle]
         state.handles.pop(session.id, None)
         state.renewed.pop(session.handle, None)
         group = state.groups[session.group]
-        for place, slot in enumerate(self.slots(session.group)):
+        for index, slot in enumerate(self.slots(session.group)):
             if slot.owner == session.handle:
-                self.vacate(session.group, SlotIndex(place), cause)
+                self.vacate(session.group, SlotIndex(index), cause)
         self.events.append(Ended(session, cause, session.refused))
         self.group_changed(session.group)
         members = state.mutable_members(session.group)
@@ -199,8 +200,9 @@ class Transaction:
             self._forget_departed(session.group)
 
     def _forget_departed(self, group: GroupName) -> None:
-        """Members with names made up anew at every start must not fill the state. Looks once in a
-        while: a region that dies would keep everybody waiting."""
+        """Drops the oldest members without a session, so that members which pick a new ID at every
+        start do not fill the state. Works in batches: doing it for every session would stall the
+        node when a whole region fails."""
         members = self.state.members[group]
         if len(members) - len(self.state.sessions) <= 2 * DEPARTED_KEPT:
             return
@@ -210,7 +212,7 @@ class Transaction:
             for member in departed[: len(departed) - DEPARTED_KEPT]:
                 del self.state.mutable_members(group)[member.id]
 
-    # ---- telling ----
+    # ---- events and audit log ----
 
     def group_changed(self, group: GroupName) -> None:
         self._changed_groups[group] = None
@@ -227,36 +229,38 @@ class Transaction:
         self.state.audit = append_entry(self.state.audit, entry)
 
     def finish(self) -> list[Event]:
-        """Writes the slots back, records the transitions, and returns everything there is to
-        tell."""
+        """Writes the slots back, records the transitions, and returns the entry's events."""
         for group, slots in self._slots.items():
-            found = self.state.groups[group]
-            self.state.groups[group] = replace(found, slots=_trimmed(slots, found.spec.slots))
+            record = self.state.groups[group]
+            self.state.groups[group] = replace(record, slots=_trim_slots(slots, record.spec.slots))
             before = self._before[group]
             self.events.append(SlotsChanged(group, tuple(before)))
-            self._record(group, before, slots)
+            self._record_transition(group, before, slots)
         for group in self._changed_groups:
-            found_group = self.state.groups.get(group)
-            if found_group is not None and found_group.deleting and not self._has_sessions(group):
+            changed = self.state.groups.get(group)
+            if changed is not None and changed.deleting and not self._has_sessions(group):
                 self.forget_group(group)
             self.events.append(GroupChanged(group))
         return self.events
 
     def forget_group(self, group: GroupName) -> None:
-        """Its name is free again; `highest_term` stays, so its terms never recur."""
+        """Deletes a group. `highest_term` stays, so a new group of that name never reuses a
+        term."""
         self.state.groups.pop(group, None)
         self.state.members.pop(group, None)
         self.state.unshared.pop(group, None)
         self.state.history.pop(group, None)
         self.state.drills.pop(group, None)
         appointments = self.state.appointments
-        for known in [known.id for known in appointments.values() if known.group == group]:
-            del appointments[known]
+        for id_ in [one.id for one in appointments.values() if one.group == group]:
+            del appointments[id_]
 
     def _has_sessions(self, group: GroupName) -> bool:
         return any(m.session != NOBODY for m in self.state.members.get(group, {}).values())
 
-    def _record(self, group: GroupName, before: dict[SlotIndex, Slot], slots: list[Slot]) -> None:
+    def _record_transition(
+        self, group: GroupName, before: dict[SlotIndex, Slot], slots: list[Slot]
+    ) -> None:
         moves = [
             Move(
                 slot=slot,
@@ -291,9 +295,9 @@ class Transaction:
         self.events.append(Moved(transition))
 
 
-def _trimmed(slots: list[Slot], wanted: int) -> tuple[Slot, ...]:
-    """Slots beyond the group's number go once nobody owns them."""
+def _trim_slots(slots: list[Slot], configured: int) -> tuple[Slot, ...]:
+    """Drops trailing slots beyond the configured number once they are vacant."""
     count = len(slots)
-    while count > wanted and slots[count - 1].owner == NOBODY:
+    while count > configured and slots[count - 1].owner == NOBODY:
         count -= 1
     return tuple(slots[:count])

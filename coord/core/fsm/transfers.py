@@ -1,4 +1,7 @@
-"""Commands by which authority begins, ends and moves."""
+"""Handlers that open and end sessions and move slots, and the eligibility rules they enforce.
+
+The messages here are stored in the replicated state and cannot be reworded (see `coord.core.fsm`).
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -20,7 +23,8 @@ from coord.core.state import (
 )
 
 SESSIONS_MAX = 200_000
-"""Live sessions in one cluster: at 1 KB each the state stays in memory and snapshots in seconds."""
+"""Live sessions per cluster. At 1 KB each, the state fits in memory and a snapshot takes
+seconds."""
 GRANTS_PER_ENTRY = 3_000
 """With the longest group name, and a release of every slot beside them, these fit into 1 MiB."""
 
@@ -63,8 +67,8 @@ def open_session(txn: Transaction, command: Open) -> Outcome:
 
 
 def split(command: Transfer) -> list[Transfer]:
-    """The command as log entries of bounded size. The first has all endings and releases; the
-    others grant slots that it has vacated, and do nothing if it has not."""
+    """Splits a transfer into log entries of bounded size. The first has all endings and releases.
+    The others grant slots that it vacated, and have no effect if it did not."""
     grants = command.grants
     parts = [replace(command, grants=grants[:GRANTS_PER_ENTRY])]
     # Not the original cause: one failover must count once.
@@ -73,19 +77,20 @@ def split(command: Transfer) -> list[Transfer]:
         for reason in command.reasons
     )
     for start in range(GRANTS_PER_ENTRY, len(grants), GRANTS_PER_ENTRY):
-        some = [replace(g, judged_owner=NOBODY) for g in grants[start : start + GRANTS_PER_ENTRY]]
-        parts.append(Transfer(grants=tuple(some), reasons=reasons, at_ms=command.at_ms))
+        batch = [replace(g, judged_owner=NOBODY) for g in grants[start : start + GRANTS_PER_ENTRY]]
+        parts.append(Transfer(grants=tuple(batch), reasons=reasons, at_ms=command.at_ms))
     return parts
 
 
 def transfer(txn: Transaction, command: Transfer) -> Outcome:
-    """Releases, then endings, then grants. Each checks for itself that all is as it was judged."""
+    """Applies releases, then endings, then grants. Each is skipped if its precondition has
+    changed."""
     state = txn.state
     txn.reasons = {reason.group: reason for reason in command.reasons}
-    judged = {}
+    before = {}
     for grant in command.grants:
         slot = txn.slot(grant.group, grant.slot)
-        judged[grant.group, grant.slot] = slot and (slot.term, slot.owner)
+        before[grant.group, grant.slot] = slot and (slot.term, slot.owner)
 
     for release in command.releases:
         session = state.sessions.get(release.handle)
@@ -100,31 +105,31 @@ def transfer(txn: Transaction, command: Transfer) -> Outcome:
         if ending.cause == Cause.EXPIRED and (
             state.renewed[ending.handle][0] != ending.renewed_index
         ):
-            continue  # It was renewed after it was judged: it lives.
+            continue  # The session was renewed after the leader saw it expire.
         txn.end(session, ending.cause)
 
     granted = Term(0)
     owned: dict[GroupName, Counter[Handle]] = {}
     for grant in command.grants:
-        if judged[grant.group, grant.slot] == (grant.judged_term, grant.judged_owner):
+        if before[grant.group, grant.slot] == (grant.judged_term, grant.judged_owner):
             granted = _grant(txn, grant, owned) or granted
-    _audit_order(txn, command)
+    _audit_failover(txn, command)
     return Outcome(term=granted)
 
 
-def _audit_order(txn: Transaction, command: Transfer) -> None:
-    """An operator who gives slots away at once, perhaps over a live owner's head, is written down.
-    Who first asks the owner for them is when he asks."""
+def _audit_failover(txn: Transaction, command: Transfer) -> None:
+    """Audits a failover by which an operator grants slots immediately, possibly while the owner is
+    alive. One that asks the owner to release first is audited in `ask_release`."""
     asserted = all(ending.cause == Cause.ASSERTED for ending in command.endings)
     if command.request_id and asserted and not command.releases:
         for reason in command.reasons:
             if reason.actor:
-                what = "failover, owner declared dead" if command.endings else "failover"
-                txn.audit(reason.actor, what, reason.group, reason.evidence)
+                action = "failover, owner declared dead" if command.endings else "failover"
+                txn.audit(reason.actor, action, reason.group, reason.evidence)
 
 
 def _grant(txn: Transaction, grant: Grant, owned: dict[GroupName, Counter[Handle]]) -> Term | None:
-    """Grants if the slot is free by now and the successor may have it. `owned` caches, for one
+    """Grants the slot if it is vacant by now and the successor is eligible. `owned` caches, for one
     entry, how many slots the sessions with a capacity own."""
     slot = txn.slot(grant.group, grant.slot)
     group = txn.state.groups.get(grant.group)
@@ -138,7 +143,7 @@ def _grant(txn: Transaction, grant: Grant, owned: dict[GroupName, Counter[Handle
     if not grant.forced and not is_eligible(txn.state, to):
         return None
     if to.capacity and txn.state.feature_level >= GRANT_RULES_LEVEL:
-        # Two decisions that were in flight together may each have counted on the same room.
+        # Two concurrent decisions may each have counted on the same spare capacity.
         if group.name not in owned:
             owned[group.name] = Counter(one.owner for one in txn.slots(group.name))
         if at_capacity(to, owned[group.name][to.handle]):
@@ -148,15 +153,15 @@ def _grant(txn: Transaction, grant: Grant, owned: dict[GroupName, Counter[Handle
 
 
 def is_eligible(state: State, session: Session) -> bool:
-    """By replicated facts alone: may this session get slots without being forced?"""
+    """Whether the replicated state allows granting slots to this session without force."""
     return not why_ineligible_by_state(state, session)
 
 
 def why_ineligible_by_state(
     state: State, session: Session, load: int = 0, *, forced: bool = False
 ) -> str:
-    """The part of `succession.why_ineligible` that apply can check, for a session that has `load`
-    slots. `forced`: only what an operator cannot overrule."""
+    """The part of `ranking.why_ineligible` that apply can check, for a session that has `load`
+    slots. With `forced`, only the rules that an operator cannot override."""
     member = state.members[session.group][session.member]
     if session.refused:
         return f"its session is refused ({session.refused})"
@@ -186,17 +191,17 @@ def at_capacity(session: Session, load: int) -> bool:
 def count_slots(state: State, group: Group, free: Iterable[SlotIndex] = ()) -> Counter[Handle]:
     """How many slots each session owns or is being handed, not counting the `free` ones."""
     slots = list(group.slots)
-    for place in sorted(set(free), reverse=True):
-        del slots[place]
-    found = Counter([slot.owner for slot in slots])
+    for index in sorted(set(free), reverse=True):
+        del slots[index]
+    counts = Counter([slot.owner for slot in slots])
     for member in [slot.release.to for slot in slots if slot.release]:
         if (target := state.session_of(group.name, member)) is not None:
-            found[target.handle] += 1
-    return found
+            counts[target.handle] += 1
+    return counts
 
 
 def may_lack_data(state: State, session: Session) -> bool:
-    """Whether the group's last primary promised to keep what this member may lack."""
+    """Whether this member may lack commits that the group's last primary acknowledged."""
     heirs = state.groups[session.group].heirs
     return bool(heirs) and session.member not in heirs
 
@@ -228,7 +233,7 @@ def set_heirs(txn: Transaction, command: SetHeirs) -> Outcome:
 
 
 def drained_place(state: State, session: Session) -> str:
-    """The drained zone or region that the session is in ("zone:b"), or nothing."""
+    """The session's zone or region (such as "zone:b") if it is drained, otherwise empty."""
     if state.closed_places:
         for place in (f"zone:{session.zone}", f"region:{session.region}"):
             if place in state.closed_places:
@@ -237,47 +242,47 @@ def drained_place(state: State, session: Session) -> str:
 
 
 def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
-    """Marks slots as asked for. The owner does the rest, or loses its session."""
-    refusal: Outcome | None = None
+    """Records release requests. The owner must then release the slot, or it loses its session."""
+    rejection: Outcome | None = None
     done = 0
-    room = _room(txn.state, command)
+    remaining = _remaining_moves(txn.state, command)
     load: dict[GroupName, Counter[Handle]] = {}
-    for asked in command.asked:
-        slot = txn.slot(asked.group, asked.slot)
-        group = txn.state.groups.get(asked.group)
-        if slot is None or group is None or slot.owner == NOBODY or slot.term != asked.term:
-            refusal = rejected(
+    for item in command.asked:
+        slot = txn.slot(item.group, item.slot)
+        group = txn.state.groups.get(item.group)
+        if slot is None or group is None or slot.owner == NOBODY or slot.term != item.term:
+            rejection = rejected(
                 "Conflict",
-                f"slot {asked.slot} of group '{asked.group}' changed hands meanwhile; look again "
+                f"slot {item.slot} of group '{item.group}' changed hands meanwhile; look again "
                 f"with: coordctl status",
             )
             continue
         if command.cancel:
             if slot.release is not None:
-                txn.put_slot(asked.group, asked.slot, replace(slot, release=None))
+                txn.put_slot(item.group, item.slot, replace(slot, release=None))
                 done += 1
             continue
         if slot.release is not None:
             to = slot.release.to or "the best member"
-            refusal = rejected(
+            rejection = rejected(
                 "Conflict",
-                f"slot {asked.slot} of group '{asked.group}' is being handed over to {to} already",
+                f"slot {item.slot} of group '{item.group}' is being handed over to {to} already",
             )
             continue
-        if room.get(asked.group, 1) <= 0:
-            refusal = rejected(
+        if remaining.get(item.group, 1) <= 0:
+            rejection = rejected(
                 "Conflict",
-                f"group '{asked.group}' moves no more than {group.spec.max_moves} slots at a time",
+                f"group '{item.group}' moves no more than {group.spec.max_moves} slots at a time",
             )
             continue
-        if objection := _reserve_target(txn.state, asked, load, forced=command.forced):
-            message = f"'{asked.to}' cannot take over '{asked.group}': {objection}"
-            refusal = rejected("Conflict", message)
+        if problem := _reserve_target(txn.state, item, load, forced=command.forced):
+            message = f"'{item.to}' cannot take over '{item.group}': {problem}"
+            rejection = rejected("Conflict", message)
             continue
-        if asked.group in room:
-            room[asked.group] -= 1
+        if item.group in remaining:
+            remaining[item.group] -= 1
         request = ReleaseRequest(
-            to=asked.to,
+            to=item.to,
             cause=command.cause,
             forced=command.forced,
             reason=command.reason,
@@ -285,45 +290,43 @@ def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
             asked_index=txn.index,
             asked_at_ms=txn.at_ms,
         )
-        txn.put_slot(asked.group, asked.slot, replace(slot, release=request))
-        _tell_owner(txn, asked.group, asked.slot, group.spec.release_timeout_ms, command.reason)
+        txn.put_slot(item.group, item.slot, replace(slot, release=request))
+        _notify_owner(txn, item.group, item.slot, group.spec.release_timeout_ms, command.reason)
         done += 1
-    if done == 0 and refusal is not None:
-        return refusal
+    if done == 0 and rejection is not None:
+        return rejection
     if command.actor:
-        target = ", ".join(f"{asked.group}/{asked.slot}" for asked in command.asked[:4])
+        target = ", ".join(f"{item.group}/{item.slot}" for item in command.asked[:4])
         txn.audit(command.actor, command.cause.name.lower(), target, command.reason or "asked")
     return Outcome()
 
 
 def _reserve_target(
-    state: State, asked: AskedRelease, load: dict[GroupName, Counter[Handle]], *, forced: bool
+    state: State, item: AskedRelease, load: dict[GroupName, Counter[Handle]], *, forced: bool
 ) -> str:
     """Counts the slot for its target in `load`, or returns why the target would be refused: that
     may have changed since the leader checked it."""
-    if not asked.to or state.feature_level < GRANT_RULES_LEVEL:
+    if not item.to or state.feature_level < GRANT_RULES_LEVEL:
         return ""
-    target = state.session_of(asked.group, asked.to)
+    target = state.session_of(item.group, item.to)
     if target is None:
         return "it is not live"
-    if asked.group not in load:
-        load[asked.group] = count_slots(state, state.groups[asked.group])
-    if state.groups[asked.group].slots[asked.slot].owner == target.handle:
+    if item.group not in load:
+        load[item.group] = count_slots(state, state.groups[item.group])
+    if state.groups[item.group].slots[item.slot].owner == target.handle:
         return ""  # A forced grant to the same owner needs no further capacity.
-    objection = why_ineligible_by_state(
-        state, target, load[asked.group][target.handle], forced=forced
-    )
-    if not objection:
-        load[asked.group][target.handle] += 1
-    return objection
+    problem = why_ineligible_by_state(state, target, load[item.group][target.handle], forced=forced)
+    if not problem:
+        load[item.group][target.handle] += 1
+    return problem
 
 
-def _room(state: State, command: AskRelease) -> dict[GroupName, int]:
-    """How many more slots each group with a bound may have on the move. Apply checks this for
-    rebalancing; the planner also bounds drains and removals."""
+def _remaining_moves(state: State, command: AskRelease) -> dict[GroupName, int]:
+    """How many more slots may start to move in each group that has `max_moves`. Apply checks this
+    for rebalancing; the planner also limits drains and removals."""
     if command.cause != Cause.REBALANCED or command.cancel:
         return {}
-    groups = {asked.group: state.groups.get(asked.group) for asked in command.asked}
+    groups = {item.group: state.groups.get(item.group) for item in command.asked}
     return {
         name: group.spec.max_moves - sum(slot.release is not None for slot in group.slots)
         for name, group in groups.items()
@@ -331,9 +334,9 @@ def _room(state: State, command: AskRelease) -> dict[GroupName, int]:
     }
 
 
-def _tell_owner(
+def _notify_owner(
     txn: Transaction, group: GroupName, slot: SlotIndex, timeout_ms: int, reason: str
 ) -> None:
-    now = txn.slot(group, slot)
-    assert now is not None
-    txn.events.append(ReleaseAsked(now.owner, group, slot, now.term, reason, timeout_ms))
+    current = txn.slot(group, slot)
+    assert current is not None
+    txn.events.append(ReleaseAsked(current.owner, group, slot, current.term, reason, timeout_ms))

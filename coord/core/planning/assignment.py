@@ -1,28 +1,36 @@
-"""Who gets slots that are vacant, or about to be.
+"""Chooses successors for slots that are vacant or about to be.
 
-Planning a handover, granting and explaining all go through `rank_for` (which members are eligible)
-and `why_blocked` (whether the group may change owners), so they cannot disagree.
+Planning a handover, granting and explaining all use `rank_for` (which members are eligible) and
+`why_blocked` (whether the group may change owners), so they cannot disagree.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from coord.core.commands import Grant
-from coord.core.fsm.restore import why_blocked_by_restore
 from coord.core.fsm.transfers import at_capacity, count_slots
-from coord.core.ids import NOBODY, Handle, SlotIndex, WallMs
+from coord.core.ids import NOBODY, TERM_COUNTER_BITS, Handle, SlotIndex, WallMs
 from coord.core.planning.placement import Recipient, spread
 from coord.core.planning.ranking import Candidate, Ranking, rank, why_ineligible
 from coord.core.planning.view import View
-from coord.core.state import Cause, FailoverMode, Group, Session, Slot, State, Verdict
+from coord.core.state import (
+    UNKNOWN_HEIRS,
+    Cause,
+    FailoverMode,
+    Group,
+    Session,
+    Slot,
+    State,
+    Verdict,
+)
 
 FULL = "all fit members are at their capacity"
 FAILOVERS = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY})
-"""Causes that count towards the group's bound on automatic failovers."""
+"""Causes that count towards `max_failovers`."""
 ORDERED = frozenset(
     {Cause.SWITCHOVER, Cause.MANUAL, Cause.DRAINED, Cause.ASSERTED, Cause.DRILL, Cause.REMOVED}
 )
-"""Causes by which an operator has asked for the move, so that manual groups and pauses allow it."""
+"""Causes of moves that an operator requested. Manual mode and pauses do not block them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,21 +38,21 @@ class Choice:
     grants: tuple[Grant, ...] = ()
     verdicts: tuple[Verdict, ...] = ()
     waiting: str = ""
-    """Why a slot is not granted although it is free; empty: all were."""
+    """Why some free slot was not granted. Empty if all were."""
 
 
 def rank_for(
     view: View,
     group: Group,
-    places: Sequence[SlotIndex],
+    indexes: Sequence[SlotIndex],
     without: frozenset[Handle] = frozenset(),
 ) -> Ranking:
-    """The live members, except `without`, as successors for these slots."""
-    slots = [group.slots[place] for place in places]
+    """Ranks the live members, except `without`, as successors for these slots."""
+    slots = [group.slots[index] for index in indexes]
     last_owners = {slot.last_member for slot in slots}
     if all(slot.owner == NOBODY for slot in slots):
         last_owners.update(group.heirs[:1])  # The last one that accepted writes.
-    load = count_slots(view.state, group, places)
+    load = count_slots(view.state, group, indexes)
     last = view.state.members.get(group.name, {}).get(slots[0].last_member) if slots else None
     return rank(
         view.state,
@@ -55,7 +63,7 @@ def rank_for(
         ],
         last_zone=last.zone if last else "",
         last_region=last.region if last else "",
-        furthest=view.max_progress(group),
+        max_progress=view.max_progress(group),
     )
 
 
@@ -67,24 +75,25 @@ def choose(
     without: frozenset[Handle] = frozenset(),
     ended: frozenset[Handle] = frozenset(),
 ) -> Choice:
-    """Successors for slots. `free` gives the cause by which each loses, or has lost, its owner.
+    """Chooses successors. `free` maps each slot to the cause by which it loses or has lost its
+    owner.
 
-    `ended` are sessions that end in the same entry; `without` are not considered. An owner that
-    only releases may have the slot back if nobody else can.
+    `ended` are the sessions that end in the same entry, and those in `without` are not considered.
+    An owner that only releases a slot gets it back if no other member can take it.
     """
     if waiting := why_blocked_by_restore(view, group):
         return Choice(waiting=waiting)
     ranking = rank_for(view, group, list(free), ended | without)
     assignment = _Assignment(view, group, ranking, ended)
     assignment.assign(free)
-    grants = tuple(assignment.grants[place] for place in free if place in assignment.grants)
+    grants = tuple(assignment.grants[index] for index in free if index in assignment.grants)
     forced = {view.state.sessions[grant.to].member for grant in grants if grant.forced}
-    overruled = [
+    overridden = [
         Verdict(
             member=member,
             accepted=True,
             reason=", although ".join(
-                filter(None, ("chosen by an operator", ranking.objections.get(member)))
+                filter(None, ("chosen by an operator", ranking.rejections.get(member)))
             ),
         )
         for member in sorted(forced)
@@ -93,7 +102,7 @@ def choose(
         waiting = assignment.waiting or (FULL if ranking.accepted else "no member is fit")
     return Choice(
         grants=grants,
-        verdicts=(*overruled, *(v for v in ranking.verdicts if v.member not in forced)),
+        verdicts=(*overridden, *(v for v in ranking.verdicts if v.member not in forced)),
         waiting=waiting,
     )
 
@@ -107,7 +116,7 @@ class _Assignment:
         self.grants: dict[SlotIndex, Grant] = {}
         self.waiting = ""
         self._view, self._group, self._ranking, self._ended = view, group, ranking, ended
-        self._fit = {candidate.session.member: candidate for candidate in ranking.eligible}
+        self._eligible = {candidate.session.member: candidate for candidate in ranking.eligible}
         self._load = {c.session.handle: c.load for c in ranking.candidates.values()}
         self._queued = {
             handle: self._queued_session(handle) for handle in ended if group.spec.resume
@@ -116,32 +125,32 @@ class _Assignment:
     def assign(self, free: Mapping[SlotIndex, Cause]) -> None:
         rest = []
         blocked: dict[object, str] = {}  # Thousands of slots share a few answers.
-        for place, cause in free.items():
-            slot = self._group.slots[place]
+        for index, cause in free.items():
+            slot = self._group.slots[index]
             key = (cause, slot.term == 0, slot.vacant_since_ms, slot.request)
             if key not in blocked:
                 blocked[key] = why_blocked(self._view, self._group, slot, cause)
-            if self._to_target(place, slot, blocked[key]) or self._resume(place, slot):
+            if self._grant_to_target(index, slot, blocked[key]) or self._resume(index, slot):
                 continue
             if not blocked[key]:
-                rest.append(place)
+                rest.append(index)
                 continue
-            # Only its last owner may have it: that is no failover.
+            # Granting the slot to its last owner is not a failover, so it is allowed.
             self.waiting = blocked[key]
-            last = self._fit.get(slot.last_member)
+            last = self._eligible.get(slot.last_member)
             if last is not None and not last.awaiting_report:
-                self._give(place, last.session)
+                self._grant(index, last.session)
         if rest:
             self._distribute(rest)
 
-    def _give(self, place: SlotIndex, to: Session, *, forced: bool = False) -> bool:
-        load, slot = self._load.get(to.handle, 0), self._group.slots[place]
+    def _grant(self, index: SlotIndex, to: Session, *, forced: bool = False) -> bool:
+        load, slot = self._load.get(to.handle, 0), self._group.slots[index]
         if at_capacity(to, load):
             return False
         self._load[to.handle] = load + 1
-        self.grants[place] = Grant(
+        self.grants[index] = Grant(
             group=self._group.name,
-            slot=place,
+            slot=index,
             judged_term=slot.term,
             judged_owner=slot.owner,
             to=to.handle,
@@ -149,34 +158,34 @@ class _Assignment:
         )
         return True
 
-    def _to_target(self, place: SlotIndex, slot: Slot, blocked: str) -> bool:
+    def _grant_to_target(self, index: SlotIndex, slot: Slot, blocked: str) -> bool:
         """Grants to the member that the release request names, if that still applies."""
         request = slot.request
         target = self._ranking.candidates.get(request.to) if request else None
         if request is None or target is None:
             return False
         if request.cause not in ORDERED:
-            # After a failure the best member counts, not the one that was best at the request.
+            # After a failure, rank the candidates again instead of using the request's target.
             released = slot.owner != NOBODY and slot.owner not in self._ended
             if blocked or not released or request.cause == Cause.UNHEALTHY:
                 return False
         elif _paused_since_vacant(self._view, self._group, slot):
             return False
         session = target.session
-        # The operator overruled the checks for the session of that time, not for a later one.
+        # The operator's override covers the session that existed then, not a later one.
         if request.forced and session.opened_index < request.asked_index and not session.refused:
-            return self._give(place, session, forced=True)
-        return request.to in self._fit and self._give(place, session)
+            return self._grant(index, session, forced=True)
+        return request.to in self._eligible and self._grant(index, session)
 
-    def _resume(self, place: SlotIndex, slot: Slot) -> bool:
-        """Grants to, or keeps the slot for, the session that its owner had queued."""
+    def _resume(self, index: SlotIndex, slot: Slot) -> bool:
+        """Grants the slot to its owner's queued session, or reserves it for that session."""
         if not self._group.spec.resume:
             return False
         if (queued := self._queued.get(slot.owner)) is not None:
             if self._group.spec.max_lag:
                 return self._wait_for(queued)
-            return self._give(place, queued)
-        last = self._fit.get(slot.last_member)
+            return self._grant(index, queued)
+        last = self._eligible.get(slot.last_member)
         if last is None or slot.owner != NOBODY:
             return False
         if last.session.opened_at_ms != slot.vacant_since_ms or last.silent:
@@ -184,7 +193,7 @@ class _Assignment:
         return (
             self._wait_for(last.session)
             if last.awaiting_report
-            else self._give(place, last.session)
+            else self._grant(index, last.session)
         )
 
     def _queued_session(self, handle: Handle) -> Session | None:
@@ -209,64 +218,95 @@ class _Assignment:
         self.waiting = f"waiting for a heartbeat of {session.member}, with its health and progress"
         return True
 
-    def _distribute(self, places: list[SlotIndex]) -> None:
+    def _distribute(self, indexes: list[SlotIndex]) -> None:
         group = self._group
         if group.spec.by_progress:
             for candidate in self._ranking.candidates.values():
                 if candidate.awaiting_report and not candidate.silent:
                     self._wait_for(candidate.session)
                     return
-        # Members of a worse tier get only what those of the better ones have no capacity for.
-        owners = {group.slots[place].owner for place in places}
+        # A lower tier gets only the slots for which the higher tiers have no capacity.
+        owners = {group.slots[index].owner for index in indexes}
         tiers: dict[tuple[int, ...], list[Candidate]] = {}
         for number, c in enumerate(self._ranking.eligible):
-            standing = (
+            tier_key = (
                 (c.silent, c.report.health, c.in_start_grace) if group.spec.slots > 1 else (number,)
             )
-            tiers.setdefault((c.session.handle in owners, *standing), []).append(c)
+            tiers.setdefault((c.session.handle in owners, *tier_key), []).append(c)
         for _, tier in sorted(tiers.items()):
-            if awaiting_report := next((c for c in tier if c.awaiting_report), None):
-                self._wait_for(awaiting_report.session)
+            if pending := next((c for c in tier if c.awaiting_report), None):
+                self._wait_for(pending.session)
                 return
             sessions = {c.session.handle: c.session for c in tier}
-            seats = [Recipient(s.handle, s.weight, s.capacity) for s in sessions.values()]
-            for place, handle in spread(places, self._load, seats).items():
-                self._give(place, sessions[handle])
-            places = [place for place in places if place not in self.grants]
-            if not places:
+            recipients = [Recipient(s.handle, s.weight, s.capacity) for s in sessions.values()]
+            for index, handle in spread(indexes, self._load, recipients).items():
+                self._grant(index, sessions[handle])
+            indexes = [index for index in indexes if index not in self.grants]
+            if not indexes:
                 return
 
 
 def must_hold(group: Group, cause: Cause) -> bool:
-    """Whether `hold` delays the next grant: nothing but time says that the last owner stopped."""
+    """Whether `hold` delays the next grant, because only a timeout shows that the owner stopped."""
     return bool(group.spec.hold_ms) and cause in (Cause.EXPIRED, Cause.RESTORED)
 
 
 def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
-    """Why coord must not choose another member for this slot now; empty: it may."""
+    """Why coord must not choose another member for this slot now. Empty if it may."""
     request = slot.request
-    # An order that names a member allows no other one.
-    ordered = (request.cause in ORDERED and not request.to) if request else cause in ORDERED
-    if (ordered or cause == Cause.ASSERTED) and not _paused_since_vacant(view, group, slot):
+    # An operator's request that names a member does not authorize any other member.
+    requested = (request.cause in ORDERED and not request.to) if request else cause in ORDERED
+    if (requested or cause == Cause.ASSERTED) and not _paused_since_vacant(view, group, slot):
         return ""
     if is_paused(group, view.wall_ms):
         assert group.pause is not None
         return f"the group is paused ({group.pause.reason or 'no reason given'})"
     if slot.term == 0:
-        return ""  # A first owner is no failover.
+        return ""  # The first grant is not a failover.
     if group.spec.failover == FailoverMode.MANUAL:
-        return f"the group fails over by hand only: coordctl failover {group.name} --to MEMBER"
-    bound = group.spec.max_failovers
-    if bound and (count := recent_failovers(view.state, group, view.wall_ms)) >= bound:
+        return f"the group is in manual mode; run: coordctl failover {group.name} --to MEMBER"
+    limit = group.spec.max_failovers
+    if limit and (count := recent_failovers(view.state, group, view.wall_ms)) >= limit:
         return (
-            f"{count} failovers in {group.spec.flap_window_ms // 1000} s, the group's bound; see "
-            f"what is wrong, then: coordctl failover {group.name} --to MEMBER"
+            f"{count} failovers in {group.spec.flap_window_ms // 1000} s reached max_failovers; "
+            f"fix the cause, then run: coordctl failover {group.name} --to MEMBER"
         )
     return ""
 
 
+def why_blocked_by_restore(view: View, group: Group) -> str:
+    """Why a restore prevents an automatic grant in this group. Empty if it does not."""
+    state = view.state
+    if state.quiet_ms:
+        return "restored from a backup: the old cluster's leases must expire first"
+    if not state.settings.epoch or any(slot.owner != NOBODY for slot in group.slots):
+        return ""
+    first_term = state.settings.epoch << TERM_COUNTER_BITS
+    stale = 0 < max(slot.term for slot in group.slots) < first_term
+    command = f"coordctl failover {group.name} --to MEMBER"
+    if group.heirs == UNKNOWN_HEIRS or (stale and (group.heirs or group.data)):
+        # Progress cannot decide this: positions on histories that diverged are not comparable.
+        return (
+            f"restored from a backup, which does not show who has every commit; find the member "
+            f"that was primary last, then: {command}"
+        )
+    if stale and group.spec.max_lag:
+        unused = view.max_progress(group) < 0
+        compared = {
+            c.session.member
+            for c in view.candidates(group)
+            if c.report.progress >= 0 or c.session.nofailover or (unused and not c.awaiting_report)
+        }
+        if missing := sorted(state.members[group.name].keys() - compared):
+            return (
+                f"restored from a backup, and max_lag cannot be checked without the progress of "
+                f"{', '.join(missing[:8])}; start what is missing, or: {command}"
+            )
+    return ""
+
+
 def _paused_since_vacant(view: View, group: Group, slot: Slot) -> bool:
-    """A pause overrides the earlier order that left the slot vacant."""
+    """Whether a pause began after the slot became vacant. It then overrides the earlier request."""
     if group.pause is None or slot.owner != NOBODY:
         return False
     return is_paused(group, view.wall_ms) and group.pause.since_ms > slot.vacant_since_ms

@@ -1,38 +1,38 @@
-"""A drained zone or region is left by one group after the other.
+"""Moves groups out of a drained zone or region one at a time.
 
-Everything at once would be one more outage if the place where it goes cannot bear it. So the next
-group begins when the last one's new owner has taken over.
+Moving all groups at once would cause an outage if the destination cannot take the load. So each
+group starts only when the previous group's new owner has taken over.
 """
 
 from coord.core.ids import GroupName, LogIndex, MonoMs
 from coord.core.planning.view import View
 
 TIMEOUT_MS = 3_000
-"""A new owner that has not said by then that it took over may be one that never says so."""
+"""How long to wait for a new owner's confirmation. Some members never send one."""
 POLL_MS = 1_000
-"""Whoever waits looks again after this long, should nobody call it."""
+"""A waiting group is checked again after this long, even if no event occurs."""
 
 
 class DrainQueue:
     def __init__(self) -> None:
-        self.present: GroupName | None = None
+        self.current: GroupName | None = None
         self.waiting: dict[GroupName, None] = {}
         self._since_ms = MonoMs(0)
         self._since_index = LogIndex(0)
 
     def may_leave(self, view: View, name: GroupName) -> bool:
-        """Whether it is this group's turn to leave; else it waits."""
-        if self.present not in (None, name) and not self._has_left(view, self.present):
+        """Whether this group may move now. If not, it is queued."""
+        if self.current not in (None, name) and not self._has_moved(view, self.current):
             self.waiting[name] = None
             return False
-        if self.present != name:
-            self.present = name
+        if self.current != name:
+            self.current = name
             self._since_ms, self._since_index = view.leases.now_ms, view.state.applied
         self.waiting.pop(name, None)
         return True
 
-    def _has_left(self, view: View, name: GroupName | None) -> bool:
-        """Its slots have new owners that have taken over, or time is up."""
+    def _has_moved(self, view: View, name: GroupName | None) -> bool:
+        """Whether the group's new owners have taken over, or the wait has timed out."""
         group = view.state.groups.get(name or GroupName(""))
         if group is None:
             return True
@@ -46,5 +46,5 @@ class DrainQueue:
         return now_ms >= self._since_ms + TIMEOUT_MS
 
     def next_after(self, name: GroupName) -> GroupName | None:
-        """Whose turn it is when this group's new owner has taken over."""
-        return next(iter(self.waiting), None) if name == self.present else None
+        """The group that moves next, if `name` is the one that is moving now."""
+        return next(iter(self.waiting), None) if name == self.current else None

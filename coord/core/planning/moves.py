@@ -1,8 +1,9 @@
-"""Reasons to take a slot from a live owner. It is always asked to release first.
+"""Plans handovers from live owners. The owner is always asked to release the slot first.
 
-In order: the group is deleted or has fewer slots, the member is removed or drained, the owner is
-not well while a healthy member stands by, a better member is back (failback), the load is uneven.
-Except for a removal, an owner is asked only if another member would be granted the slot now.
+The reasons, in order: the group is deleted or has fewer slots, the member is removed or drained,
+the owner is unhealthy and a healthier standby exists, a member of higher priority is back
+(failback), the load is uneven. Except for a removal, an owner is asked only if another member would
+be granted the slot now.
 """
 
 from collections.abc import Sequence
@@ -19,16 +20,18 @@ from coord.core.planning.view import View
 from coord.core.state import Cause, Failback, FailoverMode, Group
 
 MOVES_AT_ONCE = 100
-"""Slots of a group that live members are asked for in one round. Each is work that somebody has to
-stop; asked for thousands at a time, a member would have no time left for its heartbeats."""
+"""The most slots of a group to request in one round. Releasing a slot means stopping work, and a
+member asked for thousands at once would have no time left for its heartbeats."""
 BACKOFF_MS, BACKOFF_MAX_MS = 2_000, 60_000
 """The wait after a handover that ended with the same owner. It doubles with each one in a row."""
 RECHECK_MS = 200
-"""For what changes without an event: a silent member is heard again, a starting grace ends."""
+"""Polling interval for changes that cause no event, such as a silent member resuming its heartbeats
+or the end of a start grace period."""
 
 Proposal = tuple[Command, str]
+"""A command and its log message."""
 Plan = tuple[Proposal | None, int | None]
-"""The next move, and in how many ms to look again although nothing happens."""
+"""The next move, and after how many ms to check the group again even without an event."""
 
 
 @dataclass(slots=True)
@@ -43,33 +46,36 @@ class Timers:
     retry_at_ms: int = 0
 
 
-def plan_move(view: View, group: Group, timers: Timers, turns: DrainQueue) -> Plan:
-    """What this group's owners should be asked for."""
-    better, timers.failback = timers.failback, None  # It counts on only if `_failback` confirms it.
+def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
+    """The next release request or session refusal for this group, if any."""
+    previous_failback, timers.failback = (
+        timers.failback,
+        None,
+    )  # Kept only if `_failback` sets it again.
     if len(group.slots) > 1 and any(slot.release for slot in group.slots):
-        return None, None  # One round at a time: the next one sees where this one led.
-    if (found := _taken_away(view, group)) is not None:
-        return found, None
+        return None, None  # One round at a time, so that each sees the result of the last.
+    if (proposal := _plan_removal(view, group)) is not None:
+        return proposal, None
     if group.slots[0].release:
         return None, None
-    found, drain_ms = _drained(view, group, turns)
-    if found or is_paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
-        return found, drain_ms
+    proposal, drain_ms = _plan_drain(view, group, drain_queue)
+    if proposal or is_paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
+        return proposal, drain_ms
     if any(slot.owner == NOBODY for slot in group.slots):
         return None, drain_ms
     if why_blocked(view, group, group.slots[0], Cause.NONE):
         return None, POLL_MS
-    again_ms: int | None = _backoff_ms(view, group, timers)
-    if not again_ms and len(group.slots) == 1:
-        found, again_ms = _unwell(view, group)
-        if not found and not again_ms:
-            found, again_ms = _failback(view, group, timers, better)
-    elif not again_ms and not drain_ms:
-        found, again_ms = _rebalance(view, group)
-    if found and isinstance(found[0], AskRelease):
-        asked = found[0].asked[0]
-        timers.requested = (asked.slot, asked.term, group.slots[asked.slot].last_member)
-    return found, min(filter(None, (drain_ms, again_ms)), default=None)
+    recheck_ms: int | None = _backoff_ms(view, group, timers)
+    if not recheck_ms and len(group.slots) == 1:
+        proposal, recheck_ms = _replace_unhealthy(view, group)
+        if not proposal and not recheck_ms:
+            proposal, recheck_ms = _failback(view, group, timers, previous_failback)
+    elif not recheck_ms and not drain_ms:
+        proposal, recheck_ms = _rebalance(view, group)
+    if proposal and isinstance(proposal[0], AskRelease):
+        request = proposal[0].asked[0]
+        timers.requested = (request.slot, request.term, group.slots[request.slot].last_member)
+    return proposal, min(filter(None, (drain_ms, recheck_ms)), default=None)
 
 
 def _backoff_ms(view: View, group: Group, timers: Timers) -> int:
@@ -77,10 +83,10 @@ def _backoff_ms(view: View, group: Group, timers: Timers) -> int:
     to `max_lag`. That must not demote the owner again and again."""
     now_ms = view.leases.now_ms
     if timers.requested is not None:
-        place, term, owner = timers.requested
-        if place >= len(group.slots) or group.slots[place].last_member != owner:
+        index, term, owner = timers.requested
+        if index >= len(group.slots) or group.slots[index].last_member != owner:
             timers.requested, timers.backoff_ms = None, 0
-        elif group.slots[place].term != term:
+        elif group.slots[index].term != term:
             timers.requested = None
             timers.backoff_ms = min(2 * timers.backoff_ms or BACKOFF_MS, BACKOFF_MAX_MS)
             timers.retry_at_ms = now_ms + timers.backoff_ms
@@ -91,12 +97,12 @@ def _round_size(group: Group) -> int:
     return min(group.spec.max_moves or MOVES_AT_ONCE, MOVES_AT_ONCE)
 
 
-def _doubtful(view: View, candidate: Candidate) -> bool:
-    """It may be dead or unfit. Better than no owner, but no reason to demote a live one."""
+def _is_uncertain(view: View, candidate: Candidate) -> bool:
+    """Whether it may be dead or unfit. It can fill a vacant slot, but not replace a live owner."""
     return candidate.silent or candidate.awaiting_report or view.just_opened(candidate.session)
 
 
-def _ask(
+def _request_release(
     view: View,
     group: Group,
     slots: Sequence[SlotIndex],
@@ -104,47 +110,47 @@ def _ask(
     reason: str,
     to: Sequence[MemberId] = (),
 ) -> Proposal:
-    asked = tuple(
+    requests = tuple(
         AskedRelease(
             group=group.name,
             slot=slot,
             term=group.slots[slot].term,
-            to=to[place] if to else MemberId(""),
+            to=to[index] if to else MemberId(""),
         )
-        for place, slot in enumerate(slots)
+        for index, slot in enumerate(slots)
     )
-    command = AskRelease(asked=asked, cause=cause, reason=reason, at_ms=view.wall_ms)
-    return command, f"{group.name}: {len(slots)} slot(s) asked for: {reason}"
+    command = AskRelease(asked=requests, cause=cause, reason=reason, at_ms=view.wall_ms)
+    return command, f"{group.name}: requesting release of {len(slots)} slot(s): {reason}"
 
 
-def _owned(group: Group, handle: Handle) -> list[SlotIndex]:
+def _owned_slots(group: Group, handle: Handle) -> list[SlotIndex]:
     return [SlotIndex(i) for i, slot in enumerate(group.slots) if slot.owner == handle]
 
 
-def _taken_away(view: View, group: Group) -> Proposal | None:
-    """Deleted groups, removed members, surplus slots: release first, then the session is
-    refused."""
+def _plan_removal(view: View, group: Group) -> Proposal | None:
+    """Handles deleted groups, removed members and surplus slots. The slots are released first, and
+    then the session is refused."""
     state = view.state
     extra = [
-        SlotIndex(place)
-        for place, slot in enumerate(group.slots)
+        SlotIndex(index)
+        for index, slot in enumerate(group.slots)
         if slot.owner != NOBODY
         and slot.release is None
-        and (group.deleting or place >= group.spec.slots)
+        and (group.deleting or index >= group.spec.slots)
     ]
     extra = extra[:MOVES_AT_ONCE]
     if extra:
         reason = "the group is deleted" if group.deleting else "the group has fewer slots now"
-        return _ask(view, group, extra, Cause.REMOVED, reason)
+        return _request_release(view, group, extra, Cause.REMOVED, reason)
     for member in state.members.get(group.name, {}).values():
         session = state.sessions.get(member.session)
         if session is None or session.refused or not (member.removing or group.deleting):
             continue
-        owned = _owned(group, session.handle)
+        owned = _owned_slots(group, session.handle)
         waiting = [slot for slot in owned if group.slots[slot].release is None]
         if waiting:
-            some = waiting[: _round_size(group)]
-            return _ask(view, group, some, Cause.REMOVED, "the member is removed")
+            batch = waiting[: _round_size(group)]
+            return _request_release(view, group, batch, Cause.REMOVED, "the member is removed")
         if not owned:
             what = "group was deleted" if group.deleting else "member was removed by an operator"
             command = Refuse(handle=session.handle, reason=f"the {what}", at_ms=view.wall_ms)
@@ -152,8 +158,8 @@ def _taken_away(view: View, group: Group) -> Proposal | None:
     return None
 
 
-def _drained(view: View, group: Group, turns: DrainQueue) -> Plan:
-    """Slots leave drained members as soon as somebody else can have them."""
+def _plan_drain(view: View, group: Group, drain_queue: DrainQueue) -> Plan:
+    """Moves slots off drained members as soon as another member can take them."""
     state = view.state
     for handle in {slot.owner: None for slot in group.slots if slot.owner != NOBODY}:
         session = state.sessions[handle]
@@ -161,15 +167,19 @@ def _drained(view: View, group: Group, turns: DrainQueue) -> Plan:
         place = drained_place(state, session)
         if not member.drained and not place:
             continue
-        doubtful = frozenset(c.session.handle for c in view.candidates(group) if _doubtful(view, c))
-        free = dict.fromkeys(_owned(group, handle)[: _round_size(group)], Cause.DRAINED)
-        grants = choose(view, group, free, without=doubtful | {handle}).grants
+        uncertain = frozenset(
+            c.session.handle for c in view.candidates(group) if _is_uncertain(view, c)
+        )
+        free = dict.fromkeys(_owned_slots(group, handle)[: _round_size(group)], Cause.DRAINED)
+        grants = choose(view, group, free, without=uncertain | {handle}).grants
         if not grants:
-            return None, RECHECK_MS if doubtful else None
-        if not member.drained and not turns.may_leave(view, group.name):
+            return None, RECHECK_MS if uncertain else None
+        if not member.drained and not drain_queue.may_leave(view, group.name):
             return None, POLL_MS
         why = f"{place.replace(':', ' ')} is drained" if place else "the member is drained"
-        return _ask(view, group, [grant.slot for grant in grants], Cause.DRAINED, why), None
+        return _request_release(
+            view, group, [grant.slot for grant in grants], Cause.DRAINED, why
+        ), None
     return None, None
 
 
@@ -178,8 +188,8 @@ def _standbys(view: View, group: Group) -> tuple[Candidate, ...]:
     return rank_for(view, group, [SlotIndex(0)], frozenset({group.slots[0].owner})).eligible
 
 
-def _unwell(view: View, group: Group) -> Plan:
-    """A failed or degraded primary is moved only if a healthier member stands by."""
+def _replace_unhealthy(view: View, group: Group) -> Plan:
+    """Replaces a failed or degraded primary, but only with a healthier standby."""
     owner = view.state.sessions[group.slots[0].owner]
     report = view.reports.get(owner.handle, NO_REPORT)
     if report.health == HEALTHY:
@@ -187,19 +197,19 @@ def _unwell(view: View, group: Group) -> Plan:
     healthier = [c for c in _standbys(view, group) if c.report.health < report.health]
     if not healthier:
         return None, None
-    if _doubtful(view, healthier[0]):
+    if _is_uncertain(view, healthier[0]):
         return None, RECHECK_MS
     health = "failed" if report.health > 1 else "degraded"
     detail = f": {report.detail}" if report.detail else ""
     reason = f"{owner.member} reports itself {health}{detail}"
     to = healthier[0].session.member
-    return _ask(view, group, [SlotIndex(0)], Cause.UNHEALTHY, reason, [to]), None
+    return _request_release(view, group, [SlotIndex(0)], Cause.UNHEALTHY, reason, [to]), None
 
 
 def _failback(
-    view: View, group: Group, timers: Timers, known: tuple[Handle, MonoMs] | None
+    view: View, group: Group, timers: Timers, previous: tuple[Handle, MonoMs] | None
 ) -> Plan:
-    """Back to a member of higher priority, once it has been fit for the hold time."""
+    """Fails back to a member of higher priority once it has been healthy for `failback_hold`."""
     if group.spec.failback != Failback.WHEN_HEALTHY:
         return None, None
     owner = view.state.sessions[group.slots[0].owner]
@@ -209,51 +219,51 @@ def _failback(
     if best is None or best.session.priority <= owner.priority:
         return None, None
     now_ms, to = view.leases.now_ms, best.session
-    since_ms = known[1] if known and known[0] == to.handle else now_ms
+    since_ms = previous[1] if previous and previous[0] == to.handle else now_ms
     timers.failback = (to.handle, since_ms)
     left_ms = since_ms + group.spec.failback_hold_ms - now_ms
     if left_ms > 0:
         return None, left_ms
     behind = group.spec.by_progress and best.report.progress < healthy[0].report.progress
-    if behind or best.in_start_grace or _doubtful(view, best):
+    if behind or best.in_start_grace or _is_uncertain(view, best):
         return None, RECHECK_MS
     reason = f"{to.member} has priority {to.priority} and is fit again"
-    return _ask(view, group, [SlotIndex(0)], Cause.FAILBACK, reason, [to.member]), None
+    return _request_release(view, group, [SlotIndex(0)], Cause.FAILBACK, reason, [to.member]), None
 
 
 def _rebalance(view: View, group: Group) -> Plan:
-    """Active-active: members above their share give to those below theirs."""
+    """Active-active: moves slots from members above their share to members below it."""
     # Ranked without their loads: a member at its capacity has a share, too.
     candidates = view.candidates(group)
-    ranking = rank(view.state, group, candidates, furthest=view.max_progress(group))
+    ranking = rank(view.state, group, candidates, max_progress=view.max_progress(group))
     healthy = [c for c in ranking.eligible if c.report.health == HEALTHY]
     if any(c.awaiting_report for c in healthy):
         return None, RECHECK_MS
     mature = [c for c in healthy if not c.in_start_grace] or healthy
-    ready = [c for c in mature if not _doubtful(view, c)]
+    ready = [c for c in mature if not _is_uncertain(view, c)]
     slots_of: dict[Handle, list[SlotIndex]] = {}
-    for place, slot in enumerate(group.slots):
-        slots_of.setdefault(slot.owner, []).append(SlotIndex(place))
-    seats = [Recipient(c.session.handle, c.session.weight, c.session.capacity) for c in ready]
-    # An owner that only lags, is silent or is young gets no more slots, but keeps its own.
+    for index, slot in enumerate(group.slots):
+        slots_of.setdefault(slot.owner, []).append(SlotIndex(index))
+    recipients = [Recipient(c.session.handle, c.session.weight, c.session.capacity) for c in ready]
+    # An owner that only lags, is silent or is in its start grace keeps its slots, but gets no more.
     stranded = [
         slot
         for c in candidates
         if c.report.health != HEALTHY or not is_eligible(view.state, c.session)
         for slot in slots_of.get(c.session.handle, ())
     ]
-    if stranded and seats:
+    if stranded and recipients:
         counts = {handle: len(slots) for handle, slots in slots_of.items()}
-        moves = list(spread(stranded, counts, seats).items())[: _round_size(group)]
+        moves = list(spread(stranded, counts, recipients).items())[: _round_size(group)]
     else:
-        moves = rebalance(slots_of, seats)[: _round_size(group)]
+        moves = rebalance(slots_of, recipients)[: _round_size(group)]
     if not moves:
         return None, RECHECK_MS if len(ready) < len(healthy) else None
-    return _ask(
+    return _request_release(
         view,
         group,
         [slot for slot, _ in moves],
         Cause.REBALANCED,
-        "slots are shared out by weight",
+        "slots are rebalanced by weight",
         [view.state.sessions[to].member for _, to in moves],
     ), None

@@ -1,8 +1,8 @@
-"""Active-active: which member owns which slot.
+"""Distributes the slots of an active-active group over its members.
 
-Every member's fair share follows its weight, bounded by its capacity. Vacant slots go to whoever is
-furthest below its share; live owners give up only what is above theirs, so a change moves the least
-number of slots.
+Each member's fair share is proportional to its weight and limited by its capacity. Vacant slots go
+to the members furthest below their share. Live owners release only slots above their share, so a
+change moves as few slots as possible.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,107 +13,109 @@ from coord.core.ids import Handle, SlotIndex
 
 @dataclass(frozen=True, slots=True)
 class Recipient:
-    """A member that may own slots. Order of seats breaks ties: preferred ones first."""
+    """A member that can own slots. In a list, earlier recipients win ties."""
 
     handle: Handle
     weight: int
     capacity: int
-    """0: any number."""
+    """0: no limit."""
 
 
-def fair_shares(slots: int, seats: Sequence[Recipient]) -> dict[Handle, int]:
-    """How many slots each seat should own: whole numbers, by weight, within capacity. Their sum is
-    `slots` unless the capacities do not suffice."""
-    result = {seat.handle: 0 for seat in seats}
-    open_seats = [seat for seat in seats if seat.weight > 0]
+def fair_shares(slots: int, recipients: Sequence[Recipient]) -> dict[Handle, int]:
+    """How many slots each recipient should own, by weight and within its capacity. The sum is
+    `slots` unless the capacities are too small."""
+    result = {member.handle: 0 for member in recipients}
+    available = [member for member in recipients if member.weight > 0]
     left = slots
-    while left > 0 and open_seats:
-        weights = sum(seat.weight for seat in open_seats)
-        exact = {seat.handle: left * seat.weight / weights for seat in open_seats}
-        given = 0
-        for seat in open_seats:
-            room = (seat.capacity - result[seat.handle]) if seat.capacity else slots
-            take = min(int(exact[seat.handle]), room)
-            result[seat.handle] += take
-            given += take
-        if given == 0:
-            # What is left is less than one each: largest remainders first.
-            order = sorted(open_seats, key=lambda seat: -(exact[seat.handle] % 1))
-            for seat in order:
-                if left and (not seat.capacity or result[seat.handle] < seat.capacity):
-                    result[seat.handle] += 1
+    while left > 0 and available:
+        weights = sum(member.weight for member in available)
+        exact = {member.handle: left * member.weight / weights for member in available}
+        assigned = 0
+        for member in available:
+            spare = (member.capacity - result[member.handle]) if member.capacity else slots
+            take = min(int(exact[member.handle]), spare)
+            result[member.handle] += take
+            assigned += take
+        if assigned == 0:
+            # Less than one slot each is left: the largest remainders get one first.
+            order = sorted(available, key=lambda member: -(exact[member.handle] % 1))
+            for member in order:
+                if left and (not member.capacity or result[member.handle] < member.capacity):
+                    result[member.handle] += 1
                     left -= 1
             break
-        left -= given
-        open_seats = [s for s in open_seats if not s.capacity or result[s.handle] < s.capacity]
+        left -= assigned
+        available = [s for s in available if not s.capacity or result[s.handle] < s.capacity]
     return result
 
 
 def spread(
-    vacant: Sequence[SlotIndex], owned: Mapping[Handle, int], seats: Sequence[Recipient]
+    vacant: Sequence[SlotIndex], owned: Mapping[Handle, int], recipients: Sequence[Recipient]
 ) -> dict[SlotIndex, Handle]:
-    """Gives vacant slots to the members that are furthest below their share."""
-    total = len(vacant) + sum(owned.get(seat.handle, 0) for seat in seats)
-    wanted = fair_shares(total, seats)
-    missing = {s.handle: wanted[s.handle] - owned.get(s.handle, 0) for s in seats}
+    """Assigns vacant slots to the members that are furthest below their share."""
+    total = len(vacant) + sum(owned.get(member.handle, 0) for member in recipients)
+    shares = fair_shares(total, recipients)
+    missing = {s.handle: shares[s.handle] - owned.get(s.handle, 0) for s in recipients}
     result: dict[SlotIndex, Handle] = {}
     order = iter(vacant)
-    for seat in sorted(seats, key=lambda seat: -missing[seat.handle]):
-        for _ in range(max(0, missing[seat.handle])):
+    for member in sorted(recipients, key=lambda member: -missing[member.handle]):
+        for _ in range(max(0, missing[member.handle])):
             slot = next(order, None)
             if slot is None:
                 return result
-            result[slot] = seat.handle
-    # Some members own more than their share: what is left goes round among those with room.
+            result[slot] = member.handle
+    # Some members own more than their share. The rest goes to those with spare capacity.
     rest = list(order)
-    for slot, seat in zip(rest, _round(seats, owned, result, len(rest)), strict=False):
-        result[slot] = seat.handle
+    for slot, member in zip(rest, _round_robin(recipients, owned, result, len(rest)), strict=False):
+        result[slot] = member.handle
     return result
 
 
-def _round(
-    seats: Sequence[Recipient],
+def _round_robin(
+    recipients: Sequence[Recipient],
     owned: Mapping[Handle, int],
-    given: Mapping[SlotIndex, Handle],
-    most: int,
+    assigned: Mapping[SlotIndex, Handle],
+    limit: int,
 ) -> list[Recipient]:
-    count = {seat.handle: owned.get(seat.handle, 0) for seat in seats}
-    for handle in given.values():
+    count = {member.handle: owned.get(member.handle, 0) for member in recipients}
+    for handle in assigned.values():
         count[handle] += 1
-    turns: list[Recipient] = []
-    while len(turns) < most:
+    order: list[Recipient] = []
+    while len(order) < limit:
         free = [
-            s for s in seats if s.weight > 0 and (not s.capacity or count[s.handle] < s.capacity)
+            s
+            for s in recipients
+            if s.weight > 0 and (not s.capacity or count[s.handle] < s.capacity)
         ]
         if not free:
             break
-        seat = min(free, key=lambda s: count[s.handle] / s.weight)
-        count[seat.handle] += 1
-        turns.append(seat)
-    return turns
+        member = min(free, key=lambda s: count[s.handle] / s.weight)
+        count[member.handle] += 1
+        order.append(member)
+    return order
 
 
 def rebalance(
-    slots_of: Mapping[Handle, Sequence[SlotIndex]], seats: Sequence[Recipient]
+    slots_of: Mapping[Handle, Sequence[SlotIndex]], recipients: Sequence[Recipient]
 ) -> list[tuple[SlotIndex, Handle]]:
-    """Moves that bring everyone to their share: (slot, new owner). Empty when no member is more
-    than one slot off, so that rounding never moves anything for ever."""
-    owned = {seat.handle: len(slots_of.get(seat.handle, ())) for seat in seats}
-    wanted = fair_shares(sum(owned.values()), seats)
-    takers = [
-        seat.handle
-        for seat in sorted(seats, key=lambda s: owned[s.handle] - wanted[s.handle])
-        for _ in range(max(0, wanted[seat.handle] - owned[seat.handle]))
+    """The moves, as (slot, new owner), that bring every member to its share. Usually empty if no
+    member is more than one slot off, so that rounding cannot cause endless moves."""
+    owned = {member.handle: len(slots_of.get(member.handle, ())) for member in recipients}
+    shares = fair_shares(sum(owned.values()), recipients)
+    receivers = [
+        member.handle
+        for member in sorted(recipients, key=lambda s: owned[s.handle] - shares[s.handle])
+        for _ in range(max(0, shares[member.handle] - owned[member.handle]))
     ]
-    givers = [
+    surplus = [
         slot
-        for seat in seats
-        for slot in slots_of.get(seat.handle, ())[wanted[seat.handle] :]
-        if owned[seat.handle] > wanted[seat.handle]
+        for member in recipients
+        for slot in slots_of.get(member.handle, ())[shares[member.handle] :]
+        if owned[member.handle] > shares[member.handle]
     ]
-    off_by = max((abs(owned[s.handle] - wanted[s.handle]) for s in seats), default=0)
-    idle = any(owned[s.handle] == 0 and wanted[s.handle] > 0 for s in seats)
-    overloaded = any(0 < s.capacity < owned[s.handle] for s in seats)
+    off_by = max((abs(owned[s.handle] - shares[s.handle]) for s in recipients), default=0)
+    idle = any(owned[s.handle] == 0 and shares[s.handle] > 0 for s in recipients)
+    overloaded = any(0 < s.capacity < owned[s.handle] for s in recipients)
     if off_by <= 1 and not idle and not overloaded:
         return []
-    return list(zip(givers, takers, strict=False))
+    return list(zip(surplus, receivers, strict=False))

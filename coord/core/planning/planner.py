@@ -1,13 +1,13 @@
-"""The failover controller: looks at what changed, and decides.
+"""The failover controller, which runs on the leader.
 
-    plan(view) -> [Decision(command, sentence)]
+    plan(view) -> [Decision(command, message)]
 
-The leader proposes the commands and logs the sentences. Every command names what it was judged by,
-and does nothing if that no longer holds when it is applied: so a decision made twice, late, or by a
-leader that no longer is one costs nothing and breaks nothing.
+The leader proposes the commands and logs the messages. Each command carries its preconditions and
+has no effect if they no longer hold when it is applied. A decision is therefore harmless if it is
+made twice, late, or by a deposed leader.
 
-Only groups that something happened to are looked at, and those whose time has come: a pass costs
-what changed, not what exists.
+A pass checks only the groups that changed or whose timer is due, so its cost does not depend on the
+number of groups.
 """
 
 import heapq
@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from coord.core.commands import Command, Ending, EndQuiet, Reasoning, SetPause, Transfer
+from coord.core.commands import Command, Ending, EndQuiet, Reasoning, Refuse, SetPause, Transfer
 from coord.core.events import (
     Ended,
     Event,
@@ -31,19 +31,22 @@ from coord.core.ids import NOBODY, GroupName, Handle, LogIndex, MonoMs, SlotInde
 from coord.core.planning import moves
 from coord.core.planning.assignment import ORDERED, Choice, choose, is_paused, must_hold
 from coord.core.planning.drain_order import DrainQueue
-from coord.core.planning.releases import Releases
 from coord.core.planning.view import View
-from coord.core.state import Cause, Group
+from coord.core.state import Cause, Group, Slot
 
 RETRY_MS = 500
-"""A decision that was neither applied nor refused by then is made again."""
+"""A decision that was neither applied nor rejected within this time is made again."""
 REPORT_DELAY_MS = 50
-"""New progress is looked at after this long, so that busy members cause few passes."""
+"""New progress is evaluated after this delay, so that busy members cause few passes."""
 GROUPS_AT_ONCE = 50
-"""Looked at in one pass: some ms of work. Then heartbeats get their turn, and what was decided goes
-its way, before the next fifty."""
+"""Groups per pass, which is a few ms of work. Between passes the node handles heartbeats and
+proposes the decisions."""
 EXPIRIES_AT_ONCE = 2000
-"""Sessions without any slot that end in one entry."""
+"""The most sessions without slots that one entry expires."""
+VERDICTS_RECORDED = 16
+"""The most verdicts stored with a transition. Each group's history holds 200 transitions."""
+PRUNE_ABOVE = 1_000
+"""How many release requests are tracked before the completed ones are pruned."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,35 +56,91 @@ class Decision:
     """For the log: what is done and why."""
 
 
+class _ReleaseTimers:
+    """Tracks how long each release request has been pending, on this leader's clock."""
+
+    def __init__(self) -> None:
+        self._requested_ms: dict[tuple[GroupName, SlotIndex, int], MonoMs] = {}
+        self._prune_at = PRUNE_ABOVE
+
+    def note(self, group: GroupName, index: SlotIndex, slot: Slot, now_ms: MonoMs) -> MonoMs:
+        """Starts the timer for a request if it is new. Returns when this leader first saw it."""
+        return self._requested_ms.setdefault((group, index, int(slot.term)), now_ms)
+
+    def waited_ms(self, group: Group, indexes: Iterable[SlotIndex], now_ms: MonoMs) -> int:
+        """The longest time that an owner took to release one of these slots."""
+        times = [self._requested_ms.get((group.name, i, int(group.slots[i].term))) for i in indexes]
+        return max((now_ms - at for at in times if at is not None), default=0)
+
+    def overdue(self, view: View, group: Group) -> tuple[Sequence[tuple[Command, str]], int | None]:
+        """Refuses the sessions of owners that missed `release_timeout`. Also returns the next
+        deadline."""
+        refusals: dict[Handle, tuple[Command, str]] = {}
+        now_ms, next_ms = view.leases.now_ms, None
+        for index, slot in enumerate(group.slots):
+            if slot.release is None or slot.owner == NOBODY:
+                continue
+            requested_ms = self.note(group.name, SlotIndex(index), slot, now_ms)
+            due_ms = MonoMs(requested_ms + group.spec.release_timeout_ms)
+            session = view.state.sessions[slot.owner]
+            if session.refused or slot.owner in refusals:
+                continue
+            if now_ms < due_ms:
+                next_ms = due_ms if next_ms is None else min(next_ms, due_ms)
+                continue
+            reason = (
+                f"did not release slot {index} of '{group.name}' within "
+                f"{group.spec.release_timeout_ms} ms of being asked"
+            )
+            command = Refuse(handle=slot.owner, reason=reason, at_ms=view.wall_ms)
+            refusals[slot.owner] = (command, f"{group.name}/{session.member} {reason}: refused")
+        if len(self._requested_ms) > self._prune_at:
+            self._prune(view)
+        return list(refusals.values()), next_ms
+
+    def _prune(self, view: View) -> None:
+        groups = view.state.groups
+        self._requested_ms = {
+            (name, slot, term): at_ms
+            for (name, slot, term), at_ms in self._requested_ms.items()
+            if name in groups
+            and slot < len(groups[name].slots)
+            and groups[name].slots[slot].term == term
+            and groups[name].slots[slot].release is not None
+        }
+        self._prune_at = 2 * len(self._requested_ms) + PRUNE_ABOVE
+
+
 class Planner:
-    """Remembers which groups need a look, and when. Everything else is in the `View`."""
+    """Tracks which groups need to be checked, and when. All other input is in the `View`."""
 
     def __init__(self) -> None:
         self._dirty: dict[GroupName, None] = {}
-        self._alarms: list[tuple[MonoMs, GroupName]] = []
-        self._alarm_of: dict[GroupName, MonoMs] = {}
-        """Each group's earliest alarm; later ones are set again when that one has rung."""
+        self._wakeups: list[tuple[MonoMs, GroupName]] = []
+        self._wakeup_of: dict[GroupName, MonoMs] = {}
+        """Each group's earliest timer. Later ones are set again when it fires."""
         self._decided_ms: dict[GroupName, MonoMs] = {}
-        """Groups with a decision on its way through the log."""
-        self._releases = Releases()
-        self._turns = DrainQueue()
+        """Groups with a decision that has not been applied yet."""
+        self._releases = _ReleaseTimers()
+        self._drain_queue = DrainQueue()
         self.vacant_ms: dict[tuple[GroupName, SlotIndex], MonoMs] = {}
         self._more_expired = False
-        """The last pass left some for the next one."""
+        """The last pass left expired sessions for the next one."""
         self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
         self._quiet_until_ms: MonoMs | None = None
 
-    # ---- what happened ----
+    # ---- input ----
 
     def start(self, view: View) -> None:
-        """A leadership begins: everything needs a look, and every wait counts anew."""
+        """Resets the planner when this node becomes leader: all groups are checked, and all waits
+        restart."""
         self.__init__()  # type: ignore[misc]
         self._dirty = dict.fromkeys(view.state.groups)
         for group in view.state.groups.values():
             self._note_slots(view, group, range(len(group.slots)))
 
     def observe(self, view: View, events: Iterable[Event]) -> None:
-        """Notes what applied entries changed."""
+        """Marks the groups that applied entries have changed."""
         for event in events:
             match event:
                 case SlotsChanged(name, slots):
@@ -97,27 +156,28 @@ class Planner:
                 case Moved(transition):
                     self.touch(transition.group)
                 case TakenOver(transition):
-                    if (following := self._turns.next_after(transition.group)) is not None:
+                    if (following := self._drain_queue.next_after(transition.group)) is not None:
                         self.touch(following)
                 case _:
                     pass
 
     def touch(self, group: GroupName) -> None:
-        """Something about this group is new (also: a member's report)."""
+        """Marks a group to be checked in the next pass, for example after a member's report
+        changed."""
         self._dirty[group] = None
         self._decided_ms.pop(group, None)
 
     def progressed(self, group: GroupName, now_ms: MonoMs) -> None:
         """A member's progress has changed, and with it perhaps who is eligible."""
-        self._alarm(MonoMs(now_ms + REPORT_DELAY_MS), group)
+        self._wake_at(MonoMs(now_ms + REPORT_DELAY_MS), group)
 
     def _note_slots(self, view: View, group: Group, slots: Iterable[int]) -> None:
         now_ms = view.leases.now_ms
-        for place in slots:
-            slot = SlotIndex(place)
-            if place >= len(group.slots):
+        for index in slots:
+            slot = SlotIndex(index)
+            if index >= len(group.slots):
                 continue
-            state = group.slots[place]
+            state = group.slots[index]
             if state.owner == NOBODY and not view.state.quiet_ms:
                 self.vacant_ms.setdefault((group.name, slot), now_ms)
             else:
@@ -126,21 +186,23 @@ class Planner:
                 self._releases.note(group.name, slot, state, now_ms)
 
     def next_due_ms(self) -> MonoMs | None:
-        """When `plan` has something to look at even if nothing happens."""
+        """When `plan` must run next, even if no event occurs."""
         if self._dirty or self._more_expired:
             return MonoMs(0)
-        return self._alarms[0][0] if self._alarms else None
+        return self._wakeups[0][0] if self._wakeups else None
 
-    # ---- what to do ----
+    # ---- decisions ----
 
     def plan(self, view: View) -> list[Decision]:
         now_ms = view.leases.now_ms
-        while self._alarms and self._alarms[0][0] <= now_ms:
-            at_ms, name = heapq.heappop(self._alarms)
-            if self._alarm_of.get(name) == at_ms:
-                del self._alarm_of[name]
+        while self._wakeups and self._wakeups[0][0] <= now_ms:
+            at_ms, name = heapq.heappop(self._wakeups)
+            if self._wakeup_of.get(name) == at_ms:
+                del self._wakeup_of[name]
                 self._dirty[name] = None
-        decisions = self._expiries(view) + (self._quiet(view) if view.state.quiet_ms else [])
+        decisions = self._plan_expiries(view) + (
+            self._plan_end_quiet(view) if view.state.quiet_ms else []
+        )
         for name in list(islice(self._dirty, GROUPS_AT_ONCE)):
             del self._dirty[name]
             group = view.state.groups.get(name)
@@ -150,37 +212,39 @@ class Planner:
                 continue
             if (decided_ms := self._decided_ms.get(name)) is not None:
                 if now_ms < decided_ms + RETRY_MS:
-                    self._alarm(MonoMs(decided_ms + RETRY_MS), name)
+                    self._wake_at(MonoMs(decided_ms + RETRY_MS), name)
                     continue
                 del self._decided_ms[name]
-            found = self._look_at(view, group)
-            if found:
-                self._decided(name, now_ms)
-                decisions += found
+            planned = self._plan_group(view, group)
+            if planned:
+                self._mark_decided(name, now_ms)
+                decisions += planned
         return decisions
 
-    def _decided(self, group: GroupName, now_ms: MonoMs) -> None:
+    def _mark_decided(self, group: GroupName, now_ms: MonoMs) -> None:
         self._decided_ms[group] = now_ms
-        self._alarm(MonoMs(now_ms + RETRY_MS), group)
+        self._wake_at(MonoMs(now_ms + RETRY_MS), group)
 
-    def _alarm(self, at_ms: MonoMs, group: GroupName) -> None:
-        known_ms = self._alarm_of.get(group)
-        if known_ms is None or at_ms < known_ms:
-            self._alarm_of[group] = at_ms
-            heapq.heappush(self._alarms, (at_ms, group))
+    def _wake_at(self, at_ms: MonoMs, group: GroupName) -> None:
+        scheduled_ms = self._wakeup_of.get(group)
+        if scheduled_ms is None or at_ms < scheduled_ms:
+            self._wakeup_of[group] = at_ms
+            heapq.heappush(self._wakeups, (at_ms, group))
 
-    def _quiet(self, view: View) -> list[Decision]:
-        """After a restore: has this very leader waited for long enough?"""
+    def _plan_end_quiet(self, view: View) -> list[Decision]:
+        """Ends the quiet period after a restore, once this leader has itself waited for all of
+        it."""
         now_ms = view.leases.now_ms
         due_ms = self._quiet_until_ms or MonoMs(now_ms + view.state.quiet_ms)
         over = now_ms >= due_ms
         self._quiet_until_ms = MonoMs(now_ms + RETRY_MS) if over else due_ms
-        self._alarm(self._quiet_until_ms, GroupName(""))
-        message = "the lost cluster's leases have run out: slots are granted again"
+        self._wake_at(self._quiet_until_ms, GroupName(""))
+        message = "the old cluster's leases have expired: slots are granted again"
         return [Decision(EndQuiet(at_ms=view.wall_ms), message)] if over else []
 
-    def _expiries(self, view: View) -> list[Decision]:
-        """Sessions whose lease has run out on this node's clock, with their successors."""
+    def _plan_expiries(self, view: View) -> list[Decision]:
+        """Ends the sessions whose lease has expired on this node's clock, and grants their
+        slots."""
         now_ms = view.leases.now_ms
         by_group: dict[GroupName, list[tuple[Handle, LogIndex]]] = {}
         owners: dict[GroupName, set[Handle]] = {}
@@ -206,38 +270,43 @@ class Planner:
                 Ending(handle=handle, cause=Cause.EXPIRED, renewed_index=index)
                 for handle, index in due
             )
-            decisions.append(self._ending(view, endings, detect_ms=self._silence(view, due)))
-            self._decided(name, now_ms)
+            decisions.append(
+                self._expire_owners(view, endings, detect_ms=self._longest_silence_ms(view, due))
+            )
+            self._mark_decided(name, now_ms)
         if idle and now_ms >= self._decided_ms.get(GroupName(""), -RETRY_MS) + RETRY_MS:
-            self._decided(GroupName(""), now_ms)
+            self._mark_decided(GroupName(""), now_ms)
             command = Transfer(endings=tuple(idle), at_ms=view.wall_ms)
             decisions.append(Decision(command, f"{len(idle)} standby sessions expired"))
         return decisions
 
     @staticmethod
-    def _silence(view: View, due: Sequence[tuple[Handle, LogIndex]]) -> int:
+    def _longest_silence_ms(view: View, due: Sequence[tuple[Handle, LogIndex]]) -> int:
         return max(view.leases.silent_ms(handle) for handle, _ in due)
 
-    def _ending(self, view: View, endings: tuple[Ending, ...], detect_ms: int) -> Decision:
+    def _expire_owners(self, view: View, endings: tuple[Ending, ...], detect_ms: int) -> Decision:
         command = self.complete(view, Transfer(endings=endings), detect_ms=detect_ms)
         sessions = [
             view.state.sessions[e.handle] for e in endings if e.handle in view.state.sessions
         ]
-        who = ", ".join(f"{s.group}/{s.member}" for s in sessions[:8])
-        return Decision(command, f"{who} not heard for {detect_ms} ms: {_told(view, command)}")
+        names = ", ".join(f"{s.group}/{s.member}" for s in sessions[:8])
+        return Decision(
+            command,
+            f"{names} sent no heartbeat for {detect_ms} ms: {_describe_grants(view, command)}",
+        )
 
     def complete(
         self, view: View, command: Transfer, *, detect_ms: int = 0, actor: str = ""
     ) -> Transfer:
-        """Adds successors to endings and releases: the old owner's end and the new one's grant are
-        one entry."""
+        """Adds grants to a transfer's endings and releases, so that the slots change owner in one
+        entry."""
         state = view.state
         ended = {ending.handle: ending.cause for ending in command.endings}
         free: dict[GroupName, dict[SlotIndex, Cause]] = {}
         for name in {state.sessions[h].group: None for h in ended if h in state.sessions}:
-            for place, slot in enumerate(state.groups[name].slots):
+            for index, slot in enumerate(state.groups[name].slots):
                 if slot.owner in ended:
-                    free.setdefault(name, {})[SlotIndex(place)] = ended[slot.owner]
+                    free.setdefault(name, {})[SlotIndex(index)] = ended[slot.owner]
         for release in command.releases:
             session = state.sessions.get(release.handle)
             slots = state.groups[session.group].slots if session else ()
@@ -252,7 +321,7 @@ class Planner:
             choice = self._choose(view, group, causes, frozenset(ended))
             grants += choice.grants
             # If any slot was lost without a request, the transition is a failover.
-            first = min(causes, key=lambda place: group.slots[place].release is not None)
+            first = min(causes, key=lambda index: group.slots[index].release is not None)
             released = group.slots[first].release
             cause = released.cause if released else causes[first]
             waited_ms = self._releases.waited_ms(group, causes, view.leases.now_ms)
@@ -264,7 +333,7 @@ class Planner:
                     decide_ms=waited_ms,
                     evidence=_evidence(
                         cause,
-                        _silence_told(view, ended, detect_ms),
+                        _describe_silence(view, ended, detect_ms),
                         choice,
                         released.reason if released else "",
                     ),
@@ -278,15 +347,15 @@ class Planner:
         self, view: View, group: Group, free: dict[SlotIndex, Cause], ended: frozenset[Handle]
     ) -> Choice:
         if any(must_hold(group, cause) for cause in free.values()):
-            return Choice(waiting=f"held back for {group.spec.hold_ms} ms, as the group asks")
-        wanted = {slot: cause for slot, cause in free.items() if slot < group.spec.slots}
-        if group.deleting or not wanted:
-            return Choice(waiting="the slot is being taken away")
-        return choose(view, group, wanted, ended=ended)
+            return Choice(waiting=f"waiting for the group's hold of {group.spec.hold_ms} ms")
+        grantable = {slot: cause for slot, cause in free.items() if slot < group.spec.slots}
+        if group.deleting or not grantable:
+            return Choice(waiting="the slot is being removed")
+        return choose(view, group, grantable, ended=ended)
 
     # ---- one group ----
 
-    def _look_at(self, view: View, group: Group) -> list[Decision]:
+    def _plan_group(self, view: View, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms
         if group.pause is not None and group.pause.until_ms:
             if not is_paused(group, view.wall_ms):
@@ -294,43 +363,47 @@ class Planner:
                     request_id="", group=group.name, paused=False, at_ms=view.wall_ms
                 )
                 return [Decision(command, f"{group.name}: the pause is over")]
-            self._alarm(MonoMs(now_ms + min(1000, group.pause.until_ms - view.wall_ms)), group.name)
-        overdue, again_at_ms = self._releases.overdue(view, group)
+            self._wake_at(
+                MonoMs(now_ms + min(1000, group.pause.until_ms - view.wall_ms)), group.name
+            )
+        overdue, deadline_ms = self._releases.overdue(view, group)
         if overdue:
             return [Decision(*one) for one in overdue]
-        if again_at_ms is not None:
-            self._alarm(MonoMs(again_at_ms), group.name)
-        vacant = self._vacant(view, group)
+        if deadline_ms is not None:
+            self._wake_at(MonoMs(deadline_ms), group.name)
+        vacant = self._fill_vacant(view, group)
         if vacant:
             return vacant
-        decision, again_ms = moves.plan_move(view, group, self._timers[group.name], self._turns)
-        if again_ms is not None:
-            self._alarm(MonoMs(now_ms + again_ms), group.name)
+        decision, recheck_ms = moves.plan_move(
+            view, group, self._timers[group.name], self._drain_queue
+        )
+        if recheck_ms is not None:
+            self._wake_at(MonoMs(now_ms + recheck_ms), group.name)
         return [Decision(*decision)] if decision else []
 
-    def _vacant(self, view: View, group: Group) -> list[Decision]:
+    def _fill_vacant(self, view: View, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms
         if group.deleting or view.state.quiet_ms:
             return []
         free: dict[SlotIndex, Cause] = {}
         since_ms = now_ms
-        for place, slot in enumerate(group.slots[: group.spec.slots]):
+        for index, slot in enumerate(group.slots[: group.spec.slots]):
             if slot.owner != NOBODY:
                 continue
-            vacant_ms = self.vacant_ms.setdefault((group.name, SlotIndex(place)), now_ms)
+            vacant_ms = self.vacant_ms.setdefault((group.name, SlotIndex(index)), now_ms)
             if must_hold(group, slot.vacant_cause) and now_ms < vacant_ms + group.spec.hold_ms:
-                self._alarm(MonoMs(vacant_ms + group.spec.hold_ms), group.name)
+                self._wake_at(MonoMs(vacant_ms + group.spec.hold_ms), group.name)
                 continue
-            free[SlotIndex(place)] = slot.vacant_cause or Cause.VACANT
+            free[SlotIndex(index)] = slot.vacant_cause or Cause.VACANT
             since_ms = min(since_ms, vacant_ms)
         if not free:
             return []
         choice = choose(view, group, free)
         if not choice.grants:
             if any(candidate.awaiting_report for candidate in view.candidates(group)):
-                self._alarm(MonoMs(now_ms + REPORT_DELAY_MS), group.name)
+                self._wake_at(MonoMs(now_ms + REPORT_DELAY_MS), group.name)
             elif group.spec.max_failovers:
-                self._alarm(MonoMs(now_ms + 1000), group.name)
+                self._wake_at(MonoMs(now_ms + 1000), group.name)
             return []
         moved = [
             grant.slot
@@ -344,7 +417,7 @@ class Planner:
         elif first.request and first.request.cause in ORDERED:
             cause, evidence, actor = first.request.cause, first.request.reason, first.request.actor
         else:
-            cause, evidence = free[moved[0]], "a member became fit for a slot that nobody had"
+            cause, evidence = free[moved[0]], "a member became eligible for the vacant slot"
         reason = Reasoning(
             group=group.name,
             cause=cause,
@@ -355,32 +428,28 @@ class Planner:
             verdicts=choice.verdicts[:VERDICTS_RECORDED],
         )
         command = Transfer(grants=choice.grants, reasons=(reason,), at_ms=view.wall_ms)
-        return [Decision(command, f"{group.name}: {_told(view, command)}")]
+        return [Decision(command, f"{group.name}: {_describe_grants(view, command)}")]
 
 
-VERDICTS_RECORDED = 16
-"""Candidates named in a transition: the history holds two hundred of them a group."""
-
-
-def _silence_told(view: View, owners: Iterable[Handle], detect_ms: int) -> str:
-    """With what was seen at the silent owners' addresses, if anybody looked."""
-    seen = {view.probes[owner].detail: None for owner in owners if owner in view.probes}
-    return "; ".join([f"no heartbeat for {detect_ms} ms", *list(seen)[:4]])
+def _describe_silence(view: View, owners: Iterable[Handle], detect_ms: int) -> str:
+    """The evidence for an expiry, including any probe results for the owners."""
+    probes = {view.probes[owner].detail: None for owner in owners if owner in view.probes}
+    return "; ".join([f"no heartbeat for {detect_ms} ms", *list(probes)[:4]])
 
 
 def _evidence(cause: Cause, silence: str, choice: Choice, reason: str) -> str:
-    told = {
+    evidence = {
         Cause.EXPIRED: silence,
         Cause.CLOSED: "the member left",
-        Cause.RELEASED: "the owner gave it up",
+        Cause.RELEASED: "the owner released the slot",
         Cause.WITNESSED: "the witness on its host saw its processes end",
         Cause.ASSERTED: "an operator asserted that the owner is dead",
     }.get(cause, reason or cause.name.lower())
-    return f"{told}; {choice.waiting}" if choice.waiting else told
+    return f"{evidence}; {choice.waiting}" if choice.waiting else evidence
 
 
-def _told(view: View, command: Transfer) -> str:
-    """ "slot 0 to gateway-2", for the log."""
+def _describe_grants(view: View, command: Transfer) -> str:
+    """Describes the grants for the log, such as "slot 0 to gateway-2"."""
     if not command.grants:
         waiting = next((r.evidence for r in command.reasons), "nothing to grant")
         return f"no successor ({waiting})"

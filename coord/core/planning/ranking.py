@@ -1,9 +1,9 @@
-"""Who is next? Deterministic, explainable, pure.
+"""Ranks the candidates for a slot, deterministically and with a reason for each verdict.
 
-In this order: heard lately, healthy, highest progress (where the group asks for it), replication
-not stopped, past its starting grace, priority, zone preference, replicating, longest-lived session,
-id. Whoever is not eligible is named too, with the reason: the sentences are recorded with the
-transition and shown everywhere as they are.
+The criteria, in order: recent heartbeats, health, highest progress (with `by_progress`),
+replication not stopped, past the start grace period, priority, zone preference, replicating, oldest
+session, member ID. Ineligible members are listed too. The verdicts are recorded with the transition
+and displayed verbatim.
 """
 
 from collections.abc import Mapping
@@ -19,13 +19,13 @@ HEALTHY, DEGRADED, FAILED = 0, 1, 2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """What a member last said about itself. Not replicated; the leader has them all."""
+    """The status in a member's latest heartbeat. It is sent to the leader but not replicated."""
 
     health: int = HEALTHY
     """0 healthy, 1 degraded, 2 failed."""
     detail: str = ""
     progress: int = -1
-    """In the group's own units; -1: says nothing."""
+    """In the group's own units. -1: not reported."""
     replication: Replication | None = None
 
 
@@ -33,25 +33,25 @@ NO_REPORT = Report()
 
 
 def why_unfit(group: Group, report: Report) -> str:
-    """Why a standby with this report should get no clients; empty: it may."""
+    """Why a standby with this report should get no clients. Empty if it can serve them."""
     if report.health == FAILED:
-        return _failed(report)
+        return _describe_failure(report)
     if report.replication is None:
         return ""
     return report.replication.why_unfit(has_primary=any(slot.owner for slot in group.slots))
 
 
-def _failed(report: Report) -> str:
+def _describe_failure(report: Report) -> str:
     return f"it reports itself failed{': ' + report.detail if report.detail else ''}"
 
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """What the leader saw when it looked at a member's address. Evidence, never a reason."""
+    """The result of the leader's probe of a member's address. It never causes a failover."""
 
     ok: bool
     detail: str
-    """ "tcp 10.0.0.5:9001 refused"."""
+    """For example "tcp 10.0.0.5:9001 refused"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,7 +59,7 @@ class Candidate:
     session: Session
     report: Report = NO_REPORT
     silent_ms: int = 0
-    """Since its newest renewal; a member that died along with the primary shows here first."""
+    """Time since its last renewal: the first sign that it failed together with the primary."""
     in_start_grace: bool = False
     """Its session is within the group's `start_grace`."""
     awaiting_report: bool = False
@@ -79,11 +79,11 @@ class Candidate:
 class Ranking:
     candidates: Mapping[MemberId, Candidate]
     eligible: tuple[Candidate, ...]
-    """The eligible ones, best first."""
-    objections: Mapping[MemberId, str]
-    """Why each of the others is not."""
+    """Best first."""
+    rejections: Mapping[MemberId, str]
+    """Why each of the other candidates is ineligible."""
     verdicts: tuple[Verdict, ...]
-    """For everyone, accepted ones first, in order."""
+    """For all candidates: the eligible ones in order, then the others."""
 
     @property
     def accepted(self) -> tuple[Session, ...]:
@@ -95,56 +95,56 @@ def rank(
     group: Group,
     candidates: list[Candidate],
     *,
-    furthest: int,
+    max_progress: int,
     last_zone: str = "",
     last_region: str = "",
 ) -> Ranking:
-    """Orders the candidates. `furthest` is the progress that lag is measured against."""
+    """Ranks the candidates. Lag is measured against `max_progress`."""
     accepted: list[tuple[tuple[object, ...], str, Candidate]] = []
-    objections: dict[MemberId, str] = {}
+    rejections: dict[MemberId, str] = {}
     for candidate in candidates:
-        if objection := why_ineligible(state, group.spec, candidate, furthest):
-            objections[candidate.session.member] = objection
+        if reason := why_ineligible(state, group.spec, candidate, max_progress):
+            rejections[candidate.session.member] = reason
         else:
-            accepted.append((*_standing(group.spec, candidate, last_zone, last_region), candidate))
+            accepted.append((*_score(group.spec, candidate, last_zone, last_region), candidate))
     accepted.sort(key=lambda item: item[0])
     verdicts = [
         Verdict(
             member=candidate.session.member,
             accepted=True,
-            reason=f"{'first' if place == 0 else f'number {place + 1}'}: {praise}",
+            reason=f"{'first' if place == 0 else f'number {position + 1}'}: {facts}",
         )
-        for place, (_, praise, candidate) in enumerate(accepted)
+        for position, (_, facts, candidate) in enumerate(accepted)
     ]
-    verdicts += [Verdict(member=m, reason=f"rejected: {objections[m]}") for m in sorted(objections)]
+    verdicts += [Verdict(member=m, reason=f"rejected: {rejections[m]}") for m in sorted(rejections)]
     return Ranking(
         candidates={candidate.session.member: candidate for candidate in candidates},
         eligible=tuple(candidate for _, _, candidate in accepted),
-        objections=objections,
+        rejections=rejections,
         verdicts=tuple(verdicts),
     )
 
 
-def why_ineligible(state: State, spec: GroupSpec, candidate: Candidate, furthest: int) -> str:
-    """The eligibility rule: why this member cannot be given the slot; empty: it can."""
+def why_ineligible(state: State, spec: GroupSpec, candidate: Candidate, max_progress: int) -> str:
+    """The eligibility rule: why this member cannot be granted the slot. Empty if it can."""
     report = candidate.report
-    if objection := why_ineligible_by_state(state, candidate.session, candidate.load):
-        return objection
+    if reason := why_ineligible_by_state(state, candidate.session, candidate.load):
+        return reason
     if report.health == FAILED:
-        return _failed(report)
-    if spec.max_lag and furthest >= 0:
-        if report.progress >= 0 and furthest - report.progress > spec.max_lag:
-            return f"lag {furthest - report.progress} > {spec.max_lag}"
+        return _describe_failure(report)
+    if spec.max_lag and max_progress >= 0:
+        if report.progress >= 0 and max_progress - report.progress > spec.max_lag:
+            return f"lag {max_progress - report.progress} > {spec.max_lag}"
         # A database that was primary starts, and learns its position, only after the grant.
         if report.progress < 0 and not candidate.last_owner:
-            return "it reports no progress, and the group bounds the lag"
+            return "it reports no progress, and the group has a max_lag"
     return ""
 
 
-def _standing(
+def _score(
     spec: GroupSpec, candidate: Candidate, last_zone: str, last_region: str
 ) -> tuple[tuple[object, ...], str]:
-    """A sort key, lowest first, and what there is to say for it."""
+    """The candidate's sort key (lowest first) and the text for its verdict."""
     session, report = candidate.session, candidate.report
     silent = candidate.silent
     replication = report.replication
@@ -152,19 +152,21 @@ def _standing(
     if spec.zone_preference != ZonePreference.NONE and last_zone:
         same = session.zone == last_zone
         zone = int(same != (spec.zone_preference == ZonePreference.SAME))
-    praise = [
+    facts = [
         f"silent for {candidate.silent_ms} ms"
         if silent
         else ("degraded" if report.health else "healthy")
     ]
     if report.health and report.detail:
-        praise.append(report.detail)
+        facts.append(report.detail)
     if spec.by_progress:
-        praise.append(f"progress {report.progress}" if report.progress >= 0 else "no progress told")
+        facts.append(
+            f"progress {report.progress}" if report.progress >= 0 else "no progress reported"
+        )
     if session.priority:
-        praise.append(f"priority {session.priority}")
+        facts.append(f"priority {session.priority}")
     if zone == 0 and last_zone and spec.zone_preference != ZonePreference.NONE:
-        praise.append(f"zone {session.zone}")
+        facts.append(f"zone {session.zone}")
     return (
         silent,
         report.health,
@@ -173,10 +175,10 @@ def _standing(
         candidate.in_start_grace,
         -session.priority,
         zone,
-        # Between equals the nearer one: another region is a longer way for everybody.
+        # Prefer the same region, which is closer to clients and other members.
         spec.zone_preference != ZonePreference.NONE and session.region != last_region,
         # Only a tie-break: standbys notice the death of their primary at different times.
         replication is not None and not replication.replicating,
         session.opened_index,
         session.member,
-    ), ", ".join(praise)
+    ), ", ".join(facts)

@@ -1,5 +1,7 @@
-"""What operators may ask for, checked against what is known: each raises a `Rejected` that says
-what stands against it, or returns the command that does it."""
+"""Validates an operator's switchover or failover against the leader's view.
+
+Each operation returns the command to propose, or raises a `Rejected` that gives the reason.
+"""
 
 from dataclasses import replace
 
@@ -17,8 +19,8 @@ from coord.errors import Conflict, NotFound
 def get_group(view: View, name: GroupName) -> Group:
     group = view.state.groups.get(name)
     if group is None:
-        known = ", ".join(sorted(view.state.groups)[:8]) or "none yet"
-        raise NotFound(f"there is no group '{name}' (groups: {known})", group=name)
+        names = ", ".join(sorted(view.state.groups)[:8]) or "none yet"
+        raise NotFound(f"there is no group '{name}' (groups: {names})", group=name)
     return group
 
 
@@ -32,7 +34,7 @@ def get_slot(group: Group, slot: SlotIndex) -> Slot:
     return group.slots[slot]
 
 
-def _live(view: View, group: Group, member: str) -> Session:
+def _get_live_session(view: View, group: Group, member: str) -> Session:
     session = view.state.session_of(group.name, MemberId(member))
     if session is not None:
         return session
@@ -47,38 +49,38 @@ def _live(view: View, group: Group, member: str) -> Session:
     )
 
 
-def _demand_authority(view: View, name: GroupName) -> None:
+def _check_quiet_period(view: View, name: GroupName) -> None:
     if view.state.quiet_ms:
         raise Conflict(
-            f"the cluster was restored from a backup, and grants nothing before the lost cluster's "
-            f"leases have run out (at most {view.state.quiet_ms} ms); wait for it with: "
+            f"the cluster was restored from a backup, and grants nothing until the old cluster's "
+            f"leases have expired (at most {view.state.quiet_ms} ms); wait for it with: "
             f"coordctl watch {name}",
             group=name,
         )
 
 
-def objections(view: View, group: Group, slot: SlotIndex, session: Session) -> str:
-    """What stands against this member as the slot's owner; empty: nothing."""
-    return rank_for(view, group, [slot]).objections.get(session.member, "")
+def _why_ineligible(view: View, group: Group, slot: SlotIndex, session: Session) -> str:
+    """Why this member is not eligible for the slot. Empty if it is."""
+    return rank_for(view, group, [slot]).rejections.get(session.member, "")
 
 
 def _check_grantable(view: View, group: Group, slot: SlotIndex, target: Session) -> None:
-    """Raises Conflict for what an operator cannot overrule."""
+    """Raises Conflict if a rule that an operator cannot override forbids the grant."""
     load = count_slots(view.state, group, [slot])[target.handle]
-    objection = why_ineligible_by_state(view.state, target, load, forced=True)
+    problem = why_ineligible_by_state(view.state, target, load, forced=True)
     if group.deleting:
         raise Conflict(f"group '{group.name}' is being deleted", group=group.name)
-    if objection:
+    if problem:
         raise Conflict(
-            f"'{target.member}' cannot take over '{group.name}': {objection}; name another member",
+            f"'{target.member}' cannot take over '{group.name}': {problem}; name another member",
             group=group.name,
             member=target.member,
         )
 
 
-def _check_hold(view: View, group: Group, place: SlotIndex) -> None:
-    slot, now_ms = group.slots[place], view.leases.now_ms
-    left_ms = view.vacant_ms.get((group.name, place), now_ms) + group.spec.hold_ms - now_ms
+def _check_hold(view: View, group: Group, index: SlotIndex) -> None:
+    slot, now_ms = group.slots[index], view.leases.now_ms
+    left_ms = view.vacant_ms.get((group.name, index), now_ms) + group.spec.hold_ms - now_ms
     if must_hold(group, slot.vacant_cause) and left_ms > 0:
         raise Conflict(
             f"the hold of group '{group.name}' lasts another {left_ms} ms; try again then, or add "
@@ -98,24 +100,25 @@ def switchover(
     request_id: str = "",
     cause: Cause = Cause.SWITCHOVER,
 ) -> AskRelease:
-    """A planned hand-over: the owner will be asked to release; `to` empty: the best member."""
+    """Builds a planned handover, which asks the owner to release. An empty `to` selects the best
+    standby."""
     group = get_group(view, name)
-    now = get_slot(group, slot)
-    owner = view.state.sessions.get(now.owner)
+    current = get_slot(group, slot)
+    owner = view.state.sessions.get(current.owner)
     if owner is None:
         raise Conflict(
-            f"slot {slot} of group '{name}' has no owner to take it from; give it to a member "
+            f"slot {slot} of group '{name}' has no owner to switch over from; grant it "
             f"with: coordctl failover {name} --to MEMBER",
             group=name,
         )
     if to == owner.member:
-        raise Conflict(f"'{to}' is primary of '{name}' already", group=name, member=to)
+        raise Conflict(f"'{to}' is already the primary of '{name}'", group=name, member=to)
     if to:
-        target = _live(view, group, to)
+        target = _get_live_session(view, group, to)
         _check_grantable(view, group, slot, target)
-        if objection := objections(view, group, slot, target):
+        if problem := _why_ineligible(view, group, slot, target):
             raise Conflict(
-                f"'{to}' cannot take over '{name}': {objection}; if it must: "
+                f"'{to}' cannot take over '{name}': {problem}; to force it: "
                 f"coordctl failover {name} --to {to}",
                 group=name,
                 member=to,
@@ -133,14 +136,14 @@ def switchover(
     report = view.reports.get(target.handle, NO_REPORT)
     if report.replication and report.replication.state == ReplicationState.STOPPED:
         raise Conflict(
-            f"'{to}' cannot take over '{name}': {why_unfit(group, report)}; if it must: "
+            f"'{to}' cannot take over '{name}': {why_unfit(group, report)}; to force it: "
             f"coordctl failover {name} --to {to}",
             group=name,
             member=to,
         )
     return AskRelease(
         request_id=request_id,
-        asked=(AskedRelease(group=name, slot=slot, term=now.term, to=MemberId(to)),),
+        asked=(AskedRelease(group=name, slot=slot, term=current.term, to=MemberId(to)),),
         cause=cause,
         reason=reason or "switchover",
         actor=actor,
@@ -159,32 +162,33 @@ def failover(
     actor: str = "",
     request_id: str = "",
 ) -> tuple[AskRelease | Transfer, list[str]]:
-    """By hand, also onto a member that failed its checks. Returns what may be lost by it, too.
+    """Builds a manual failover, even to an ineligible member. Also returns what it may lose.
 
-    With a live owner it is asked to release, and its lease is waited for. `now`: the operator
-    asserts that the owner is dead, and nothing is waited for.
+    A live owner is asked to release the slot. If it does not, the grant waits for its lease to
+    expire. With `now`, the operator asserts that the owner is dead, and the slot is granted
+    immediately.
     """
     group = get_group(view, name)
-    state = get_slot(group, slot)
-    _demand_authority(view, name)
-    target = _live(view, group, to)
-    owner = view.state.sessions.get(state.owner)
+    current = get_slot(group, slot)
+    _check_quiet_period(view, name)
+    target = _get_live_session(view, group, to)
+    owner = view.state.sessions.get(current.owner)
     if owner is not None and owner.handle == target.handle:
         if not _awaits_override(view, group, owner):
-            raise Conflict(f"'{to}' is primary of '{name}' already", group=name, member=to)
+            raise Conflict(f"'{to}' is already the primary of '{name}'", group=name, member=to)
         now = False  # It releases the slot, and is granted it again by force.
     _check_grantable(view, group, slot, target)
     if not now:
         _check_hold(view, group, slot)
     losses = list_losses(view, group, slot, target, owner, now)
     if owner is not None and not now:
-        asked = AskedRelease(group=name, slot=slot, term=state.term, to=target.member)
+        release = AskedRelease(group=name, slot=slot, term=current.term, to=target.member)
         return AskRelease(
             request_id=request_id,
-            asked=(asked,),
+            asked=(release,),
             cause=Cause.MANUAL,
             forced=True,
-            reason=reason or "failover by hand",
+            reason=reason or "manual failover",
             actor=actor,
             at_ms=view.wall_ms,
         ), losses
@@ -193,18 +197,19 @@ def failover(
         Grant(
             group=name,
             slot=slot,
-            judged_term=state.term,
-            judged_owner=state.owner,
+            judged_term=current.term,
+            judged_owner=current.owner,
             to=target.handle,
             forced=True,
         )
     ]
     if owner is not None:
-        grants += _other_slots(view, group, slot, target)
+        grants += _reassign_other_slots(view, group, slot, target)
     reasoning = Reasoning(
         group=name,
         cause=Cause.ASSERTED if owner else Cause.MANUAL,
-        evidence=reason or ("an operator asserted that the owner is dead" if owner else "by hand"),
+        evidence=reason
+        or ("an operator asserted that the owner is dead" if owner else "manual failover"),
         actor=actor,
     )
     return Transfer(
@@ -223,14 +228,16 @@ def _awaits_override(view: View, group: Group, owner: Session) -> bool:
     return report.health == FAILED and database and view.state.feature_level >= LINEAGE_LEVEL
 
 
-def _other_slots(view: View, group: Group, slot: SlotIndex, target: Session) -> tuple[Grant, ...]:
+def _reassign_other_slots(
+    view: View, group: Group, slot: SlotIndex, target: Session
+) -> tuple[Grant, ...]:
     """Successors for the other slots of an owner that is declared dead."""
     slots = list(group.slots)
     dead = slots[slot].owner
     slots[slot] = Slot(term=slots[slot].term, owner=target.handle)  # Counts towards its capacity.
     others = {
-        SlotIndex(place): Cause.ASSERTED
-        for place, other in enumerate(slots[: group.spec.slots])
+        SlotIndex(index): Cause.ASSERTED
+        for index, other in enumerate(slots[: group.spec.slots])
         if other.owner == dead
     }
     return choose(view, replace(group, slots=tuple(slots)), others, ended=frozenset({dead})).grants
@@ -244,18 +251,18 @@ def list_losses(
     owner: Session | None = None,
     now: bool = False,
 ) -> list[str]:
-    """What may be lost if `target` became primary, as far as anybody knows."""
+    """The known risks of making `target` the primary."""
     losses = []
-    if objection := objections(view, group, slot, target):
-        losses.append(f"{target.member}: {objection}")
-    furthest = view.max_progress(group)
+    if problem := _why_ineligible(view, group, slot, target):
+        losses.append(f"{target.member}: {problem}")
+    max_progress = view.max_progress(group)
     own = view.reports[target.handle].progress if target.handle in view.reports else -1
-    if own >= 0 and furthest > own:
-        losses.append(f"{target.member} is {furthest - own} behind the furthest member")
+    if own >= 0 and max_progress > own:
+        losses.append(f"{target.member} is {max_progress - own} behind the furthest member")
     if owner is not None and now:
         silent_ms = view.leases.silent_ms(owner.handle)
         losses.append(
-            f"{owner.member} was heard {silent_ms} ms ago and may still act as primary for "
-            f"{view.leases.left_ms(owner.handle)} ms: only resources that check terms are safe"
+            f"{owner.member} sent a heartbeat {silent_ms} ms ago and may still act as primary "
+            f"for {view.leases.left_ms(owner.handle)} ms: only resources that check terms are safe"
         )
     return losses

@@ -1,4 +1,4 @@
-"""What a leader judges by: the replicated state, its own lease clock, and what members reported."""
+"""The input to the leader's decisions: replicated state, lease clock and member reports."""
 
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
@@ -11,13 +11,13 @@ from coord.core.state import Group, Session, State
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class View:
-    """One look at everything, at one moment."""
+    """Everything that the leader knows at one instant."""
 
     state: State
     leases: LeaseClock
     reports: Mapping[Handle, Report] = field(default_factory=dict)
     probes: Mapping[Handle, Probe] = field(default_factory=dict)
-    """Where a group asks for it: what was seen last at each member's address."""
+    """The latest probe result for each member, in groups that have `probe` set."""
     owner_progress: Mapping[GroupName, int] = field(default_factory=dict)
     """The last progress that each group's owners reported to this leader."""
     reported: Container[Handle] | None = None
@@ -25,7 +25,8 @@ class View:
     noop_index: LogIndex = LogIndex(0)
     """This leader's first log entry."""
     opened_ms: Mapping[Handle, MonoMs] = field(default_factory=dict)
-    """When this leader saw each session begin, given a start grace; older ones are missing."""
+    """When this leader saw each session open, in groups with `start_grace`. Older ones are
+    absent."""
     vacant_ms: Mapping[tuple[GroupName, SlotIndex], MonoMs] = field(default_factory=dict)
     """Since when this leader has seen each vacant slot without an owner."""
     wall_ms: WallMs = WallMs(0)
@@ -39,7 +40,7 @@ class View:
                 report=self.reports.get(session.handle, NO_REPORT),
                 silent_ms=self.leases.silent_ms(session.handle),
                 in_start_grace=bool(grace_ms) and self._age_ms(session) < grace_ms,
-                awaiting_report=self._unheard(group, session),
+                awaiting_report=self._is_awaiting_report(group, session),
             )
             for member in self.state.members.get(group.name, {}).values()
             if (session := self.state.sessions.get(member.session)) is not None
@@ -54,7 +55,7 @@ class View:
         return max([self.owner_progress.get(group.name, recorded), *live])
 
     def just_opened(self, session: Session) -> bool:
-        """It has not sent a heartbeat yet, so its health is unknown."""
+        """Whether the session has sent no heartbeat yet, so that its health is unknown."""
         if self.reported is None or session.handle in self.reported:
             return False
         return self.state.renewed[session.handle][0] == session.opened_index
@@ -64,7 +65,7 @@ class View:
             return self.leases.now_ms - self.opened_ms[session.handle]
         return self.wall_ms - session.opened_at_ms
 
-    def _unheard(self, group: Group, session: Session) -> bool:
+    def _is_awaiting_report(self, group: Group, session: Session) -> bool:
         """True for one lease at most: by then the session is renewed, or has expired."""
         if self.reported is None or session.handle in self.reported:
             return False
