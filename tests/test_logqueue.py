@@ -1,4 +1,4 @@
-"""A blocked log stalls nobody, and what is lost is counted."""
+"""A blocked log never blocks the caller, and dropped lines are counted."""
 
 import os
 import pty

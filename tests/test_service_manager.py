@@ -1,4 +1,4 @@
-"""coord.system.ServiceManager: what systemd is told."""
+"""Notifications to systemd."""
 
 import socket
 from pathlib import Path
@@ -6,18 +6,18 @@ from pathlib import Path
 from coord.system import ServiceManager
 
 
-def test_systemd_hears_what_it_is_told(tmp_path: Path) -> None:
+def test_systemd_receives_notifications(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(20)
-        told = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "10000000"}
-        manager = ServiceManager(told)
+        environment = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "10000000"}
+        manager = ServiceManager(environment)
         manager.notify(READY="1", STATUS="well")
         assert systemd.recv(100) == b"READY=1\nSTATUS=well"
         assert manager.watchdog_s == 5
 
 
-def test_without_systemd_nobody_is_told(tmp_path: Path) -> None:
+def test_without_systemd_notifications_are_ignored(tmp_path: Path) -> None:
     manager = ServiceManager({})
     manager.notify(READY="1")
     assert manager.watchdog_s is None

@@ -1,3 +1,5 @@
+"""The real clock, random source and disk."""
+
 import os
 import subprocess
 import sys
@@ -12,8 +14,8 @@ from coord.system import SystemClock, SystemDisk, SystemRandomSource
 MS = 1_000_000
 
 
-class Oscillators:
-    """CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW of a machine to which anything may happen."""
+class FakeClocks:
+    """Fake CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW that a test advances separately."""
 
     def __init__(self) -> None:
         self.boot_ns = 1_000 * MS
@@ -27,8 +29,8 @@ class Oscillators:
         return SystemClock(lambda: self.boot_ns, lambda: self.raw_ns)
 
 
-def test_a_suspend_counts_for_a_members_lease_but_not_for_judging_others() -> None:
-    machine = Oscillators()
+def test_a_suspend_advances_the_member_clock_but_not_the_node_clock() -> None:
+    machine = FakeClocks()
     clock = machine.clock()
     machine.pass_time(boot_ms=100, raw_ms=100)
     assert (clock.node_ms(), clock.member_ms()) == (100, 100)
@@ -36,8 +38,8 @@ def test_a_suspend_counts_for_a_members_lease_but_not_for_judging_others() -> No
     assert (clock.node_ms(), clock.member_ms()) == (100, 60_100)
 
 
-def test_no_later_difference_of_the_clocks_hides_a_suspend() -> None:
-    machine = Oscillators()
+def test_accumulated_drift_does_not_hide_a_suspend() -> None:
+    machine = FakeClocks()
     clock = machine.clock()
     for _ in range(1000):  # NTP slows the one clock down: by 500 ms in all.
         machine.pass_time(boot_ms=99.5, raw_ms=100)
@@ -49,7 +51,7 @@ def test_no_later_difference_of_the_clocks_hides_a_suspend() -> None:
 
 
 def test_jitter_of_frequent_readings_does_not_add_up() -> None:
-    machine = Oscillators()
+    machine = FakeClocks()
     clock = machine.clock()
     for i in range(20_000):  # 200 ms, read every 10 us, the clocks 1 us apart in turns.
         machine.pass_time(boot_ms=0.011 if i % 2 else 0.009, raw_ms=0.009 if i % 2 else 0.011)
@@ -142,7 +144,7 @@ def test_a_directory_in_use_names_the_process_that_has_it(tmp_path: Path) -> Non
     other.close()
 
 
-def test_a_directory_that_cannot_be_made_is_told_with_the_remedy(tmp_path: Path) -> None:
+def test_the_error_for_an_unusable_directory_gives_the_remedy(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("in the way")
     with pytest.raises(StorageError, match=r"cannot be opened.*storage\.dir"):
         SystemDisk(tmp_path / "file" / "data")

@@ -1,6 +1,7 @@
-"""A cluster of rules alone: one state, one lease clock, one planner, and time that tests set."""
+"""A harness for coord.core: one state, lease clock and planner, with time controlled by the
+test."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 import pytest
 
@@ -25,8 +26,8 @@ from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Outcome, Session, Settings, State
 
 
-class Rules:
-    """A log with a leader that judges. Members are named by their ids; the group is `payments`."""
+class Harness:
+    """Applies commands and runs the planner, like a leader. The default group is `payments`."""
 
     group = GroupName("payments")
 
@@ -40,12 +41,12 @@ class Rules:
         self.probes: dict[Handle, Probe] = {}
         self.opened_ms: dict[Handle, MonoMs] = {}
         self.log: list[Command] = []
-        self.sentences: list[str] = []
-        self.do(Found(settings=Settings(cluster_id="c", lease_default_ms=1000)))
+        self.messages: list[str] = []
+        self.apply(Found(settings=Settings(cluster_id="c", lease_default_ms=1000)))
 
     # ---- the log ----
 
-    def do(self, command: Command) -> list[Event]:
+    def apply(self, command: Command) -> list[Event]:
         """Applies one command as every node would, and checks the invariants."""
         before = self.state.copy()
         self.index += 1
@@ -74,67 +75,70 @@ class Rules:
         assert invariants.check_step(before, self.state) == []
         return events
 
-    def ask(self, command: Command) -> Outcome:
+    def request(self, command: Command) -> Outcome:
         """Applies a request and returns its outcome."""
-        return next(e.outcome for e in self.do(command) if isinstance(e, Answered))
+        return next(e.outcome for e in self.apply(command) if isinstance(e, Answered))
 
-    # ---- people ----
+    # ---- operators and members ----
 
     def create(self, name: str = "payments", **spec: object) -> Outcome:
-        made = GroupSpec(**spec)  # type: ignore[arg-type]
-        return self.ask(PutGroup(request_id=f"make {self.index}", name=GroupName(name), spec=made))
+        group_spec = GroupSpec(**spec)  # type: ignore[arg-type]
+        return self.request(
+            PutGroup(request_id=f"make {self.index}", name=GroupName(name), spec=group_spec)
+        )
 
-    def join(self, member: str, **facts: object) -> Session:
+    def join(self, member: str, **fields: object) -> Session:
         """Opens a session that must succeed."""
-        outcome = self.ask(self.opening(member, **facts))
+        outcome = self.request(self.opening(member, **fields))
         assert not outcome.error, outcome.message
         return self.state.sessions[outcome.handle]
 
-    def opening(self, member: str, request_id: str = "", **facts: object) -> Open:
-        given = {"id": SessionId(f"{member}-{self.index}".encode()), "group": self.group} | facts
-        opening = Opening(member=MemberId(member), **given)  # type: ignore[arg-type]
+    def opening(self, member: str, request_id: str = "", **fields: object) -> Open:
+        values = {"id": SessionId(f"{member}-{self.index}".encode()), "group": self.group} | fields
+        opening = Opening(member=MemberId(member), **values)  # type: ignore[arg-type]
         return Open(request_id=request_id or f"open {self.index}", opening=opening)
 
-    def beat(self, *members: str) -> list[Event]:
+    def heartbeat(self, *members: str) -> list[Event]:
         handles = tuple(int(self.session(member).handle) for member in members)
-        return self.do(Renew(handles=handles, sequences=(self.index,) * len(handles)))
+        return self.apply(Renew(handles=handles, sequences=(self.index,) * len(handles)))
 
     def release(self, member: str, slot: int = 0) -> None:
-        """The owner gives a slot up; the leader adds the successor."""
+        """Releases the slot, with the successor that the planner adds."""
         term = self.state.groups[self.group].slots[slot].term
         released = Release(handle=self.session(member).handle, slot=SlotIndex(slot), term=term)
         command = self.planner.complete(self.view, Transfer(releases=(released,)))
-        self.do(command)
+        self.apply(command)
 
-    def report(self, member: str, **facts: object) -> None:
-        self.reports[self.session(member).handle] = Report(**facts)  # type: ignore[arg-type]
+    def report(self, member: str, **fields: object) -> None:
+        self.reports[self.session(member).handle] = Report(**fields)  # type: ignore[arg-type]
         self.planner.touch(self.group)
 
     # ---- time ----
 
-    def pass_ms(self, elapsed_ms: int, beating: Iterable[str] = ()) -> None:
-        """Time goes by in steps of 50 ms; `beating` members send heartbeats; the leader acts."""
-        names = tuple(beating)
+    def advance_ms(self, elapsed_ms: int, alive: Iterable[str] = ()) -> None:
+        """Advances time in steps of 50 ms and runs the planner. Members in `alive` send
+        heartbeats."""
+        names = tuple(alive)
         for _ in range(0, elapsed_ms, 50):
             self.clock_ms += 50
             self.leases.read(self.clock_ms)
-            alive = [n for n in names if self.state.session_of(self.group, MemberId(n))]
-            if alive and self.clock_ms % 300 == 0:
-                self.beat(*alive)
-            self.act()
+            live = [n for n in names if self.state.session_of(self.group, MemberId(n))]
+            if live and self.clock_ms % 300 == 0:
+                self.heartbeat(*live)
+            self.run_planner()
 
-    def act(self) -> None:
-        """Whatever the planner decides is done, until it is content."""
+    def run_planner(self) -> None:
+        """Applies the planner's decisions until it has none."""
         for _ in range(20):
             decisions = self.planner.plan(self.view)
             if not decisions:
                 return
             for decision in decisions:
-                self.sentences.append(decision.message)
-                self.do(decision.command)
-        raise AssertionError(f"the planner finds no rest: {self.sentences[-3:]}")
+                self.messages.append(decision.message)
+                self.apply(decision.command)
+        raise AssertionError(f"the planner does not converge: {self.messages[-3:]}")
 
-    # ---- looking ----
+    # ---- queries ----
 
     @property
     def view(self) -> View:
@@ -149,9 +153,9 @@ class Rules:
         )
 
     def session(self, member: str) -> Session:
-        found = self.state.session_of(self.group, MemberId(member))
-        assert found is not None, f"{member} has no session"
-        return found
+        session = self.state.session_of(self.group, MemberId(member))
+        assert session is not None, f"{member} has no session"
+        return session
 
     def primary(self, slot: int = 0) -> str:
         owner = self.state.owner_of(self.group, SlotIndex(slot))
@@ -165,22 +169,17 @@ class Rules:
 
 
 @pytest.fixture
-def rules() -> Rules:
-    return Rules()
+def cluster() -> Harness:
+    return Harness()
 
 
 @pytest.fixture
-def pair(rules: Rules) -> Rules:
+def pair(cluster: Harness) -> Harness:
     """`payments` with primary `a` and standby `b`."""
-    rules.create()
-    rules.join("a")
-    rules.act()
-    rules.join("b")
-    rules.act()
-    assert rules.primary() == "a"
-    return rules
-
-
-@pytest.fixture
-def make_rules() -> Callable[[], Rules]:
-    return Rules
+    cluster.create()
+    cluster.join("a")
+    cluster.run_planner()
+    cluster.join("b")
+    cluster.run_planner()
+    assert cluster.primary() == "a"
+    return cluster

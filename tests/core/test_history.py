@@ -1,4 +1,4 @@
-"""coord.core.history: two hundred transitions of each group, in little memory."""
+"""Each group's history is bounded, and equal verdicts share one object."""
 
 from coord.core.history import append_transition, load_history
 from coord.core.ids import GroupName, LogIndex, MemberId
@@ -6,7 +6,7 @@ from coord.core.state import HISTORY_PER_GROUP, Transition, Verdict
 
 
 def transition(index: int, *reasons: str) -> Transition:
-    """Records made anew, as a node decodes them."""
+    """A transition with fresh verdict objects, as after decoding."""
     return Transition(
         index=LogIndex(index),
         group=GroupName("payments"),
@@ -25,12 +25,12 @@ def test_the_newest_transitions_are_kept() -> None:
 
 
 def test_equal_verdicts_are_kept_once_and_nothing_else_changes() -> None:
-    made = [transition(1, "healthy", "healthy"), transition(2, "healthy", "lags")]
-    history = append_transition(append_transition((), made[0]), made[1])
-    for found in (history, load_history(made)):
-        assert list(found) == made
-        assert found[1].verdicts[0] is found[0].verdicts[0]
-        assert found[1].verdicts[1] is not found[0].verdicts[1]
+    transitions = [transition(1, "healthy", "healthy"), transition(2, "healthy", "lags")]
+    history = append_transition(append_transition((), transitions[0]), transitions[1])
+    for result in (history, load_history(transitions)):
+        assert list(result) == transitions
+        assert result[1].verdicts[0] is result[0].verdicts[0]
+        assert result[1].verdicts[1] is not result[0].verdicts[1]
 
 
 def test_groups_whose_members_have_the_same_names_share_verdicts() -> None:

@@ -22,14 +22,14 @@ A, B = Handle(1), Handle(2)
     share=st.floats(-0.5, 0.5),
     delay_ms=st.integers(0, 1000),
 )
-def test_the_holder_stops_before_anyone_may_judge_it(ttl_ms, drift_ppm, share, delay_ms):
-    """True time: the member's clock runs slow, the node's fast, by half the allowed drift each way
-    at the most; the entry is held when or after the heartbeat was sent."""
+def test_the_holder_steps_down_before_its_lease_can_expire(ttl_ms, drift_ppm, share, delay_ms):
+    """In real time: the member's clock is slow and the node's fast, each by at most half the
+    allowed drift. The node holds the entry no earlier than the heartbeat was sent."""
     member_rate = 1 - abs(share) * drift_ppm / PPM
     node_rate = 1 + abs(share) * drift_ppm / PPM
     holder_stops = holder_deadline_ms(0, ttl_ms, drift_ppm) / member_rate
-    judge_acts = delay_ms + expiry_wait_ms(ttl_ms, drift_ppm) / node_rate
-    assert holder_stops <= judge_acts
+    node_expires = delay_ms + expiry_wait_ms(ttl_ms, drift_ppm) / node_rate
+    assert holder_stops <= node_expires
 
 
 def test_the_arithmetic_rounds_to_the_safe_side():
@@ -50,7 +50,7 @@ def run(leases: LeaseClock, until_ms: int) -> None:
         leases.read(reading_ms)
 
 
-def test_only_who_was_not_renewed_is_due_with_the_renewal_that_was_judged():
+def test_only_unrenewed_sessions_are_due_with_their_last_renewal():
     leases = clock()
     run(leases, 500)
     leases.renewed([B], LogIndex(9), leases.now_ms)
@@ -71,7 +71,7 @@ def test_time_beyond_the_step_is_dropped_and_never_caught_up():
     assert leases.stalls_ms() == [9_900]
 
 
-def test_what_a_node_needs_to_start_is_no_stall():
+def test_startup_time_is_not_a_stall():
     leases = clock()
     leases.read(5_000)
     assert leases.now_ms == STALL_STEP_MAX_MS
@@ -96,7 +96,7 @@ def test_a_clock_that_steps_back_does_not_move():
     assert leases.now_ms == 100
 
 
-def test_different_leases_are_judged_each_by_its_own():
+def test_sessions_expire_by_their_own_lease():
     leases = clock()
     leases.opened(Handle(3), LogIndex(3), MonoMs(0), 200, 0)
     run(leases, 200)
@@ -108,7 +108,7 @@ def test_different_leases_are_judged_each_by_its_own():
     assert leases.next_due_ms(0) is None
 
 
-def test_each_session_keeps_its_own_wait_whoever_came_first_and_went():
+def test_each_session_keeps_its_wait_after_the_first_one_ends():
     leases, third = LeaseClock(0), Handle(3)
     leases.opened(A, 1, MonoMs(0), 600, 0)
     leases.opened(B, 2, MonoMs(0), 3000, 0)

@@ -1,4 +1,4 @@
-"""coord.wire.api: what callers may ask for, and what they are shown."""
+"""Validation of API requests, and conversion of records to responses."""
 
 import pytest
 from google.protobuf.duration_pb2 import Duration
@@ -42,7 +42,7 @@ from coord.wire.api import (
 ID = SessionId(b"s" * 16)
 
 
-def wish(**given: object) -> member_pb2.Open:
+def open_request(**given: object) -> member_pb2.Open:
     return member_pb2.Open(**{"group": "payments", "member": "gateway-1", **given})
 
 
@@ -75,12 +75,12 @@ def test_an_empty_spec_is_the_default_one() -> None:
         resume=st.booleans(),
     )
 )
-def test_a_spec_that_is_shown_and_sent_back_is_the_same(spec: GroupSpec) -> None:
+def test_a_spec_survives_a_round_trip(spec: GroupSpec) -> None:
     assert spec_from_proto(spec_to_proto(spec)) == spec
 
 
 @pytest.mark.parametrize(
-    ("told", "field"),
+    ("message", "field"),
     [
         (types_pb2.GroupSpec(lease=Duration(seconds=-1)), "lease"),
         (types_pb2.GroupSpec(hold=Duration(seconds=10**11)), "hold"),
@@ -88,14 +88,16 @@ def test_a_spec_that_is_shown_and_sent_back_is_the_same(spec: GroupSpec) -> None
         (types_pb2.GroupSpec(failover=9), "failover"),
     ],
 )
-def test_a_spec_that_means_nothing_names_its_field(told: types_pb2.GroupSpec, field: str) -> None:
+def test_the_error_for_an_invalid_spec_names_the_field(
+    message: types_pb2.GroupSpec, field: str
+) -> None:
     with pytest.raises(InvalidArgument, match=field) as raised:
-        spec_from_proto(told)
+        spec_from_proto(message)
     assert raised.value.facts == {"field": field}
 
 
 def test_an_opening_takes_defaults_and_gives_labels_an_order() -> None:
-    opening = opening_from_proto(wish(labels={"b": "2", "a": "1"}), ID)
+    opening = opening_from_proto(open_request(labels={"b": "2", "a": "1"}), ID)
     assert opening == Opening(
         id=ID,
         group=GroupName("payments"),
@@ -104,9 +106,9 @@ def test_an_opening_takes_defaults_and_gives_labels_an_order() -> None:
     )
 
 
-def test_a_resume_token_is_taken_whole_or_not_at_all() -> None:
-    assert opening_from_proto(wish(resume_token=b"r" * 16), ID).resume == b"r" * 16
-    assert opening_from_proto(wish(resume_token=b"cut off"), ID).resume == b""
+def test_a_truncated_resume_token_is_ignored() -> None:
+    assert opening_from_proto(open_request(resume_token=b"r" * 16), ID).resume == b"r" * 16
+    assert opening_from_proto(open_request(resume_token=b"cut off"), ID).resume == b""
 
 
 @pytest.mark.parametrize(
@@ -125,18 +127,18 @@ def test_a_resume_token_is_taken_whole_or_not_at_all() -> None:
 )
 def test_an_opening_beyond_a_limit_names_its_field(given: dict[str, object], field: str) -> None:
     with pytest.raises(InvalidArgument, match=field) as raised:
-        opening_from_proto(wish(**given), ID)
+        opening_from_proto(open_request(**given), ID)
     assert raised.value.facts == {"field": field}
 
 
 @given(st.integers(0, LATEST_MS))
-def test_milliseconds_survive_the_way_out_and_back(ms: int) -> None:
+def test_a_duration_survives_a_round_trip(ms: int) -> None:
     assert duration_from_proto(duration_to_proto(ms)) == ms
 
 
 def test_a_slot_shows_its_owner_or_why_there_is_none() -> None:
-    asked = ReleaseRequest(asked_at_ms=WallMs(2_000))
-    owned = slot_to_proto(3, Slot(term=Term(5), owner=Handle(1), release=asked), session())
+    release = ReleaseRequest(asked_at_ms=WallMs(2_000))
+    owned = slot_to_proto(3, Slot(term=Term(5), owner=Handle(1), release=release), session())
     assert (owned.index, owned.term, owned.owner, owned.owner_address, owned.moving_to) == (
         3,
         5,
@@ -157,15 +159,15 @@ def test_a_group_shows_whether_it_is_paused() -> None:
     group = Group(name=GroupName("payments"))
     assert not group_to_proto(State(), group).HasField("pause")
     paused = Group(name=GroupName("payments"), pause=Pause(reason="upgrade", since_ms=WallMs(1500)))
-    told = group_to_proto(State(), paused).pause
-    assert (told.reason, told.since.ToMilliseconds(), told.HasField("until")) == (
+    message = group_to_proto(State(), paused).pause
+    assert (message.reason, message.since.ToMilliseconds(), message.HasField("until")) == (
         "upgrade",
         1500,
         False,
     )
 
 
-def test_members_show_whether_they_live_and_how_they_went() -> None:
+def test_members_show_their_role_or_how_they_left() -> None:
     member = Member(id=MemberId("gateway-1"), session=Handle(1))
     assert member_to_proto(member, session(), [0]).role == types_pb2.ROLE_PRIMARY
     assert member_to_proto(member, session(), []).role == types_pb2.ROLE_STANDBY
@@ -178,8 +180,10 @@ def test_members_show_whether_they_live_and_how_they_went() -> None:
     )
 
 
-def test_a_transition_tells_its_delay_only_as_far_as_it_is_known() -> None:
-    begun = Transition(index=LogIndex(1), group=GroupName("payments"), detect_ms=900, decide_ms=100)
-    told = transition_to_proto(begun)
-    assert told.total.ToMilliseconds() == 1000
-    assert not told.HasField("acknowledged")
+def test_an_unconfirmed_transition_has_a_partial_delay() -> None:
+    transition = Transition(
+        index=LogIndex(1), group=GroupName("payments"), detect_ms=900, decide_ms=100
+    )
+    message = transition_to_proto(transition)
+    assert message.total.ToMilliseconds() == 1000
+    assert not message.HasField("acknowledged")

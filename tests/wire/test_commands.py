@@ -1,4 +1,4 @@
-"""coord.wire.commands: what enters the log comes out of it."""
+"""Encoding and decoding of log commands."""
 
 import types
 from contextlib import suppress
@@ -20,7 +20,7 @@ KINDS = get_args(Command)
 
 
 def any_of(hint: Any) -> st.SearchStrategy[Any]:
-    """Whatever a field of this type may hold."""
+    """A strategy for all values of a field of this type."""
     while hasattr(hint, "__supertype__"):
         hint = hint.__supertype__
     if get_origin(hint) is types.UnionType:
@@ -45,13 +45,13 @@ def any_of(hint: Any) -> st.SearchStrategy[Any]:
 
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind is not Renew])
-def test_every_command_comes_back_as_it_was(kind: type[Command]) -> None:
+def test_every_command_survives_a_round_trip(kind: type[Command]) -> None:
     @settings(max_examples=20, deadline=None)
     @given(any_of(kind))
-    def comes_back(command: Command) -> None:
+    def check_round_trip(command: Command) -> None:
         assert decode_command(encode_command(command)) == command
 
-    comes_back()
+    check_round_trip()
 
 
 @pytest.mark.parametrize(
@@ -65,16 +65,14 @@ def test_every_command_comes_back_as_it_was(kind: type[Command]) -> None:
         PutGroup(request_id="", name=GroupName(""), spec=GroupSpec(slots=0)),
     ],
 )
-def test_empty_and_extreme_ones_too(command: Command) -> None:
+def test_empty_and_extreme_commands_survive_a_round_trip(command: Command) -> None:
     assert decode_command(encode_command(command)) == command
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @settings(max_examples=5, deadline=None)
 @given(st.data())
-def test_a_list_of_nodes_is_told_from_everything_else_by_its_beginning(
-    kind: type[Command], data: st.DataObject
-) -> None:
+def test_peek_roster_recognizes_only_set_nodes(kind: type[Command], data: st.DataObject) -> None:
     command = data.draw(any_of(kind))
     expected = command.roster if isinstance(command, SetNodes) else None
     assert peek_roster(b"\0" + encode_command(command), 1) == expected
@@ -91,22 +89,22 @@ def test_equal_commands_are_equal_bytes() -> None:
         (b"", "unknown kind"),
         (b"\xff\xff\xff", "not a command"),
         (b"\xfa\x7f\x02hi", "newer version"),
-        (command_pb2.Command(renew={"handles": [1]}).SerializeToString(), "do not pair up"),
+        (command_pb2.Command(renew={"handles": [1]}).SerializeToString(), "different numbers"),
         (command_pb2.Command(found={"at_ms": 1}).SerializeToString(), "Found without settings"),
         (
             command_pb2.Command(transfer={"endings": [{"cause": 99}]}).SerializeToString(),
-            "unknown number",
+            "unknown enum value",
         ),
     ],
 )
-def test_what_is_no_command_is_a_value_error(data: bytes, why: str) -> None:
+def test_an_invalid_command_raises_value_error(data: bytes, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         decode_command(data)
 
 
 @settings(max_examples=100, deadline=None)
 @given(st.data())
-def test_damaged_bytes_never_raise_anything_else(data: st.DataObject) -> None:
+def test_corrupt_bytes_raise_only_value_error(data: st.DataObject) -> None:
     whole = bytearray(
         encode_command(PutGroup(request_id="r", name=GroupName("payments"), spec=GroupSpec()))
     )

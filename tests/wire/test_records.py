@@ -8,16 +8,15 @@ from typing import Any, get_args, get_origin, get_type_hints
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
-from coord.core import commands, spec, state
-from coord.core import schedule as agenda
+from coord.core import commands, schedule, spec, state
 from coord.wire.records import message_of
 
 RECORDS = [
-    found
-    for module in (state, spec, agenda, commands)
-    for found in vars(module).values()
-    if isinstance(found, type) and is_dataclass(found) and found.__module__ == module.__name__
-    if found is not state.State
+    value
+    for module in (state, spec, schedule, commands)
+    for value in vars(module).values()
+    if isinstance(value, type) and is_dataclass(value) and value.__module__ == module.__name__
+    if value not in (state.State, spec.Setting)
 ]
 NUMBERS = (FieldDescriptor.TYPE_INT64, FieldDescriptor.TYPE_UINT64)
 PLAIN = {
@@ -38,10 +37,10 @@ def test_a_record_and_its_message_have_the_same_fields(record: type) -> None:
         assert fits(hints[name], message.fields_by_name[name]), f"{record.__name__}.{name}"
 
 
-def test_a_state_has_no_field_that_snapshots_forget() -> None:
+def test_snapshots_store_every_field_of_the_state() -> None:
     stored = set(message_of(state.State).DESCRIPTOR.fields_by_name)
     rebuilt = {"handles", "renewed", "unshared"}
-    """From the sessions, from `renewed_index` with `renewed_sequence`, and by itself."""
+    """Derived from the sessions, from `renewed_index` and `renewed_sequence`, and at run time."""
     assert {field.name for field in fields(state.State)} - rebuilt <= stored
 
 

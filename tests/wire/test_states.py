@@ -1,4 +1,4 @@
-"""coord.wire.states: a snapshot is the state, bit for bit."""
+"""A snapshot preserves the state exactly, including dictionary order."""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -47,9 +47,9 @@ def session(handle: int, member: str) -> Session:
 
 
 def busy_state() -> State:
-    """Something in every field, nothing in alphabetical or numerical order."""
+    """A state with every field set, and nothing in alphabetical or numerical order."""
     second, first = session(9, "b"), session(3, "a")
-    coming = Opening(id=SessionId(b"n" * 16), group=PAYMENTS, member=MemberId("a"))
+    queued = Opening(id=SessionId(b"n" * 16), group=PAYMENTS, member=MemberId("a"))
     moved = Transition(
         index=LogIndex(70),
         group=PAYMENTS,
@@ -57,7 +57,9 @@ def busy_state() -> State:
         moves=(Move(slot=SlotIndex(0), term=Term(2**40 + 1), new=MemberId("b")),),
         verdicts=(Verdict(member=MemberId("a"), reason="drained"),),
     )
-    asked = Slot(term=Term(2**40 + 1), owner=Handle(9), release=ReleaseRequest(to=MemberId("a")))
+    releasing = Slot(
+        term=Term(2**40 + 1), owner=Handle(9), release=ReleaseRequest(to=MemberId("a"))
+    )
     return State(
         settings=Settings(cluster_id="c1", epoch=1),
         applied=LogIndex(99),
@@ -65,13 +67,13 @@ def busy_state() -> State:
         highest_term=1,
         last_handle=9,
         groups={
-            PAYMENTS: Group(name=PAYMENTS, slots=(asked, Slot()), pause=Pause(reason="")),
+            PAYMENTS: Group(name=PAYMENTS, slots=(releasing, Slot()), pause=Pause(reason="")),
             LEDGER: Group(name=LEDGER, spec=GroupSpec(slots=0, failback_hold_ms=0), slots=()),
         },
         members={
             PAYMENTS: {
                 MemberId("b"): Member(id=MemberId("b"), session=Handle(9)),
-                MemberId("a"): Member(id=MemberId("a"), session=Handle(3), queued=coming),
+                MemberId("a"): Member(id=MemberId("a"), session=Handle(3), queued=queued),
             },
             LEDGER: {},
         },
@@ -91,12 +93,12 @@ def busy_state() -> State:
     )
 
 
-def test_a_state_comes_back_equal() -> None:
+def test_a_state_survives_a_round_trip() -> None:
     assert decode_state(encode_state(busy_state())) == busy_state()
     assert decode_state(encode_state(State())) == State()
 
 
-def test_dictionaries_come_back_in_their_order() -> None:
+def test_dictionary_order_is_preserved() -> None:
     before, after = busy_state(), decode_state(encode_state(busy_state()))
     for name in (
         "groups",
@@ -123,7 +125,7 @@ def test_the_digest_sees_any_difference() -> None:
     assert state_digest(one) != state_digest(other)
 
 
-def test_a_state_that_contradicts_itself_is_not_written() -> None:
+def test_an_inconsistent_state_is_not_written() -> None:
     lost = busy_state()
     lost.handles.popitem()
     with pytest.raises(BrokenInvariant, match="index of sessions"):
@@ -143,7 +145,7 @@ def test_a_state_that_contradicts_itself_is_not_written() -> None:
         record_pb2.State(members=[{"members": [{"ended_cause": 99}]}]),
     ],
 )
-def test_what_is_no_state_is_a_value_error(message: record_pb2.State) -> None:
+def test_an_invalid_state_raises_value_error(message: record_pb2.State) -> None:
     with pytest.raises(ValueError, match=r"state|without"):
         decode_state(message.SerializeToString())
     with pytest.raises(ValueError, match="not a state"):
@@ -152,9 +154,9 @@ def test_what_is_no_state_is_a_value_error(message: record_pb2.State) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.tuples(st.integers(0), st.integers(0, 255)), min_size=1, max_size=3))
-def test_damaged_bytes_never_raise_anything_else(damage: list[tuple[int, int]]) -> None:
+def test_corrupt_bytes_raise_only_value_error(damage: list[tuple[int, int]]) -> None:
     data = bytearray(encode_state(busy_state()))
-    for place, value in damage:
-        data[place % len(data)] = value
+    for offset, value in damage:
+        data[offset % len(data)] = value
     with suppress(ValueError):
         decode_state(bytes(data))

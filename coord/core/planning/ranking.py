@@ -112,7 +112,7 @@ def rank(
         Verdict(
             member=candidate.session.member,
             accepted=True,
-            reason=f"{'first' if place == 0 else f'number {position + 1}'}: {facts}",
+            reason=f"{'first' if position == 0 else f'number {position + 1}'}: {facts}",
         )
         for position, (_, facts, candidate) in enumerate(accepted)
     ]

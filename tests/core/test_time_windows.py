@@ -1,4 +1,4 @@
-"""Hours as people write them, and the first moment that they allow."""
+"""Parsing time windows and finding the first time that they allow."""
 
 from datetime import UTC, datetime
 
@@ -10,12 +10,12 @@ THURSDAY = "2026-12-17T10:00"
 
 
 def first(at, within=(), blocked=()):
-    """The first moment in ISO format; None: there is none."""
+    """The first allowed time in ISO format, or None."""
     at_ms = int(datetime.fromisoformat(f"{at}+00:00").timestamp() * 1000)
-    found = find_allowed_time(
+    allowed_ms = find_allowed_time(
         at_ms, [parse_window(w) for w in within], [parse_window(b) for b in blocked]
     )
-    return found and datetime.fromtimestamp(found / 1000, UTC).isoformat()[:16]
+    return allowed_ms and datetime.fromtimestamp(allowed_ms / 1000, UTC).isoformat()[:16]
 
 
 @pytest.mark.parametrize(
@@ -34,11 +34,11 @@ def first(at, within=(), blocked=()):
         (["2020-01-01/2020-01-02"], [], None),
     ],
 )
-def test_the_first_moment_within_and_not_blocked(within, blocked, expected):
+def test_the_first_allowed_time_respects_both_lists(within, blocked, expected):
     assert first(THURSDAY, within, blocked) == expected
 
 
-def test_hours_that_began_yesterday_still_last():
+def test_a_window_continues_past_midnight():
     assert first("2026-12-18T03:00", ["Thu 22:00-05:00"]) == "2026-12-18T03:00"
     assert first("2026-12-18T05:00", ["Thu 22:00-05:00"]) == "2026-12-24T22:00"
 
@@ -57,6 +57,6 @@ def test_hours_that_began_yesterday_still_last():
         "Sat 02:00-04:00 UTC",
     ],
 )
-def test_what_are_no_hours_is_answered_with_what_could_be_written(text):
+def test_an_invalid_window_is_rejected_with_examples(text):
     with pytest.raises(ValueError, match="write for example"):
         parse_window(text)

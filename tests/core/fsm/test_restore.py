@@ -1,4 +1,4 @@
-"""coord.core.fsm.restore: a new cluster takes over everything but authority."""
+"""A restored cluster keeps its groups and history, but no sessions or owners."""
 
 from dataclasses import replace
 
@@ -9,30 +9,32 @@ from coord.core.audit import find_broken_link
 from coord.core.commands import Grant, Note, SetPause, Transfer
 from coord.core.fsm.restore import EPOCH_MAX, EPOCH_START_MS, epoch_at, restore_state
 from coord.core.ids import NOBODY, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
-from coord.core.planning import requests as wishes
+from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.state import Cause, State
 from coord.errors import Conflict
 from coord.wire.states import encode_state
-from tests.core.conftest import Rules
-from tests.core.test_transfers import name_heirs
+from tests.core.conftest import Harness
+from tests.core.fsm.test_transfers import set_heirs
 
 EPOCH = 1_000_000
 LONGEST_MS = 60_600
-"""The maximum lease of a minute, and a hundredth."""
+"""The maximum lease of one minute, plus 1 % drift."""
 
 
-def in_a_new_cluster(state: State) -> Rules:
-    """The restored state under a leader that has just begun."""
-    rules = Rules()
-    rules.state = restore_state(state, "new", EPOCH)
-    rules.index = rules.state.applied
-    rules.planner.start(rules.view)
-    return rules
+def in_a_new_cluster(state: State) -> Harness:
+    """The restored state with a newly elected leader."""
+    cluster = Harness()
+    cluster.state = restore_state(state, "new", EPOCH)
+    cluster.index = cluster.state.applied
+    cluster.planner.start(cluster.view)
+    return cluster
 
 
-def test_groups_stay_and_authority_goes(pair: Rules) -> None:
-    pair.do(SetPause(request_id="p", group=pair.group, paused=True, reason="upgrade", actor="ada"))
+def test_groups_are_kept_and_sessions_end(pair: Harness) -> None:
+    pair.apply(
+        SetPause(request_id="p", group=pair.group, paused=True, reason="upgrade", actor="ada")
+    )
     new = restore_state(pair.state, "new", EPOCH)
     assert invariants.check(new) == []
     assert not new.sessions
@@ -44,44 +46,44 @@ def test_groups_stay_and_authority_goes(pair: Rules) -> None:
     assert new.audit[-1].action == "restore"
 
 
-def test_the_backup_itself_is_left_alone(pair: Rules) -> None:
+def test_the_backup_is_not_modified(pair: Harness) -> None:
     before = encode_state(pair.state)
     restore_state(pair.state, "new", EPOCH)
     assert encode_state(pair.state) == before
 
 
-def test_every_node_makes_the_same(pair: Rules) -> None:
+def test_restoring_is_deterministic(pair: Harness) -> None:
     assert encode_state(restore_state(pair.state, "new", EPOCH)) == encode_state(
         restore_state(pair.state, "new", EPOCH)
     )
 
 
-def test_nobody_is_primary_before_every_old_lease_has_run_out(pair: Rules) -> None:
+def test_nobody_is_primary_before_every_old_lease_has_run_out(pair: Harness) -> None:
     new = in_a_new_cluster(pair.state)
     new.join("a")
-    new.pass_ms(LONGEST_MS - 100, beating=["a"])
+    new.advance_ms(LONGEST_MS - 100, alive=["a"])
     assert new.primary() == ""
-    new.pass_ms(200, beating=["a"])
+    new.advance_ms(200, alive=["a"])
     assert new.primary() == "a"
 
 
-def test_a_further_leader_waits_from_the_beginning(pair: Rules) -> None:
+def test_a_new_leader_restarts_the_quiet_period(pair: Harness) -> None:
     new = in_a_new_cluster(pair.state)
     new.join("a")
-    new.pass_ms(LONGEST_MS - 100, beating=["a"])
+    new.advance_ms(LONGEST_MS - 100, alive=["a"])
     new.planner.start(new.view)
-    new.pass_ms(LONGEST_MS - 100, beating=["a"])
+    new.advance_ms(LONGEST_MS - 100, alive=["a"])
     assert new.primary() == ""
-    new.pass_ms(200, beating=["a"])
+    new.advance_ms(200, alive=["a"])
     assert new.primary() == "a"
 
 
-def test_an_operator_cannot_cut_the_wait_short(pair: Rules) -> None:
+def test_an_operator_cannot_cut_the_wait_short(pair: Harness) -> None:
     new = in_a_new_cluster(pair.state)
     session = new.join("b")
     slot = new.state.groups[new.group].slots[0]
     with pytest.raises(Conflict, match="restored from a backup"):
-        wishes.failover(new.view, new.group, SlotIndex(0), "b", now=True)
+        requests.failover(new.view, new.group, SlotIndex(0), "b", now=True)
     forced = Grant(
         group=new.group,
         slot=SlotIndex(0),
@@ -90,20 +92,20 @@ def test_an_operator_cannot_cut_the_wait_short(pair: Rules) -> None:
         to=session.handle,
         forced=True,
     )
-    new.do(Transfer(grants=(forced,)))
+    new.apply(Transfer(grants=(forced,)))
     assert new.primary() == ""
 
 
-def test_new_terms_are_above_all_that_the_lost_cluster_can_have_granted(pair: Rules) -> None:
+def test_new_terms_are_above_all_that_the_lost_cluster_can_have_granted(pair: Harness) -> None:
     new = in_a_new_cluster(pair.state)
     new.join("a")
-    new.pass_ms(LONGEST_MS + 100, beating=["a"])
+    new.advance_ms(LONGEST_MS + 100, alive=["a"])
     lost_epoch = pair.state.settings.epoch
     assert new.term() > (lost_epoch + 1 << TERM_COUNTER_BITS)
     assert new.term() < 1 << 63
 
 
-def test_restoring_twice_needs_a_later_epoch_and_another_cluster(pair: Rules) -> None:
+def test_restoring_twice_needs_a_later_epoch_and_another_cluster(pair: Harness) -> None:
     once = restore_state(pair.state, "new", EPOCH)
     with pytest.raises(ValueError, match="epoch must be"):
         restore_state(once, "newer", EPOCH)
@@ -125,9 +127,9 @@ def test_deleted_groups_are_gone_and_empty_backups_can_be_restored() -> None:
     assert not new.groups.get(GroupName("payments"))
 
 
-def test_the_audit_log_tells_when_it_was_changed(pair: Rules) -> None:
+def test_tampering_with_the_audit_log_is_detected(pair: Harness) -> None:
     for number in range(3):
-        pair.do(Note(request_id=f"n{number}", actor="ada", action="drill", outcome=str(number)))
+        pair.apply(Note(request_id=f"n{number}", actor="ada", action="drill", outcome=str(number)))
     log = pair.state.audit
     assert find_broken_link(log) is None
     forged = (*log[:-2], replace(log[-2], actor="bob"), log[-1])
@@ -135,75 +137,75 @@ def test_the_audit_log_tells_when_it_was_changed(pair: Rules) -> None:
     assert find_broken_link((*log[:-2], log[-1])) == log[-1]
 
 
-def test_who_declares_an_owner_dead_is_written_down(pair: Rules) -> None:
-    command, _ = wishes.failover(
+def test_declaring_an_owner_dead_is_audited(pair: Harness) -> None:
+    command, _ = requests.failover(
         pair.view, pair.group, SlotIndex(0), "b", now=True, actor="ada", request_id="f"
     )
-    pair.do(command)
+    pair.apply(command)
     assert pair.primary() == "b"
     last = pair.state.audit[-1]
     assert (last.actor, last.action) == ("ada", "failover, owner declared dead")
 
 
-def after_the_quiet_time(state: State, *members: str) -> Rules:
+def after_quiet_period(state: State, *members: str) -> Harness:
     new = in_a_new_cluster(state)
     for member in members:
         new.join(member)
-    new.pass_ms(LONGEST_MS + 100, beating=members)
+    new.advance_ms(LONGEST_MS + 100, alive=members)
     return new
 
 
 @pytest.mark.parametrize("heirs", [("a", "b"), ("a",), ()])
 @pytest.mark.parametrize("vacant", [False, True])
-def test_a_database_group_waits_for_an_operator(pair: Rules, heirs, vacant) -> None:
-    name_heirs(pair, *heirs)
+def test_a_database_group_waits_for_an_operator(pair: Harness, heirs, vacant) -> None:
+    set_heirs(pair, *heirs)
     if vacant:
-        pair.pass_ms(2000)
-    new = after_the_quiet_time(pair.state, "b", "a")
+        pair.advance_ms(2000)
+    new = after_quiet_period(pair.state, "b", "a")
     assert new.primary() == ""
-    account = explain(new.view, new.group)
-    assert "coordctl failover payments --to MEMBER" in account.proposal
-    assert "restored from a backup" in account.summary[0]
-    command, losses = wishes.failover(new.view, new.group, SlotIndex(0), "a", now=False)
+    explanation = explain(new.view, new.group)
+    assert "coordctl failover payments --to MEMBER" in explanation.proposal
+    assert "restored from a backup" in explanation.summary[0]
+    command, losses = requests.failover(new.view, new.group, SlotIndex(0), "a", now=False)
     assert "after the backup" in losses[0]
-    new.do(command)
+    new.apply(command)
     assert new.primary() == "a"
 
 
 @pytest.mark.parametrize(("confirmed", "successor"), [(False, ""), (True, "b")])
 def test_a_standby_follows_only_once_the_new_primary_lists_it(pair, confirmed, successor) -> None:
-    name_heirs(pair, "a", "b")
-    new = after_the_quiet_time(pair.state, "a", "b")
-    new.do(wishes.failover(new.view, new.group, SlotIndex(0), "a", now=False)[0])
+    set_heirs(pair, "a", "b")
+    new = after_quiet_period(pair.state, "a", "b")
+    new.apply(requests.failover(new.view, new.group, SlotIndex(0), "a", now=False)[0])
     assert "b" not in new.state.groups[new.group].heirs, "the agent would take the list over"
     if confirmed:
-        name_heirs(new, "a", "b")
-    new.pass_ms(1200, beating=["b"])
+        set_heirs(new, "a", "b")
+    new.advance_ms(1200, alive=["b"])
     assert new.primary() == successor
 
 
-def test_max_lag_waits_for_the_progress_of_every_member(rules: Rules) -> None:
-    rules.create(max_lag=10)
-    rules.join("a")
-    rules.join("b")
-    rules.act()
-    new = after_the_quiet_time(rules.state, "a")
+def test_max_lag_waits_for_the_progress_of_every_member(cluster: Harness) -> None:
+    cluster.create(max_lag=10)
+    cluster.join("a")
+    cluster.join("b")
+    cluster.run_planner()
+    new = after_quiet_period(cluster.state, "a")
     new.report("a", progress=5)
-    new.act()
+    new.run_planner()
     assert new.primary() == ""
     assert "the progress of b" in explain(new.view, new.group).proposal
     new.join("b")
     new.report("b", progress=1000)
-    new.act()
+    new.run_planner()
     assert new.primary() == "b"
 
 
-def test_hold_counts_from_the_end_of_the_old_leases(rules: Rules) -> None:
-    rules.create(hold_ms=2000)
-    rules.join("a")
-    rules.act()
-    new = after_the_quiet_time(rules.state, "b")
-    new.pass_ms(1500, beating=["b"])
+def test_hold_counts_from_the_end_of_the_old_leases(cluster: Harness) -> None:
+    cluster.create(hold_ms=2000)
+    cluster.join("a")
+    cluster.run_planner()
+    new = after_quiet_period(cluster.state, "b")
+    new.advance_ms(1500, alive=["b"])
     assert new.primary() == ""
-    new.pass_ms(600, beating=["b"])
+    new.advance_ms(600, alive=["b"])
     assert new.primary() == "b"
