@@ -47,7 +47,7 @@ def test_yes_skips_the_prompt_and_reports_losses(coordctl, node) -> None:
 
 
 def test_invalid_target_is_rejected_before_the_prompt(coordctl, node) -> None:
-    node.responses["Failover"] = Conflict("'gateway-1' is primary of 'payments' already")
+    node.responses["Failover"] = Conflict("'gateway-1' is already the primary of 'payments'")
     result = coordctl("failover", "payments", "--to", "gateway-1")
     assert result.exit_code == 3
     assert "[y/N]" not in result.stderr

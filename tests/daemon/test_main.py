@@ -45,7 +45,7 @@ main(prog_name="coordd")
 @pytest.mark.parametrize("refused", ["told", "silently"])
 def test_a_node_that_cannot_start_threads_exits_with_an_error(tmp_path: Path, refused: str) -> None:
     places = LocalCluster(tmp_path, nodes=1)
-    soon = "import coord.system; coord.system.THREAD_S = 1\n"
+    soon = "import coord.system; coord.system.THREAD_START_TIMEOUT_S = 1\n"
     command = (sys.executable, "-c", soon + WITHOUT_THREADS, refused)
     ended = subprocess.run(
         [*command, "--config", places.config, "--node", "n1"],

@@ -124,6 +124,6 @@ async def test_a_manual_group_without_a_primary_shows_the_proposed_member(servin
         status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert list(status.warnings)[:2] == [
             "payments: no primary since gateway-1 left (expired)",
-            "payments: proposed is gateway-2 (nothing is known that would be lost): coordctl "
+            "payments: proposed successor is gateway-2 (no known data loss): coordctl "
             "failover payments --to gateway-2",
         ]

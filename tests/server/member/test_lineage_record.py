@@ -134,7 +134,7 @@ async def test_an_operator_can_overrule_an_owner_that_waits(serving, tmp_path):
         tracker, stale = group.tracker("a"), gtid("0-1-2")
         assert (await tracker.promotion(stale, group.term)).action is Action.WAIT
         failover = admin_pb2.FailoverRequest(group="g", to="a")
-        assert "primary of 'g' already" in (await refusal(world.admin.Failover(failover)))[1]
+        assert "already the primary of 'g'" in (await refusal(world.admin.Failover(failover)))[1]
         world.node.said.update(dict.fromkeys(world.node.state.sessions, Report(health=FAILED)))
         await world.admin.Failover(failover)
         assert (await tracker.promotion(stale, group.term)).action is Action.PROMOTE
