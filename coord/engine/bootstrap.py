@@ -1,8 +1,8 @@
-"""A data directory that begins with a given state instead of an empty log.
+"""Creates a data directory that starts from a given state instead of an empty log.
 
-Every node of the new cluster gets the same state at the same index, as if all had once installed
-one leader's snapshot. Nobody may start with another one, or with none: so the directory remembers
-what it began with, and new nodes compare that before they take part.
+Every node of the new cluster gets the same state at the same index, as if all had installed one
+leader's snapshot. No node may start from another state or from none, so the directory records the
+digest of its initial state (its origin), and new nodes compare origins before they take part.
 """
 
 from hashlib import sha256
@@ -16,26 +16,26 @@ from coord.errors import StorageError
 from coord.ports import Disk, RandomSource
 
 ORIGIN = "origin"
-"""Holds the digest of the state that the directory began with."""
+"""The file that holds the digest of the initial state."""
 NO_COMMAND = b"\x01"
-"""The last entry, as the engine writes one without a command."""
+"""The entry at the snapshot's index: a no-op, in the library's encoding."""
 FIRST_TERM = 1
 
 
 def seed(
     disk: Disk, rng: RandomSource, *, cluster_id: str, node: NodeName, index: LogIndex, state: bytes
 ) -> None:
-    """Makes an empty directory the node's, with the state after entry `index`.
+    """Initializes an empty directory for `node`, with `state` as the snapshot at `index`.
 
-    Raises StorageError if it is in use, not empty, or cannot be written. What a failure leaves
-    behind has no identity, and no node starts with it.
+    Raises StorageError if the directory is in use, not empty, or cannot be written. After a failure
+    it has no identity file, so no node starts from it.
     """
     try:
         disk.lock()
         if disk.names():
             raise StorageError(
-                f"the data directory of node {node} is not empty. If what is in it is not needed "
-                f"any more, move it away, or set storage.dir to a new one"
+                f"the data directory of node {node} is not empty. Move its contents away if they "
+                "are no longer needed, or set storage.dir to a new directory"
             )
         disk.append(ORIGIN, sha256(state).hexdigest().encode())
         disk.sync(ORIGIN)
@@ -52,7 +52,7 @@ def seed(
 
 
 def read_origin(disk: Disk) -> bytes:
-    """What the directory began with: a state's digest, or 32 zeros for an empty log."""
+    """The digest of the directory's initial state, or 32 zero bytes for an empty log."""
     if ORIGIN not in disk.names():
         return bytes(32)
     try:

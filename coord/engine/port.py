@@ -1,14 +1,14 @@
-"""What the node needs of a consensus engine, whichever it is.
+"""The interface between the node and its consensus engine.
 
-    propose / receive / connected / disconnected      inputs, noted down if they ask for a step
-    ready = engine.step()                              runs everything that was noted
-    send(ready.early)                                  a leader's entries, while they are written
-    engine.sync()                                      ready's entries, term and vote on disk
-    send(ready.outbox)                                 ONLY now may anything else leave
-    apply(ready.committed)                             and then answers may go out
+    propose / receive / connected / disconnected      inputs, queued for the next step
+    ready = engine.step()                             processes everything that was queued
+    send(ready.early)                                 a leader's entries, while it writes them
+    engine.sync()                                     puts entries, term and vote on disk
+    send(ready.outbox)                                only now may any other message be sent
+    apply(ready.committed)                            and then clients may be answered
 
-`sync` may run in another thread, while inputs go on being noted; the next `step` waits for it. Any
-exception from `step` or `sync` means that the process must stop with nothing else of `ready` used.
+`sync` may run in another thread while more input is queued; the next `step` must wait for it. After
+any exception from `step` or `sync` the process must stop, without using the rest of `ready`.
 """
 
 from collections.abc import Sequence
@@ -37,7 +37,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class StateSnapshot:
-    """A snapshot of the node's state after entry `index`, as bytes that the node made."""
+    """The state after entry `index`, in the node's encoding, which is opaque to the engine."""
 
     index: LogIndex
     raft_term: int
@@ -49,18 +49,18 @@ class Ready:
     """What one step produced. Order of use: early, sync, outbox, install, committed."""
 
     early: list[tuple[NodeName, peer_pb2.Raft]] = field(default_factory=list)
-    """What need not wait for this node's disk; only where `must_sync`."""
+    """Messages that may be sent before `sync`. Empty unless `must_sync`."""
     outbox: list[tuple[NodeName, peer_pb2.Raft]] = field(default_factory=list)
     placed: list[tuple[int, LogIndex, int]] = field(default_factory=list)
-    """(proposal number, index, raft term): where this node's proposals stand in its log."""
+    """(proposal number, index, raft term) of this node's proposals that entered its log."""
     dropped: list[int] = field(default_factory=list)
-    """Proposals that certainly never entered a log (this node does not lead)."""
+    """Proposals that certainly never entered a log, for example because this node is a follower."""
     appended: list[tuple[LogIndex, int]] = field(default_factory=list)
     """(index, raft term) of entries that reached this node's log in this step."""
     install: StateSnapshot | None = None
     """The leader sent a snapshot: replace the state by it, then apply `committed`."""
     committed: list[Entry] = field(default_factory=list)
-    """In order, without gaps: each index exactly once in a process's life."""
+    """In order and without gaps: each index at most once in the lifetime of the process."""
     must_sync: bool = False
     """`sync()` has something to write; else it may be skipped."""
 
@@ -70,16 +70,16 @@ class PeerStatus:
     name: NodeName
     connected: bool
     match_index: LogIndex = LogIndex(0)
-    """As known by a leader: the peer has all entries up to here, on disk."""
+    """On the leader: the peer has all entries up to this index on disk."""
     answered_s: float = 0.0
-    """Leader: `engine_s` at which the message was sent that the peer answered last."""
+    """On the leader: the `engine_s` send time of the newest message that the peer replied to."""
 
 
 class Leadership(NamedTuple):
-    """Who leads, as this node believes: a hint, never authority."""
+    """This node's view of who the leader is. It may be stale, so it never grants authority."""
 
     leads: bool
-    """This node does."""
+    """This node is the leader."""
     leader: NodeName | None
     raft_term: int
     noop_index: LogIndex
@@ -90,22 +90,22 @@ class Leadership(NamedTuple):
 class EngineStatus:
     role: RaftRole
     leader: NodeName | None
-    """Hint: who leads, as this node believes. Never authority."""
+    """The leader in this node's view. It may be stale, so it never grants authority."""
     raft_term: int
     last_index: LogIndex
     commit_index: LogIndex
     first_index: LogIndex
     """Oldest entry still in the log."""
     noop_index: LogIndex = LogIndex(0)
-    """While leading: index of this leadership's own no-op. Once it is applied, everything that was
-    committed before this leadership has been applied too."""
+    """On the leader: the index of the no-op entry that began its term. Once that is applied, so is
+    everything committed in earlier terms."""
     quorum: bool = False
-    """A leader with recent answers of a majority, or a follower that hears such a leader."""
+    """This node is a leader with recent replies from a majority, or follows a live leader."""
     peers: tuple[PeerStatus, ...] = ()
     elections: int = 0
-    """Elections that this node has started since its start."""
+    """Elections that this node has started since its process started."""
     election_backoff_ms: int = 0
-    """By how much this node has lengthened its election timeouts, because nodes are slow."""
+    """How much this node has lengthened its election timeouts because nodes are slow."""
     journal_bytes: int = 0
     sync_ms: float = 0.0
     """How long the last fdatasync took."""
@@ -116,23 +116,26 @@ class Engine(Protocol):
 
     def start(self) -> StateSnapshot | None:
         """Reads the disk. Returns the newest snapshot, which the node must load before the first
-        step; the entries behind it come as `committed` once the cluster confirms them."""
+        step. Later entries arrive in `committed` once the cluster confirms them."""
         ...
 
     def propose(self, command: bytes) -> int:
-        """Asks for an entry; the next step says where it went. Returns the proposal's number.
-        Raises TooMuch when the queue is full, the command too large, or the disk nearly full; for a
-        list of nodes that may not follow the present one Conflict, or Unavailable: not yet."""
+        """Queues a command and returns its proposal number; the next step places or drops it.
+
+        Raises TooMuch if the queue is full, the command too large, or the disk nearly full. For a
+        membership change it raises Conflict if the change is invalid, and Unavailable if it is not
+        possible yet.
+        """
         ...
 
     def receive(self, peer: NodeName, message: peer_pb2.Raft) -> peer_pb2.Raft | None:
-        """Most messages between nodes are heartbeats that change nothing, and their answers. Those
-        need no step: the answer, if there is one, is returned and may leave at once."""
+        """Queues a peer's message. Raft heartbeats that change nothing, and their replies, are most
+        of the traffic and need no step: their reply is returned and may be sent at once."""
         ...
 
     @property
     def has_input(self) -> bool:
-        """Something was noted, and asks for a step."""
+        """Input is queued, so a step is needed."""
         ...
 
     def connected(self, peer: NodeName) -> None: ...
@@ -153,23 +156,24 @@ class Engine(Protocol):
         ...
 
     def leadership(self) -> Leadership:
-        """What every step must know of `status`, at a tenth of its cost. Changes only in steps."""
+        """The part of `status` that every step needs, at a tenth of the cost. Only steps change
+        it."""
         ...
 
     def status(self) -> EngineStatus: ...
 
     def transfer_leadership(self, to: NodeName | None = None) -> bool:
-        """Hands leadership to a peer (any, if `to` is None); no proposals are taken meanwhile.
-        False: nobody can take it."""
+        """Transfers leadership to a peer (any, if `to` is None). Proposals are dropped during the
+        transfer. False: no peer can take over."""
         ...
 
-    def save(self, image: StateSnapshot) -> None:
+    def save(self, snapshot: StateSnapshot) -> None:
         """Writes a snapshot, durably. May run in another thread than `step` and `sync`."""
         ...
 
     def compact(self, index: LogIndex) -> None:
-        """Forgets entries that the saved snapshot at `index` covers, but for a tail kept for slow
-        followers."""
+        """Discards the entries that the saved snapshot at `index` covers, except for a tail that is
+        kept for slow followers."""
         ...
 
     def close(self) -> None: ...

@@ -1,4 +1,4 @@
-"""How an engine is set up; the same on all nodes, but for the disk's limits."""
+"""Engine settings. They are the same on all nodes, except for the disk limits."""
 
 from dataclasses import dataclass
 
@@ -8,26 +8,26 @@ from coord.errors import ConfigError
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EngineSettings:
     election_min_ms: int = 200
-    """A node that has heard no leader for this long may doubt it, and a leader without answers of a
-    majority for this long steps down."""
+    """A follower may start an election after this long without a message from the leader. A leader
+    steps down after this long without replies from a majority."""
     election_max_ms: int = 400
-    """Each node's patience is drawn anew between the two, so that rarely two stand at once."""
+    """Each election timeout is drawn at random between the two, so that split votes are rare."""
     append_period_ms: int = 50
-    """An idle leader speaks this often."""
+    """The interval of an idle leader's heartbeats."""
     tail_kept: int = 10_000
-    """Entries kept behind a snapshot: a follower that missed no more needs no snapshot."""
+    """Entries kept before a snapshot: a follower that missed no more needs no snapshot."""
     tail_bytes: int = 16 << 20
-    """... but no more than this, since they are held in memory, too."""
+    """The size limit of those entries, since they are also held in memory."""
     max_command_bytes: int = 1 << 20
     free_bytes_min: int = 64 << 20
-    """With less free space on the disk no proposals are taken, so that what is left suffices for
-    other leaders' entries and for the snapshot that makes room."""
+    """Below this much free disk space proposals are rejected. The rest is reserved for entries from
+    other leaders, and for the snapshot that frees space."""
     fsync: bool = True
-    """False: a power loss may cost what was promised. For tests and throw-away clusters."""
+    """False: a power loss may lose acknowledged entries. For tests and throw-away clusters."""
 
     def __post_init__(self) -> None:
         if not 3 * self.append_period_ms < self.election_min_ms < self.election_max_ms:
             raise ConfigError(
-                f"the engine needs 3 * append period < shortest < longest election timeout, not "
-                f"3 * {self.append_period_ms} < {self.election_min_ms} < {self.election_max_ms} ms"
+                "the engine needs 3 * append period < minimum < maximum election timeout, not 3 "
+                f"* {self.append_period_ms} < {self.election_min_ms} < {self.election_max_ms} ms"
             )

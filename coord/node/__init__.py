@@ -1,13 +1,18 @@
-"""One node: what it hears, what it proposes, what it answers.
+"""One coord node: it feeds heartbeats and requests into the Raft log and applies the results.
 
-A service's heartbeat takes this way, and every step of it is in this room or named here:
+    replica       the node's logic, with no socket, thread or clock: read this first
+    coordinator   runs the replica in an event loop; the servers use it through `port`
+    leader        what only the leader does: batch heartbeats, run the planner, propose
+    heartbeats    buffers heartbeats on their way into the log
+    pending       resends requests and read barriers until they are answered
+    waiters       delivers applied events to member streams and waiting calls
+    forwarding    forwards API calls to the leader
 
-    stream -> server.members -> batch.Gathering -> (to the leader) -> batch.Pool -> engine -> fsync
-           -> peers -> commit -> core.machine.apply -> events -> coordinator -> ack on the stream
+The path of a member's heartbeat:
 
-`replica` holds all of it without a socket, a thread or a clock: inputs are methods, time is asked
-of a port, and what is to be sent or answered comes back as lists. One step is always receive, step,
-make durable, send, apply, answer: nothing leaves before what it says is on disk. `leader` is what
-only a leader does. `coordinator` puts the replica into an event loop and is what the servers talk
-to (through `port`).
+    server.member -> HeartbeatBuffer -> (to the leader) -> RenewalBatch -> engine -> commit
+                  -> core.fsm.machine.apply -> Waiters -> ack on the member's stream
+
+Every step has the same order: receive, step, sync to disk, send, apply, reply. No message leaves
+before the state that it reports is on disk.
 """

@@ -1,8 +1,8 @@
-"""The replica in an event loop: the one thing that gRPC and HTTP servers talk to.
+"""Runs the replica in an event loop. The gRPC and HTTP servers use the node through this class.
 
-One task drives the steps. Inputs only note something down and wake it; while a step's entries are
-on their way to the disk (in a thread) further inputs gather, and the next step takes them all at
-once: the busier a node, the larger its batches.
+One task drives the steps. Inputs are only queued, and wake that task. While a thread syncs one
+step's entries to disk, further inputs accumulate and the next step takes them all at once, so
+batches grow with the load.
 """
 
 import asyncio
@@ -19,15 +19,15 @@ from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, State
 from coord.engine.port import Engine, EngineStatus, RaftRole, StateSnapshot
-from coord.errors import CoordError, NotLeader, Unavailable
+from coord.errors import CoordError, Unavailable
 from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.leader import Phase
-from coord.node.pending import no_majority, outcome_unknown
+from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.port import Header, MemberFacts, MemberStream
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
 from coord.node.state_check import StateCheck
-from coord.node.status import Reports, described
+from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
 from coord.node.waiters import Waiters
 from coord.ports import RandomSource
@@ -40,8 +40,8 @@ log = logging.getLogger("coord.node")
 
 REPORT_EVERY_S = 1.0
 REPORT_GAP_S = 0.1
-"""At least, between reports that are sent early."""
-NOT_BEGUN = EngineStatus(
+"""The minimum interval between node reports, for those that are sent early."""
+NOT_STARTED = EngineStatus(
     role=RaftRole.FOLLOWER,
     leader=None,
     raft_term=0,
@@ -49,29 +49,31 @@ NOT_BEGUN = EngineStatus(
     commit_index=LogIndex(0),
     first_index=LogIndex(0),
 )
-"""What there is to tell while the node waits to be admitted."""
+"""The status reported while the node waits to be admitted to the cluster."""
 BARRIER_BIT = 1 << 62
-"""Tokens of reads are random above this, so that they never meet a Raft term."""
+"""Set in every random read barrier token, so that a token never equals a Raft term."""
 
 Listener = Callable[[Sequence[Event]], None]
 
 
-class Alarm(asyncio.Event):
+class Wakeup(asyncio.Event):
+    """Wakes the node's loop on input or at a deadline."""
+
     def __init__(self) -> None:
         super().__init__()
         self._timer: asyncio.TimerHandle | None = None
-        """While somebody sleeps."""
+        """Set while `sleep` is waiting."""
 
     async def sleep(self, due_ms: int) -> None:
-        """Returns when the alarm is set, or after `due_ms`."""
+        """Returns when the event is set, or after `due_ms`."""
         self._arm(due_ms)
         await self.wait()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def hasten(self, due_ms: int) -> None:
-        """Whoever sleeps does so for `due_ms` from now."""
+    def reschedule(self, due_ms: int) -> None:
+        """Makes a running `sleep` end `due_ms` from now."""
         if self._timer is not None:
             self._timer.cancel()
             self._arm(due_ms)
@@ -81,7 +83,7 @@ class Alarm(asyncio.Event):
 
 
 class Links(Protocol):
-    """What the coordinator needs of `engine.peers.PeerLinks`."""
+    """What the coordinator needs of `engine.transport.peers.PeerLinks`."""
 
     def send(self, peer: NodeName, envelope: peer_pb2.Envelope) -> bool: ...
 
@@ -99,35 +101,35 @@ class Coordinator:
         founders: Callable[[], Roster],
         describe: Callable[[], peer_pb2.NodeReport],
     ) -> None:
-        """`founders`: the nodes, as long as the state names none. `describe`: this node's report,
-        but for what the engine knows."""
+        """`founders` returns the initial nodes, used until the state has a roster. `describe`
+        returns this node's report, without the fields that come from the engine."""
         self._replica = replica
         self._engine = engine
         self._links = links
         self._rng = rng
-        self._founders = founders
+        self._initial_roster = founders
         self._describe = describe
         self._waiters = Waiters()
         self._listeners: list[Listener] = []
-        self._reports = Reports(lambda: [node.name for node in self.roster.nodes])
+        self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
         self._report_due = asyncio.Event()
         self._fitness = Fitness(replica.leader)
         self._forwarder = Forwarder(self._send, lambda: self.leading)
         self._saving: set[asyncio.Task[None]] = set()
-        self._wake = Alarm()
-        # One thread for the journal, one for snapshots: neither waits for the other.
+        self._wake = Wakeup()
+        # Separate threads, so that a snapshot never delays a journal sync.
         self._journal_thread = start_thread_pool(1, "journal")
         self._snapshot_thread = start_thread_pool(1, "snapshot")
         self._state_check = StateCheck(
             self,
             self._snapshot_thread,
             add_checkpoint=self._add_checkpoint,
-            send_report=lambda: self._tell(self._others),
+            send_report=lambda: self._send_report(self._others),
         )
         self.draining = False
-        self._begun = False
+        self._started = False
 
-    # ---- inputs from the links ----
+    # ---- input from peers ----
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
         answer = self._replica.receive(peer, envelope)
@@ -136,28 +138,28 @@ class Coordinator:
         if self._replica.has_input:
             self._wake.set()
         elif envelope.HasField("talk"):
-            self._wake.hasten(self._replica.due_in_ms())
+            self._wake.reschedule(self._replica.due_in_ms())
 
     def connected(self, peer: NodeName) -> None:
         log.info("connected to node", extra={"peer": peer})
         self._replica.connected(peer)
-        if self._begun:
-            self._tell([peer])
+        if self._started:
+            self._send_report([peer])
         self._wake.set()
 
     def disconnected(self, peer: NodeName) -> None:
         log.warning("lost the connection to node", extra={"peer": peer})
         self._replica.disconnected(peer)
-        self._forwarder.lost(peer)
+        self._forwarder.on_disconnect(peer)
         self._wake.set()
 
-    # ---- the loop ----
+    # ---- main loop ----
 
     async def run(self) -> None:
         """Drives the node until cancelled. Any exception means that the process must stop."""
         loop = asyncio.get_running_loop()
-        self._begun = True
-        reporting = loop.create_task(self._report())
+        self._started = True
+        reporting = loop.create_task(self._report_periodically())
         checking = loop.create_task(self._state_check.run())
         checking.add_done_callback(lambda _: self._wake.set())
         try:
@@ -168,10 +170,10 @@ class Coordinator:
                     self._links.send(peer, peer_pb2.Envelope(raft=message))
                 if ready.must_sync:
                     await loop.run_in_executor(self._journal_thread, self._engine.sync)
-                self._use(self._replica.finish(ready))
+                self._process(self._replica.finish(ready))
                 due_ms = self._replica.due_in_ms()
                 if self._wake.is_set() or due_ms == 0:
-                    await asyncio.sleep(0)  # Lets what has arrived be read first.
+                    await asyncio.sleep(0)  # Lets the loop read pending input first.
                     continue
                 await self._wake.sleep(due_ms)
             await checking
@@ -179,11 +181,11 @@ class Coordinator:
             reporting.cancel()
             checking.cancel()
 
-    def _use(self, effects: Effects) -> None:
+    def _process(self, effects: Effects) -> None:
         for peer, envelope in effects.outbox:
             self._links.send(peer, envelope)
-        for sentence in effects.decisions:
-            log.info("decided", extra={"decision": sentence})
+        for decision in effects.decisions:
+            log.info("decided", extra={"decision": decision})
         state = self._replica.state
         if effects.installed:
             self._waiters.on_snapshot(state)
@@ -193,8 +195,8 @@ class Coordinator:
             self._waiters.fail(request_id, error)
         if effects.unknown_sessions:
             self._waiters.close_unknown(effects.unknown_sessions)
-        for peer, talk in effects.peer_messages:
-            self._hear(peer, talk)
+        for peer, message in effects.peer_messages:
+            self._handle_peer_message(peer, message)
         if effects.events or effects.installed:
             for listener in tuple(self._listeners):
                 listener(effects.events)
@@ -204,18 +206,16 @@ class Coordinator:
         if effects.checkpoint is not None:
             self._state_check.submit(effects.checkpoint)
         if effects.snapshot_job is not None:
-            task = asyncio.get_running_loop().create_task(self._save(effects.snapshot_job))
+            task = asyncio.get_running_loop().create_task(self._save_snapshot(effects.snapshot_job))
             self._saving.add(task)
             task.add_done_callback(self._saving.discard)
 
-    async def _save(self, capture: SnapshotJob) -> None:
-        """Writes a snapshot beside the running node. If that fails the journal only grows on, and
-        the next one is tried again."""
+    async def _save_snapshot(self, job: SnapshotJob) -> None:
+        """Writes a snapshot in the background. After a failure the journal keeps growing until the
+        next snapshot is attempted."""
 
         def write() -> None:
-            self._engine.save(
-                StateSnapshot(capture.index, capture.raft_term, encode_state(capture.state))
-            )
+            self._engine.save(StateSnapshot(job.index, job.raft_term, encode_state(job.state)))
             trim_memory()
 
         try:
@@ -224,27 +224,27 @@ class Coordinator:
             log.error("a snapshot could not be written", extra={"why": error.message})
             self._replica.snapshot_failed()
         else:
-            self._replica.snapshot_saved(capture.index)
+            self._replica.snapshot_saved(job.index)
 
-    # ---- what every node tells ----
+    # ---- node reports and other peer messages ----
 
-    async def _report(self) -> None:
+    async def _report_periodically(self) -> None:
         while True:
             self._report_due.clear()
-            self._tell(self._others)
+            self._send_report(self._others)
             await asyncio.sleep(REPORT_GAP_S)
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_EVERY_S - REPORT_GAP_S):
                     await self._report_due.wait()
 
-    def _tell(self, peers: Sequence[NodeName]) -> None:
-        talk = peer_pb2.Talk(node_report=self.report())
-        self._reports.heard(self.name, talk.node_report)
+    def _send_report(self, peers: Sequence[NodeName]) -> None:
+        message = peer_pb2.Talk(node_report=self.report())
+        self._reports.add(self.name, message.node_report)
         for peer in peers:
-            self._send(peer, talk)
+            self._send(peer, message)
 
     def report(self) -> peer_pb2.NodeReport:
-        report = described(self._describe(), self.status(), self._replica.leases, self.state)
+        report = fill_report(self._describe(), self.status(), self._replica.leases, self.state)
         report.node = self.name
         report.streams = len(self._waiters.streams)
         self._state_check.describe(report)
@@ -259,20 +259,22 @@ class Coordinator:
         self._replica.read_barrier(CHECKPOINT_TOKEN)
         self._wake.set()
 
-    def _hear(self, peer: NodeName, talk: peer_pb2.Talk) -> None:
-        match talk.WhichOneof("kind"):
+    def _handle_peer_message(self, peer: NodeName, message: peer_pb2.Talk) -> None:
+        match message.WhichOneof("kind"):
             case "node_report":
-                self._reports.heard(peer, talk.node_report)
-                self._fitness.receive(talk.node_report)
+                self._reports.add(peer, message.node_report)
+                self._fitness.receive(message.node_report)
             case "call":
-                self._forwarder.heard(peer, talk.call)
+                self._forwarder.handle_call(peer, message.call)
             case "answered":
-                self._forwarder.answered(talk.answered)
+                self._forwarder.handle_response(message.answered)
             case "drill":
-                drill = talk.drill
-                self._drill(Handle(drill.handle), drill.kind, drill.duration_ms, drill.drill_id)
+                drill = message.drill
+                self._deliver_drill(
+                    Handle(drill.handle), drill.kind, drill.duration_ms, drill.drill_id
+                )
 
-    # ---- calls to the leader ----
+    # ---- calls forwarded to the leader ----
 
     def serve_calls(self, handler: Handler) -> None:
         self._forwarder.handler = handler
@@ -280,18 +282,20 @@ class Coordinator:
     async def call_leader(self, method: str, request: bytes, *, actor: str = "") -> bytes:
         leader = self.status().leader
         if leader is None or (leader == self.name and not self.leading):
-            raise Unavailable("no leader is known now; the cluster has no majority, or is electing")
+            raise Unavailable(
+                "no leader is known: the cluster has no majority, or an election is in progress"
+            )
         if leader == self.name:
             return await self._forwarder.serve(method, request, actor)
-        return await self._forwarder.ask(leader, self._token(), method, request, actor)
+        return await self._forwarder.forward(leader, self._new_token(), method, request, actor)
 
-    def _send(self, peer: NodeName, talk: peer_pb2.Talk) -> bool:
-        return self._links.send(peer, peer_pb2.Envelope(talk=talk))
+    def _send(self, peer: NodeName, message: peer_pb2.Talk) -> bool:
+        return self._links.send(peer, peer_pb2.Envelope(talk=message))
 
-    def _token(self) -> int:
+    def _new_token(self) -> int:
         return BARRIER_BIT | int.from_bytes(self._rng.token(7), "big")
 
-    # ---- what servers ask ----
+    # ---- interface for the servers ----
 
     @property
     def name(self) -> NodeName:
@@ -303,7 +307,7 @@ class Coordinator:
 
     @property
     def roster(self) -> Roster:
-        return self.state.roster if self.state.roster.epoch else self._founders()
+        return self.state.roster if self.state.roster.epoch else self._initial_roster()
 
     @property
     def _others(self) -> list[NodeName]:
@@ -315,16 +319,16 @@ class Coordinator:
         return status.role is RaftRole.LEADER and self._replica.leader.phase is Phase.ACTIVE
 
     def status(self) -> EngineStatus:
-        return self._engine.status() if self._begun else NOT_BEGUN
+        return self._engine.status() if self._started else NOT_STARTED
 
     def header(self) -> Header:
-        found = self._engine.leadership()
+        leadership = self._engine.leadership()
         return Header(
             cluster_id=self.state.settings.cluster_id,
             node=self.name,
             applied_index=self.state.applied,
-            raft_term=found.raft_term,
-            leader=found.leader,
+            raft_term=leadership.raft_term,
+            leader=leadership.leader,
         )
 
     def nodes(self) -> Sequence[peer_pb2.NodeReport]:
@@ -345,7 +349,7 @@ class Coordinator:
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
         request_id: str = getattr(command, "request_id", "")
         if not request_id:
-            raise ValueError("a command needs a request id, or a retry could do it twice")
+            raise ValueError("a command needs a request id, or a retry could apply it twice")
         if request_id not in self._waiters.outcomes:
             self._replica.submit(request_id, encode_command(command))
             self._wake.set()
@@ -375,7 +379,7 @@ class Coordinator:
             waiter.set_exception(error)
 
     async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
-        token = self._token()
+        token = self._new_token()
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters.barriers[token] = waiter
         self._replica.read_barrier(token)
@@ -402,39 +406,39 @@ class Coordinator:
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]] = (),
     ) -> None:
-        """Wakes nobody: the first of a window only sets the alarm."""
+        """Does not wake the loop. The first heartbeat of a window only moves the timer."""
         if taken:
             taken = check_taken(self.state, session, taken, self._replica.taken_capacity)
         identity = self._waiters.unverified.get(session, "")
         if self._replica.heartbeat(session, sequence, report, taken, identity):
-            self._wake.hasten(self._replica.due_in_ms())
+            self._wake.reschedule(self._replica.due_in_ms())
 
     def subscribe(self, listener: Listener) -> Callable[[], None]:
         self._listeners.append(listener)
 
-        def stop() -> None:
+        def unsubscribe() -> None:
             with suppress(ValueError):
                 self._listeners.remove(listener)
 
-        return stop
+        return unsubscribe
 
-    # ---- what needs a leader's judgement ----
+    # ---- leader operations ----
 
     def leader_view(self) -> View:
         if not self.leading:
-            raise NotLeader("this node does not lead the cluster (any more)")
+            raise not_leader()
         return self._replica.leader.view(self.state)
 
     def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
         if session not in self.state.sessions:
             return False
-        if self._drill(session, kind, duration_ms, drill_id):
+        if self._deliver_drill(session, kind, duration_ms, drill_id):
             return True
         drill = {"handle": session, "kind": kind, "duration_ms": duration_ms, "drill_id": drill_id}
         sent = [self._send(peer, peer_pb2.Talk(drill=drill)) for peer in self._others]
         return any(sent)
 
-    def _drill(self, handle: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
+    def _deliver_drill(self, handle: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
         stream = self._waiters.stream_of(handle)
         session = self.state.sessions.get(handle)
         if stream is None or session is None or not session.drillable:
@@ -446,11 +450,11 @@ class Coordinator:
         self._wake.set()
         return self._engine.transfer_leadership(to)
 
-    # ---- leaving ----
+    # ---- shutdown ----
 
     async def drain(self, *, timeout_ms: int = 2_000) -> None:
-        """Hands leadership over, if somebody can take it. The node goes on serving: its servers
-        tell the members where to go."""
+        """Transfers Raft leadership, if a peer can take it. The node keeps serving, and its servers
+        redirect the members to other nodes."""
         self.draining = True
         if self.status().role is RaftRole.LEADER and self._others:
             with suppress(TimeoutError):
@@ -460,7 +464,7 @@ class Coordinator:
                         await asyncio.sleep(0.02)
 
     def close(self) -> None:
-        """After `run` has ended: stops the threads."""
+        """Stops the threads. Call it after `run` has ended."""
         self._forwarder.close()
         for task in self._saving:
             task.cancel()

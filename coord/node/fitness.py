@@ -1,7 +1,7 @@
-"""Which standbys should get no clients, on every node.
+"""Tracks, on every node, which standbys are unfit to serve clients.
 
-Only the leader has the members' reports. It sends its conclusion with each node report, so that
-`/standby` and DNS agree on all nodes without a log entry.
+Only the leader has the members' reports. It lists the unfit members in each of its node reports, so
+that `/standby` and DNS agree on all nodes without a log entry.
 """
 
 from coord.core.ids import Handle
@@ -19,7 +19,7 @@ class Fitness:
         self._raft_term = 0
 
     def is_unfit(self, state: State, handle: Handle) -> bool:
-        """A new leader keeps its predecessor's conclusion until the member's report arrives."""
+        """A new leader keeps its predecessor's verdict until the member's report arrives."""
         session = state.sessions.get(handle)
         if session is None:
             return False
@@ -29,10 +29,10 @@ class Fitness:
         return bool(why_unfit(state.groups[session.group], report))
 
     def publish(self, state: State, report: peer_pb2.NodeReport) -> None:
-        """Adds the conclusion to the leader's own report."""
+        """Adds the unfit members to the leader's own node report."""
         reports = self._leader.reports.items()
-        doubtful = self._unfit.union(h for h, one in reports if one.health or one.replication)
-        report.unfit.extend(h for h in doubtful if self.is_unfit(state, h))
+        suspects = self._unfit.union(h for h, one in reports if one.health or one.replication)
+        report.unfit.extend(h for h in suspects if self.is_unfit(state, h))
         self.receive(report)
 
     def receive(self, report: peer_pb2.NodeReport) -> None:

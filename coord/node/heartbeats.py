@@ -1,11 +1,11 @@
-"""Heartbeats on their way into the log: gathered by every node, merged by the leader.
+"""Batches member heartbeats: every node buffers them, and the leader merges them into log entries.
 
-A heartbeat costs its wake-ups, not its bytes. So the leader makes ONE log entry of all that reached
-any node in a window. The window counts from when the first heartbeat reached its node: being
-forwarded delays none of them. While entries follow each other, a window apart, the other nodes
-forward shortly before the next one is due: what comes too late makes it one more. A heartbeat that
-is gathered twice before it is sent counts once, with its newest sequence; only that one is
-acknowledged.
+The cost of a heartbeat is in wake-ups, not in bytes. So the leader writes one log entry for all
+heartbeats that reached any node within a window. The window starts when the first heartbeat reaches
+its node, so forwarding adds no delay. While entries follow each other one window apart, followers
+forward shortly before the next one is due; a batch that arrives too late costs one extra entry. If
+a session sends two heartbeats before they are forwarded, only the newer sequence number is
+committed and acknowledged.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -22,17 +22,17 @@ from coord.wire.api import NUMBER_MAX
 from coord.wire.replication import decode_replication, encode_replication
 
 WINDOW_SHARE = 40
-"""The window is this part of the shortest lease: 25 ms for one of 1 s."""
+"""The window is the shortest lease divided by this: 25 ms for a lease of 1 s."""
 WINDOW_MIN_MS, WINDOW_MAX_MS = 5, 100
 AHEAD_SHARE = 8
-"""This part of a window before the next entry, heartbeats are on their way to the leader."""
+"""Followers forward their heartbeats 1/8 of a window before the next entry is due."""
 TAKEN_MAX = SLOTS_MAX
-"""Slots reported as taken over that may wait for the leader."""
+"""How many slots reported as taken over may be buffered for the leader."""
 WAITING_MAX = 200_000
-"""Heartbeats that may wait for a leader: one for each session that a cluster can hold."""
-REMINDERS_AT_ONCE = 250
-"""Reports that say nothing, told again to a new leader in one message: some ms of his time. Twenty
-thousand at once would keep him silent until he is deposed, and then the next one."""
+"""How many heartbeats may be buffered: one for each session that a cluster can hold."""
+DEFERRED_PER_MESSAGE = 250
+"""Empty reports that are resent to a new leader in one message, which costs it a few ms. 20,000 at
+once would stall it until it loses leadership, and then stall its successor."""
 
 
 class HeartbeatBuffer:
@@ -41,39 +41,46 @@ class HeartbeatBuffer:
     def __init__(self) -> None:
         self.pending: dict[Handle, int] = {}
         self.unknown: dict[SessionId, tuple[int, str]] = {}
-        """Sessions that this node does not know: the leader may. Sequence and sender's identity."""
+        """(sequence, sender's identity) for sessions unknown here. The leader may know them."""
         self.taken: list[tuple[Handle, SlotIndex, Term]] = []
         self.since_ms = 0
-        """When the first of them came."""
+        """When the first buffered heartbeat arrived."""
         self._entry_ms = 0
         """When this node last learned that heartbeats were committed."""
-        self._flight: dict[Handle, tuple[int, int]] = {}
-        """Forwarded, not yet applied: sequence, and when it was forwarded."""
-        self._heard: dict[Handle, int] = {}
-        """The sequence of each session's last heartbeat here."""
+        self._in_flight: dict[Handle, tuple[int, int]] = {}
+        """Forwarded but not yet applied: (sequence, time of forwarding)."""
+        self._last_sequence: dict[Handle, int] = {}
+        """The sequence number of each session's last heartbeat at this node."""
         self._reports: dict[Handle, Report] = {}
-        """What that one said, if anything."""
-        self._news: dict[Handle, None] = {}
-        """Whose report the leader has not been told."""
+        """The report in that heartbeat, unless it was empty."""
+        self._unsent_reports: dict[Handle, None] = {}
+        """Sessions whose report must be sent to the leader."""
         self._unconfirmed: set[Handle] = set()
-        """Whose report was forwarded with a heartbeat that has not been applied since."""
-        self._reminders: list[Handle] = []
-        """Like `_news`, where there is no hurry."""
+        """Sessions whose report was forwarded with a heartbeat that is not applied yet."""
+        self._deferred_reports: list[Handle] = []
+        """Like `_unsent_reports`, but not urgent."""
 
     @property
     def waiting(self) -> bool:
-        return bool(self.pending or self.unknown or self.taken or self._news or self._reminders)
+        return bool(
+            self.pending
+            or self.unknown
+            or self.taken
+            or self._unsent_reports
+            or self._deferred_reports
+        )
 
     def due_ms(self, leases: LeaseClock, *, local: bool = False) -> int:
-        """When they must be on their way. `local`: this node leads."""
+        """When the buffer must be forwarded. `local`: this node is the leader."""
         window = window_ms(leases.shortest_wait_ms())
         if local:
             return self.since_ms + window
         ahead = window // AHEAD_SHARE
-        # The first to miss an entry has waited for `ahead` when it is made; the next comes for it.
+        # The first heartbeat to miss an entry has already waited `ahead` when that entry is
+        # written, and its window determines the next entry.
         next_ms = self._entry_ms + window - 2 * ahead
         if next_ms <= self.since_ms:
-            next_ms = self.since_ms + window // 2  # No entries lately.
+            next_ms = self.since_ms + window // 2  # There was no recent entry.
         return min(next_ms, self.since_ms + window - ahead)
 
     def add(
@@ -83,25 +90,25 @@ class HeartbeatBuffer:
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]],
     ) -> None:
-        """Raises InvalidArgument, TooMuch."""
-        # A number that cannot be stored would fail within a step, and that stops the node.
+        """Buffers a heartbeat. Raises InvalidArgument, TooMuch."""
+        # A number that cannot be encoded would raise within a step, which stops the node.
         if report.progress > NUMBER_MAX or (taken and max(t for _, t in taken) > NUMBER_MAX):
             raise _too_large()
         self._check(sequence)
-        # Heartbeats that went to another node meanwhile may have said something else.
-        # And if the last heartbeat was lost on its way to the leader, so was its report.
-        if self._heard.get(handle) != sequence - 1 or handle in self._unconfirmed:
-            self._news[handle] = None
-        self.pending[handle] = self._heard[handle] = sequence
-        known = self._reports.get(handle, NO_REPORT)
-        if known is not report and known != report:
+        # After a gap in the sequence, heartbeats sent to another node may have carried another
+        # report. And if the last heartbeat was lost on its way to the leader, so was its report.
+        if self._last_sequence.get(handle) != sequence - 1 or handle in self._unconfirmed:
+            self._unsent_reports[handle] = None
+        self.pending[handle] = self._last_sequence[handle] = sequence
+        current = self._reports.get(handle, NO_REPORT)
+        if current is not report and current != report:
             self._reports[handle] = report
-            self._news[handle] = None
+            self._unsent_reports[handle] = None
         if taken:
             self.taken += [(handle, slot, term) for slot, term in taken]
 
     def add_unknown(self, session: SessionId, sequence: int, identity: str = "") -> None:
-        """Raises as `add`."""
+        """Buffers a heartbeat of a session that this node does not know. Raises as `add`."""
         self._check(sequence)
         self.unknown[session] = (sequence, identity)
 
@@ -109,25 +116,28 @@ class HeartbeatBuffer:
         if sequence > NUMBER_MAX:
             raise _too_large()
         if len(self.pending) + len(self.unknown) >= WAITING_MAX:
-            raise TooMuch(f"{WAITING_MAX} heartbeats wait for a leader")
+            raise TooMuch(
+                f"{WAITING_MAX} heartbeats are already waiting for a leader; try another node"
+            )
 
     def take(self, now_ms: int) -> peer_pb2.Beats:
-        """Everything that waits, for the leader. Kept in mind until it is applied."""
-        beats = peer_pb2.Beats(
+        """Empties the buffer into a message. The heartbeats stay in flight until applied."""
+        message = peer_pb2.Beats(
             handles=self.pending.keys(),
             sequences=self.pending.values(),
             waited_ms=max(0, now_ms - self.since_ms),
         )
+        # `strange` is the protobuf name for heartbeats of unknown sessions.
         for session, (sequence, identity) in self.unknown.items():
-            beats.strange.add(session_id=session, sequence=sequence, identity=identity)
-        if self._reminders:
-            self._news |= dict.fromkeys(self._reminders[-REMINDERS_AT_ONCE:])
-            del self._reminders[-REMINDERS_AT_ONCE:]
+            message.strange.add(session_id=session, sequence=sequence, identity=identity)
+        if self._deferred_reports:
+            self._unsent_reports |= dict.fromkeys(self._deferred_reports[-DEFERRED_PER_MESSAGE:])
+            del self._deferred_reports[-DEFERRED_PER_MESSAGE:]
             self.since_ms = now_ms
-        for handle in self._news:
-            if handle in self._heard:
-                sequence, report = self._heard[handle], self._reports.get(handle, NO_REPORT)
-                beats.reports.add(
+        for handle in self._unsent_reports:
+            if handle in self._last_sequence:
+                sequence, report = self._last_sequence[handle], self._reports.get(handle, NO_REPORT)
+                message.reports.add(
                     handle=handle,
                     report=peer_pb2.Report(
                         health=report.health,
@@ -138,56 +148,61 @@ class HeartbeatBuffer:
                     ),
                 )
         for handle, slot, term in self.taken:
-            beats.taken.add(handle=handle, slot=slot, term=term)
+            message.taken.add(handle=handle, slot=slot, term=term)
         for handle, sequence in self.pending.items():
-            self._flight[handle] = (sequence, now_ms)
-        self._unconfirmed |= self._news.keys() & self.pending.keys()
+            self._in_flight[handle] = (sequence, now_ms)
+        self._unconfirmed |= self._unsent_reports.keys() & self.pending.keys()
         self.pending = {}
         self.unknown = {}
         self.taken = []
-        self._news = {}
-        return beats
+        self._unsent_reports = {}
+        return message
 
     def on_applied(self, at_ms: int, *sessions: Iterable[Handle]) -> None:
-        """There was an entry with heartbeats. It renewed these sessions, or never will."""
+        """Records an applied heartbeat entry, which renewed these sessions or refused to."""
         self._entry_ms = at_ms
-        flight = self._flight
-        if flight:
+        in_flight = self._in_flight
+        if in_flight:
             for handles in sessions:
-                for handle in flight.keys() & handles:
-                    del flight[handle]
+                for handle in in_flight.keys() & handles:
+                    del in_flight[handle]
                     self._unconfirmed.discard(handle)
 
     def remove(self, handle: Handle) -> None:
-        self._flight.pop(handle, None)
-        self._heard.pop(handle, None)
+        self._in_flight.pop(handle, None)
+        self._last_sequence.pop(handle, None)
         self._reports.pop(handle, None)
-        self._news.pop(handle, None)
+        self._unsent_reports.pop(handle, None)
         self._unconfirmed.discard(handle)
         self.pending.pop(handle, None)
 
     def requeue(
-        self, now_ms: int, young_ms: int, renewed: Mapping[Handle, tuple[LogIndex, int]]
+        self, now_ms: int, max_age_ms: int, renewed: Mapping[Handle, tuple[LogIndex, int]]
     ) -> None:
-        """The leader changed: what the last one may have lost waits again, and the new one must
-        hear every report, but for those of members that have `renewed` elsewhere since. Reports
-        that say nothing can wait: he thinks the same unheard, unless a node that lags tells him an
-        old one. Older heartbeats than `young_ms` are dropped: their members have sent newer."""
-        self._reminders = []
-        for handle, sequence in self._heard.items():
+        """Prepares the buffer for a new leader.
+
+        Heartbeats in flight are buffered again, because the old leader may have lost them. Those
+        older than `max_age_ms` are dropped: their members have sent newer ones.
+
+        All reports are resent, except for members that have `renewed` through another node since.
+        Empty reports are not urgent: the leader assumes them anyway, unless a lagging node sends it
+        an outdated report.
+        """
+        self._deferred_reports = []
+        for handle, sequence in self._last_sequence.items():
             if self._reports.get(handle, NO_REPORT) is NO_REPORT:
-                self._reminders.append(handle)
+                self._deferred_reports.append(handle)
             elif handle in renewed and renewed[handle][1] <= sequence:
-                self._news[handle] = None
-        for handle, (sequence, sent_ms) in self._flight.items():
-            if now_ms - sent_ms <= young_ms and handle not in self.pending:
+                self._unsent_reports[handle] = None
+        for handle, (sequence, sent_ms) in self._in_flight.items():
+            if now_ms - sent_ms <= max_age_ms and handle not in self.pending:
                 self.pending[handle] = sequence
-        self._flight = {}
+        self._in_flight = {}
         self.since_ms = now_ms
 
 
 class RenewalBatch:
-    """Leader: the heartbeats of all nodes for the next entry."""
+    """On the leader: the heartbeats of all nodes for the next log entry."""
 
     def __init__(self) -> None:
         self.sequences: dict[int, int] = {}
@@ -198,16 +213,16 @@ class RenewalBatch:
         return bool(self.sequences or self.taken)
 
     def add(self, handles: Iterable[int], sequences: Iterable[int], since_ms: int) -> None:
-        """`since_ms`: when the first of them reached its node."""
+        """`since_ms`: when the first of these heartbeats reached its node."""
         if not self or since_ms < self.since_ms:
             self.since_ms = since_ms
-        known = self.sequences
+        current = self.sequences
         for handle, sequence in zip(handles, sequences, strict=False):
-            if known.get(handle, -1) < sequence:
-                known[handle] = sequence
+            if current.get(handle, -1) < sequence:
+                current[handle] = sequence
 
     def command(self) -> Renew:
-        """One entry of everything, and an empty pool."""
+        """Returns the batch as one command and empties it."""
         renew = Renew(
             handles=cast("tuple[Handle, ...]", tuple(self.sequences)),
             sequences=tuple(self.sequences.values()),
@@ -223,16 +238,16 @@ def _too_large() -> InvalidArgument:
 
 
 def window_ms(shortest_lease_ms: int | None) -> int:
-    """How long heartbeats are gathered, at all nodes together, before they are proposed."""
+    """How long heartbeats are batched, across all nodes, before they are proposed."""
     if shortest_lease_ms is None:
         return WINDOW_MIN_MS
     return max(WINDOW_MIN_MS, min(WINDOW_MAX_MS, shortest_lease_ms // WINDOW_SHARE))
 
 
-def report_of(message: peer_pb2.Report) -> Report:
-    """Most members say nothing but that they live: those share one."""
-    said = message.health or message.detail or message.HasField("replication")
-    if message.progress == NO_REPORT.progress and not said:
+def report_from_proto(message: peer_pb2.Report) -> Report:
+    """Most reports are empty; they all share the `NO_REPORT` object."""
+    has_content = message.health or message.detail or message.HasField("replication")
+    if message.progress == NO_REPORT.progress and not has_content:
         return NO_REPORT
     return Report(
         health=message.health,

@@ -1,9 +1,9 @@
-"""What only a leader does: merge heartbeats, decide, propose.
+"""What only the leader does: batch heartbeats, run the planner, and propose commands.
 
-Being elected is not enough to judge. A new leader asks all nodes for the heartbeats that its
-predecessor may have lost, applies everything that was committed before it, commits those heartbeats
-as well, and only then looks whose lease has run out. So a failure of coordinator nodes alone moves
-no primary, and needs no second lease to be waited for either.
+A new leader does not expire leases right after its election. It first asks all nodes for the
+heartbeats that its predecessor may have lost, applies everything committed in earlier terms, and
+commits those heartbeats. So a failure of coord nodes alone moves no primary, and a failover does
+not have to wait for a second lease either.
 """
 
 from collections import deque
@@ -33,25 +33,25 @@ from coord.core.progress import OwnerProgress
 from coord.core.state import Group, Settings, State
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
-from coord.node.heartbeats import RenewalBatch, report_of, window_ms
-from coord.node.pending import REQUESTS_MAX, not_leading
+from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
+from coord.node.pending import REQUESTS_MAX, not_leader
 from coord.node.port import MemberFacts
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 
-ASK_MS = 100
-"""How long a new leader waits at most for the other nodes' heartbeats. Silence is an answer, too,
-and a node that comes late sends them as soon as it knows who leads."""
-REPEAT_MS = 500
-"""What a new leader's work waits for is proposed again after so long: the first try came to nothing
-if the disk was too full, or leadership was about to be handed over."""
+COLLECT_MS = 100
+"""How long a new leader waits at most for the other nodes' heartbeats. A node that misses this
+deadline sends them as soon as it knows the leader."""
+RETRY_MS = 500
+"""Commands that a new leader depends on are proposed again at this interval. The first attempt is
+dropped if the disk is too full or a leadership transfer is in progress."""
 EARLY_MAX = 1000
-"""Batches of heartbeats kept while a new leader catches up: some seconds' worth of each node's."""
+"""Heartbeat batches kept while a new leader catches up: a few seconds' worth from each node."""
 RENEW_MAX = 20_000
 """Heartbeats in one entry: 200 KB, well below the engine's limit of 1 MiB."""
 
 Origin = NodeName | None
-"""Which node asked; None: this one."""
+"""The node that sent a request; None: this node."""
 
 
 class Phase(IntEnum):
@@ -61,12 +61,14 @@ class Phase(IntEnum):
     COLLECTING = 2
     """Waiting for the heartbeats that other nodes hold."""
     COMMITTING = 3
-    """Those are proposed, not yet applied."""
+    """The collected heartbeats are proposed but not yet applied."""
     ACTIVE = 4
+    """Runs the planner and proposes requests."""
 
 
 class Leader:
-    """A leadership, from election to judgement. Idle on followers."""
+    """The leader's state and duties during one Raft term. Every node has one; followers' are
+    idle."""
 
     def __init__(
         self,
@@ -80,12 +82,12 @@ class Leader:
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
         self.fitness_changed = False
-        """A member became fit or unfit; cleared by whoever informs the other nodes."""
+        """A member became fit or unfit. The coordinator clears this and informs the peers."""
         self._probes: dict[Handle, Probe] = {}
         self._progress = OwnerProgress()
-        self._led_index = LogIndex(0)
+        self._noop_index = LogIndex(0)
         self.decisions: list[str] = []
-        """What was decided, for the log."""
+        """Descriptions of recent decisions, for the process log."""
         self.declined: list[tuple[Origin, str, CoordError]] = []
         self.unknown_sessions: dict[Origin, list[SessionId]] = {}
         self.peer_levels: dict[NodeName, int] = {}
@@ -100,60 +102,60 @@ class Leader:
         self._raft_term = 0
         self._batch = RenewalBatch()
         self._early: deque[tuple[Origin, peer_pb2.Beats]] = deque(maxlen=EARLY_MAX)
-        """Came before this leader's state could tell whom they are from."""
+        """Received while catching up, when the state may not have their sessions yet."""
         self._requests: deque[tuple[Origin, str, bytes]] = deque()
         self._barriers: list[int] = []
         self._report_sequence: dict[Handle, int] = {}
         self._opened_ms: dict[Handle, MonoMs] = {}
-        self._answered: set[NodeName] = set()
-        self._silent: set[NodeName] = set()
-        """Nodes that have not said yet which heartbeats they hold, among those that have answered
-        this leader before: a connection alone proves no life."""
+        self._collected: set[NodeName] = set()
+        self._awaited: set[NodeName] = set()
+        """Peers whose heartbeats are still awaited. Only those that have acknowledged this leader's
+        no-op count, because an open connection does not prove that a peer is alive."""
         self._deadline_ms = 0
         self._decided_ms: dict[GroupName, int] = {}
         self._granted_ms: dict[tuple[GroupName, SlotIndex, Term], int] = {}
-        self._repeat_ms = 0
-        """When to propose again what this leadership waits for; 0: it was not proposed yet."""
-        self._looked_ms = MonoMs(0)
-        """When leases were looked at last, on the lease clock."""
+        self._retry_ms = 0
+        """When `_propose_with_retry` proposes again; 0: nothing was proposed yet."""
+        self._checked_ms = MonoMs(0)
+        """When leases were last checked, on the lease clock."""
 
     # ---- leadership ----
 
-    def update_phase(self, found: Leadership, state: State, now_ms: int) -> list[NodeName]:
-        """Looks whether this node (still) leads, and how far it is. Returns the peers to be asked
-        for the heartbeats that they hold."""
-        if not found.leads:
+    def update_phase(self, leadership: Leadership, state: State, now_ms: int) -> list[NodeName]:
+        """Follows changes of Raft leadership and advances the phase. Returns the peers to ask for
+        their buffered heartbeats."""
+        if not leadership.leads:
             if self.phase is not Phase.FOLLOWING:
                 self._step_down()
             return []
-        if self.phase is Phase.FOLLOWING or found.raft_term != self._raft_term:
+        if self.phase is Phase.FOLLOWING or leadership.raft_term != self._raft_term:
             self._step_down()
-            self._raft_term = found.raft_term
+            self._raft_term = leadership.raft_term
             self.phase = Phase.CATCHING_UP
-            self._answered = set()
+            self._collected = set()
             return [peer.name for peer in self._engine.status().peers if peer.connected]
-        if self.phase is Phase.CATCHING_UP and state.applied >= found.noop_index > 0:
-            if self._found_cluster(state, now_ms):
+        if self.phase is Phase.CATCHING_UP and state.applied >= leadership.noop_index > 0:
+            if self._bootstrap(state, now_ms):
                 return []
             self.phase = Phase.COLLECTING
-            self._led_index = LogIndex(found.noop_index)
-            self._deadline_ms = now_ms + ASK_MS
+            self._noop_index = LogIndex(leadership.noop_index)
+            self._deadline_ms = now_ms + COLLECT_MS
             while self._early:
-                origin, beats = self._early.popleft()
-                self.add_heartbeats(origin, beats, state, now_ms)
-            self._silent = {
+                origin, heartbeats = self._early.popleft()
+                self.add_heartbeats(origin, heartbeats, state, now_ms)
+            self._awaited = {
                 peer.name
                 for peer in self._engine.status().peers
-                if peer.connected and peer.match_index >= found.noop_index
-            } - self._answered
+                if peer.connected and peer.match_index >= leadership.noop_index
+            } - self._collected
         return []
 
     def _step_down(self) -> None:
-        """Everything a leadership knew is void; nodes send again what was not applied."""
+        """Discards the leader's state. Nodes resend whatever was not applied."""
         self.phase = Phase.FOLLOWING
         self._batch = RenewalBatch()
         for origin, request_id, _ in self._requests:
-            self.declined.append((origin, request_id, not_leading()))
+            self.declined.append((origin, request_id, not_leader()))
         self._early.clear()
         self._requests.clear()
         self._barriers.clear()
@@ -164,75 +166,82 @@ class Leader:
         self._opened_ms.clear()
         self._decided_ms.clear()
         self._granted_ms.clear()
-        self._repeat_ms = 0
+        self._retry_ms = 0
 
-    def _found_cluster(self, state: State, now_ms: int) -> bool:
-        """The first leader writes down what all must agree on. True: not applied yet."""
+    def _bootstrap(self, state: State, now_ms: int) -> bool:
+        """Proposes the cluster settings and new configured groups. True: not applied yet."""
         new = [group for group in self._groups if group.name not in state.seeded]
         if state.settings.cluster_id and not new:
             return False
         at_ms = WallMs(self._wall_ms())
-        self._insist(Found(settings=self._settings, groups=tuple(new), at_ms=at_ms), now_ms)
+        self._propose_with_retry(
+            Found(settings=self._settings, groups=tuple(new), at_ms=at_ms), now_ms
+        )
         return True
 
     # ---- inputs ----
 
-    def try_add_heartbeats(self, beats: peer_pb2.Beats, now_ms: int) -> bool:
-        """Takes heartbeats for the next entry. False: there is more to them; `merge` them."""
-        if self.phase is not Phase.ACTIVE or beats.strange or beats.reports or beats.taken:
+    def try_add_heartbeats(self, heartbeats: peer_pb2.Beats, now_ms: int) -> bool:
+        """Fast path for plain heartbeats. False: use `add_heartbeats` in the next step."""
+        if (
+            self.phase is not Phase.ACTIVE
+            or heartbeats.strange
+            or heartbeats.reports
+            or heartbeats.taken
+        ):
             return False
-        self._batch.add(beats.handles, beats.sequences, now_ms - beats.waited_ms)
+        self._batch.add(heartbeats.handles, heartbeats.sequences, now_ms - heartbeats.waited_ms)
         return True
 
     def add_heartbeats(
-        self, origin: Origin, beats: peer_pb2.Beats, state: State, now_ms: int
+        self, origin: Origin, heartbeats: peer_pb2.Beats, state: State, now_ms: int
     ) -> None:
-        """Heartbeats that a node gathered."""
+        """Adds a node's heartbeats to the batch, and records the reports that come with them."""
         if self.phase is Phase.FOLLOWING:
             return  # They are sent again when a leader is known.
-        # Whether these members still have their sessions is decided in the log.
-        since_ms = now_ms - beats.waited_ms
-        self._batch.add(beats.handles, beats.sequences, since_ms)
+        # The state machine decides whether these sessions still exist.
+        since_ms = now_ms - heartbeats.waited_ms
+        self._batch.add(heartbeats.handles, heartbeats.sequences, since_ms)
         if self.phase is Phase.CATCHING_UP:
-            if beats.strange or beats.reports or beats.taken:
-                beats.ClearField("handles")
-                beats.ClearField("sequences")
-                self._early.append((origin, beats))
+            if heartbeats.strange or heartbeats.reports or heartbeats.taken:
+                heartbeats.ClearField("handles")
+                heartbeats.ClearField("sequences")
+                self._early.append((origin, heartbeats))
             return
-        for beat in beats.strange:
-            handle = state.handles.get(SessionId(beat.session_id))
+        for heartbeat in heartbeats.strange:
+            handle = state.handles.get(SessionId(heartbeat.session_id))
             if handle is not None:
-                if beat.identity in ("", state.sessions[handle].identity):
-                    self._batch.add((handle,), (beat.sequence,), since_ms)
+                if heartbeat.identity in ("", state.sessions[handle].identity):
+                    self._batch.add((handle,), (heartbeat.sequence,), since_ms)
             elif self.phase is Phase.ACTIVE:
-                self.unknown_sessions.setdefault(origin, []).append(SessionId(beat.session_id))
-        for reported in beats.reports:
-            self._note_report(state, Handle(reported.handle), reported.report)
-        for taken in beats.taken:
-            self._note_taken(state, taken, now_ms)
+                self.unknown_sessions.setdefault(origin, []).append(SessionId(heartbeat.session_id))
+        for reported in heartbeats.reports:
+            self._record_report(state, Handle(reported.handle), reported.report)
+        for taken in heartbeats.taken:
+            self._record_taken(state, taken, now_ms)
 
-    def _note_report(self, state: State, handle: Handle, message: peer_pb2.Report) -> None:
+    def _record_report(self, state: State, handle: Handle, message: peer_pb2.Report) -> None:
         session = state.sessions.get(handle)
         if session is None or self._report_sequence.get(handle, -1) > message.sequence:
             return
         self._report_sequence[session.handle] = message.sequence
-        known, report = self.reports.get(handle), report_of(message)
-        if known is None and report is NO_REPORT:
-            return  # As it is taken to be, and as most are.
+        previous, report = self.reports.get(handle), report_from_proto(message)
+        if previous is None and report is NO_REPORT:
+            return  # The common case, and the default for a member without a report.
         self.reports[session.handle] = report
         group = state.groups[session.group]
-        if bool(why_unfit(group, report)) != bool(why_unfit(group, known or NO_REPORT)):
+        if bool(why_unfit(group, report)) != bool(why_unfit(group, previous or NO_REPORT)):
             self.fitness_changed = True
             self.planner.touch(session.group)
-        if known is None or known.health != report.health:
+        if previous is None or previous.health != report.health:
             self.planner.touch(session.group)
-        if report.progress != (known or NO_REPORT).progress:
+        if report.progress != (previous or NO_REPORT).progress:
             self._progress.changed(session.group)
             if group.spec.max_lag:
                 self.planner.progressed(session.group, self._leases.now_ms)
 
     def has_report(self, session: Handle) -> bool:
-        """Whether this node has received one since it became leader."""
+        """Whether this node has received a report of the session since it became leader."""
         return session in self._report_sequence
 
     def record_probe(self, state: State, session: Handle, probe: Probe) -> None:
@@ -240,7 +249,7 @@ class Leader:
             self._probes[session] = probe
 
     def facts(self, session: Handle) -> MemberFacts | None:
-        """What is known of a live session beyond the state; complete only on the leader."""
+        """A live session's report and lease times; complete only on the leader."""
         silent_ms = self._leases.silent_ms(session)
         if silent_ms < 0:
             return None
@@ -252,7 +261,7 @@ class Leader:
             probe=probe.detail if probe else "",
         )
 
-    def _note_taken(self, state: State, taken: peer_pb2.TakenSlot, now_ms: int) -> None:
+    def _record_taken(self, state: State, taken: peer_pb2.TakenSlot, now_ms: int) -> None:
         session = state.sessions.get(Handle(taken.handle))
         if session is None:
             return
@@ -267,17 +276,20 @@ class Leader:
             )
 
     def handle_held(self, peer: NodeName, held: peer_pb2.Held, state: State, now_ms: int) -> None:
+        """Handles a peer's reply to `AskHeld`: the heartbeats that it had buffered."""
         if held.round == self._raft_term:
-            self._answered.add(peer)
-            self._silent.discard(peer)
+            self._collected.add(peer)
+            self._awaited.discard(peer)
             self.add_heartbeats(peer, held.beats, state, now_ms)
 
     def add_request(self, origin: Origin, request_id: str, command: bytes) -> None:
-        """A command to complete and propose."""
+        """Queues an encoded command, to be completed and proposed in the next step."""
         if self.phase is Phase.FOLLOWING:
-            self.declined.append((origin, request_id, not_leading()))
+            self.declined.append((origin, request_id, not_leader()))
         elif len(self._requests) >= REQUESTS_MAX:
-            full = TooMuch(f"{REQUESTS_MAX} requests wait for the leader; try again later")
+            full = TooMuch(
+                f"{REQUESTS_MAX} requests are already queued at the leader; try again later"
+            )
             self.declined.append((origin, request_id, full))
         else:
             self._requests.append((origin, request_id, command))
@@ -287,7 +299,7 @@ class Leader:
             self._barriers.extend(tokens)
 
     def observe(self, state: State, events: list[Event], now_ms: int) -> None:
-        """What was applied, as far as a leader cares."""
+        """Updates the leader's state and the planner with applied events."""
         for event in events:
             match event:
                 case Opened(session) if group := state.groups.get(session.group):
@@ -335,14 +347,14 @@ class Leader:
             owner_progress=self._progress.latest,
             reported=self._report_sequence,
             vacant_ms=self.planner.vacant_ms,
-            noop_index=self._led_index,
+            noop_index=self._noop_index,
             opened_ms=self._opened_ms,
             wall_ms=WallMs(self._wall_ms()),
         )
 
     def propose_due(self, state: State, now_ms: int) -> None:
-        """Proposes whatever is due. The heartbeats first: then nobody is judged over one that is
-        here already."""
+        """Proposes whatever is due. Heartbeats go first, so that no lease expires although its
+        heartbeat has already arrived."""
         if self.phase is Phase.FOLLOWING:
             return
         if self._barriers:
@@ -350,27 +362,27 @@ class Leader:
             self._propose(Barrier(tokens=tokens))
         if self.phase is not Phase.CATCHING_UP and state.feature_level < FEATURE_LEVEL:
             self._raise_level(now_ms)
-        asking = self.phase is Phase.COLLECTING
-        if asking and (not self._silent or now_ms >= self._deadline_ms):
-            self._renew(state)
+        collecting = self.phase is Phase.COLLECTING
+        if collecting and (not self._awaited or now_ms >= self._deadline_ms):
+            self._propose_renewals(state)
             self.phase = Phase.COMMITTING
-            self._repeat_ms = 0
+            self._retry_ms = 0
         if self.phase is Phase.COMMITTING:
-            self._insist(Barrier(tokens=(self._raft_term,)), now_ms)
+            self._propose_with_retry(Barrier(tokens=(self._raft_term,)), now_ms)
         if self._batch and (now_ms >= self._batch_due_ms or self._leases.due()):
-            self._renew(state)
+            self._propose_renewals(state)
         if self.phase is not Phase.ACTIVE:
             return
-        # A request or an expiry may end an owner: its last progress must be in the log before.
+        # A request or an expiry may end an owner's session: log its last progress first.
         if self._progress.pending and (self._requests or self._leases.due()):
             self._record_progress(state)
         view = self.view(state)
-        self._looked_ms = self._leases.now_ms
+        self._checked_ms = self._leases.now_ms
         self._complete_requests(view, now_ms)
         for decision in self.planner.plan(view):
             self.decisions.append(decision.message)
-            self._note_decision(decision.command, now_ms)
-            for part in _entries(decision.command):
+            self._record_decision(decision.command, now_ms)
+            for part in _split_command(decision.command):
                 self._propose(part)
 
     def _raise_level(self, now_ms: int) -> None:
@@ -379,14 +391,14 @@ class Leader:
             self.peer_levels.get(peer.name, 0) >= FEATURE_LEVEL
             for peer in self._engine.status().peers
         ):
-            self._raise_level_ms = now_ms + REPEAT_MS
+            self._raise_level_ms = now_ms + RETRY_MS
             self._propose(RaiseLevel(level=FEATURE_LEVEL))
 
     def _record_progress(self, state: State) -> None:
         if progress := self._progress.take(state, self.reports):
             self._propose(Renew(progress=progress))
 
-    def _renew(self, state: State) -> None:
+    def _propose_renewals(self, state: State) -> None:
         renew = self._batch.command()
         for start in range(0, max(1, len(renew.handles)), RENEW_MAX):
             end = start + RENEW_MAX
@@ -407,30 +419,30 @@ class Leader:
                 command = decode_command(data)
                 if isinstance(command, Transfer) and not command.grants:
                     command = self.planner.complete(view, command)
-                    self._note_decision(command, now_ms)
-                first, *rest = _entries(command)
+                    self._record_decision(command, now_ms)
+                first, *rest = _split_command(command)
                 self._engine.propose(encode_command(first) if isinstance(first, Transfer) else data)
                 for part in rest:
                     self._propose(part)
             except ValueError as error:
-                wrong = InvalidArgument(f"not a command that this cluster knows: {error}")
-                self.declined.append((origin, request_id, wrong))
+                invalid = InvalidArgument(f"the leader cannot decode this command: {error}")
+                self.declined.append((origin, request_id, invalid))
             except CoordError as error:
                 self.declined.append((origin, request_id, error))
 
-    def _note_decision(self, command: Command, now_ms: int) -> None:
+    def _record_decision(self, command: Command, now_ms: int) -> None:
         if isinstance(command, Transfer):
             for reason in command.reasons:
                 self._decided_ms[reason.group] = now_ms
 
-    def _insist(self, command: Command, now_ms: int) -> None:
-        """For what a new leader cannot go on without."""
-        if now_ms >= self._repeat_ms:
-            self._repeat_ms = now_ms + REPEAT_MS
+    def _propose_with_retry(self, command: Command, now_ms: int) -> None:
+        """Proposes a command that a new leader depends on, at most once per RETRY_MS."""
+        if now_ms >= self._retry_ms:
+            self._retry_ms = now_ms + RETRY_MS
             self._propose(command)
 
     def _propose(self, command: Command) -> None:
-        """For what is proposed again if it fails: decisions, heartbeats."""
+        """Logs a failure instead of raising: decisions and heartbeats are repeated anyway."""
         try:
             self._engine.propose(encode_command(command))
         except TooMuch as error:
@@ -441,28 +453,30 @@ class Leader:
     @property
     def _batch_due_ms(self) -> int:
         if self.phase is Phase.CATCHING_UP:
-            return self._batch.since_ms  # Members have waited for a leader for long enough.
+            return (
+                self._batch.since_ms
+            )  # No batching: members have already waited for the election.
         return self._batch.since_ms + window_ms(self._leases.shortest_wait_ms())
 
     def due_in_ms(self, now_ms: int) -> int | None:
-        """In how many ms `act` has something to do, if nothing comes in; None: not by itself."""
-        found = [self._batch_due_ms - now_ms] if self._batch else []
+        """Time until `propose_due` has work, without new input; None: it has none."""
+        delays = [self._batch_due_ms - now_ms] if self._batch else []
         if self.phase is Phase.COLLECTING:
-            found.append(self._deadline_ms - now_ms if self._silent else 0)
-        elif self.phase is not Phase.ACTIVE and self._repeat_ms:
-            found.append(self._repeat_ms - now_ms)
+            delays.append(self._deadline_ms - now_ms if self._awaited else 0)
+        elif self.phase is not Phase.ACTIVE and self._retry_ms:
+            delays.append(self._retry_ms - now_ms)
         if self.phase is not Phase.ACTIVE:
-            return max(0, min(found)) if found else None
+            return max(0, min(delays)) if delays else None
         if self._requests or self._barriers:
             return 0
         for due_ms in (
-            self._leases.next_due_ms(self._looked_ms),
+            self._leases.next_due_ms(self._checked_ms),
             self.planner.next_due_ms(),
         ):
             if due_ms is not None:
-                found.append(due_ms - self._leases.now_ms)
-        return max(0, min(found)) if found else None
+                delays.append(due_ms - self._leases.now_ms)
+        return max(0, min(delays)) if delays else None
 
 
-def _entries(command: Command) -> Sequence[Command]:
+def _split_command(command: Command) -> Sequence[Command]:
     return split(command) if isinstance(command, Transfer) else [command]

@@ -1,7 +1,7 @@
-"""Requests and reads on their way to the leader: sent again until they are answered or given up.
+"""Requests and read barriers for the leader, resent until they are answered or time out.
 
-The same request id goes with every try, so the state machine does it once. Whoever leads next hears
-of everything that is still open.
+Every attempt carries the same request id, so the state machine applies the request once. A new
+leader is sent everything that is still pending.
 
 This module also decides what a failed request may claim: "nothing was changed" only if every copy
 that this node sent was declined.
@@ -15,17 +15,17 @@ from coord.core.ids import NodeName
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, TooMuch, Unavailable
 
 REQUESTS_MAX = 20_000
-"""Requests that may wait at one node; also for its judge to be ready."""
-UNDER_WAY_MAX = 64
-"""Only the oldest so many are sent, the next as those are answered. The leader takes all that he is
-sent in one step, some tenths of a ms each: thousands of members who join at once would keep him
-silent until he is deposed, and then the next one."""
+"""Requests that may be pending at one node, and that a leader queues until it is active."""
+IN_FLIGHT_MAX = 64
+"""Only this many of the oldest requests are sent; others follow as those are answered. The leader
+handles all that it receives in one step, at a few tenths of a ms each. Thousands of members joining
+at once would stall it until it loses leadership, and then stall its successor."""
 RESEND_MS = 1000
-"""Whatever has no answer by then is sent again."""
+"""A request without an answer is resent at this interval."""
 DECLINED_MS = 100
-"""Whoever said that he does not lead (any more) is asked again after so long, if no other leader is
-known by then; then after twice as long, and so on. An election takes longer than the first pause;
-asking at once would be thousands of messages."""
+"""After a NotLeader answer, the same node is retried after this delay, which doubles each time,
+unless another leader is known by then. An election takes longer than the first delay, and retrying
+at once would send thousands of messages."""
 
 
 @dataclass(slots=True)
@@ -36,16 +36,18 @@ class _Request:
     unanswered: int = 0
     """Copies that were sent and not declined. Each may be in a log."""
     pause_ms: int = DECLINED_MS
-    """How long to wait if this node declines (once more)."""
+    """The delay after the next NotLeader answer."""
 
 
 class PendingRequests:
+    """The requests and read barriers of this node's callers that have no answer yet."""
+
     def __init__(self) -> None:
         self._requests: dict[str, _Request] = {}
         self._in_doubt: dict[str, int] = {}
         """`unanswered` of the latest requests that ended as OutcomeUnknown, for their retries."""
         self._barriers: dict[int, tuple[NodeName | None, int]] = {}
-        """Reads that wait: to whom the token was sent, and when."""
+        """Pending read barriers by token: (node that it was sent to, time of sending)."""
         self.resend_ms = RESEND_MS
 
     def __bool__(self) -> bool:
@@ -56,7 +58,7 @@ class PendingRequests:
         earlier = self._requests.get(request_id)
         unanswered = earlier.unanswered if earlier else self._in_doubt.get(request_id, int(applied))
         if earlier is None and len(self._requests) >= REQUESTS_MAX:
-            full = f"{REQUESTS_MAX} requests wait at this node"
+            full = f"{REQUESTS_MAX} requests are already pending at this node"
             raise outcome_unknown(request_id, full) if unanswered else TooMuch(full)
         self._in_doubt.pop(request_id, None)
         self._requests[request_id] = _Request(command, unanswered=unanswered)
@@ -109,9 +111,9 @@ class PendingRequests:
         return error
 
     def due_in_ms(self, leader: NodeName, now_ms: int) -> int:
-        """When this leader should hear something, perhaps once more. There must be something."""
+        """Time until something must be sent or resent to this leader. Must not be empty."""
         oldest_ms = now_ms
-        for request in islice(self._requests.values(), UNDER_WAY_MAX):
+        for request in islice(self._requests.values(), IN_FLIGHT_MAX):
             if request.sent_to != leader:
                 return 0
             oldest_ms = min(oldest_ms, request.sent_ms)
@@ -122,9 +124,9 @@ class PendingRequests:
         return max(0, oldest_ms + self.resend_ms - now_ms)
 
     def requests_due(self, leader: NodeName, now_ms: int) -> list[tuple[str, bytes]]:
-        """What this leader should hear now."""
+        """The requests to send to this leader now. Marks them as sent."""
         due = []
-        for request_id, request in islice(self._requests.items(), UNDER_WAY_MAX):
+        for request_id, request in islice(self._requests.items(), IN_FLIGHT_MAX):
             if request.sent_to == leader and now_ms - request.sent_ms < self.resend_ms:
                 continue
             if request.sent_to != leader:
@@ -144,14 +146,14 @@ class PendingRequests:
         return due
 
 
-def not_leading() -> CoordError:
-    return NotLeader("this node does not lead the cluster (any more)")
+def not_leader() -> CoordError:
+    return NotLeader("this node is not the leader")
 
 
 def no_majority(node: NodeName) -> Unavailable:
     return Unavailable(
-        f"node '{node}' reaches no majority of the cluster in time; nothing was changed: try "
-        f"another node",
+        f"node '{node}' got no majority of the cluster in time; nothing was changed: try another "
+        "node",
         node=node,
     )
 

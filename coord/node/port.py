@@ -1,7 +1,7 @@
-"""What servers (gRPC, HTTP) may ask of the node they belong to.
+"""The interface through which the gRPC and HTTP servers use their node.
 
-`coord.node.coordinator` implements it over the replica; tests of the servers use a fake. Everything
-runs in one event loop: `state` may be read freely between two awaits, and never changed.
+`coord.node.coordinator` implements it; the servers' tests use a fake. Everything runs in one event
+loop: `state` is consistent between two awaits, and must not be modified.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -22,20 +22,20 @@ from coord.store.v1 import peer_pb2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberFacts:
-    """What the leader knows of a live session beyond the replicated state. Times in ms."""
+    """What the leader knows about a live session beyond the replicated state. Times in ms."""
 
     report: Report = field(default_factory=Report)
     silent_ms: int = 0
-    """Since its newest committed heartbeat reached this node."""
+    """Time since its newest committed heartbeat reached this node."""
     lease_left_ms: int = 0
-    """Until coord may give its slots away."""
+    """Time until its slots may be granted to another member."""
     probe: str = ""
-    """What was seen last at its address, if its group asks for that."""
+    """The result of the last probe of its address, if its group has probes enabled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Header:
-    """Facts for every response's ResponseHeader."""
+    """The fields of every response's ResponseHeader."""
 
     cluster_id: str
     node: NodeName
@@ -45,14 +45,13 @@ class Header:
 
 
 class MemberStream(Protocol):
-    """Where the node tells one client connection about its sessions.
+    """Receives the events of the sessions on one client connection.
 
-    Called from the node's loop: must only queue, never block, never raise.
+    Called from the node's loop: methods must only queue, and never block or raise.
     """
 
     def opened(self, session: Session) -> None:
-        """A session that this stream asked for has begun (at once, or when its predecessor
-        ended)."""
+        """A session requested on this stream has opened, at once or after its predecessor ended."""
         ...
 
     def acked(self, acks: Sequence[tuple[SessionId, int]]) -> None:
@@ -60,7 +59,7 @@ class MemberStream(Protocol):
         ...
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:
-        """What the session owns, or (small groups) who owns the other slots, is new."""
+        """The session's slots changed or, in small groups, the owners of the other slots."""
         ...
 
     def release_requested(
@@ -68,8 +67,8 @@ class MemberStream(Protocol):
     ) -> None: ...
 
     def closed(self, session: SessionId, cause: str, reason: str) -> None:
-        """The session has ended, as applied, or the leader never knew it. Also said when its
-        renewals are refused (cause "refused")."""
+        """The session has ended, or the leader does not know it. Also called, with cause "refused",
+        when its renewals are refused."""
         ...
 
     def drill_requested(
@@ -77,7 +76,7 @@ class MemberStream(Protocol):
     ) -> None: ...
 
     def redirected(self, endpoints: Sequence[str]) -> None:
-        """This node is leaving."""
+        """This node is shutting down; the client should reconnect to one of `endpoints`."""
         ...
 
 
@@ -103,7 +102,7 @@ class Coordinator(Protocol):
 
     @property
     def leading(self) -> bool:
-        """This node leads AND has applied all that was committed before: it may judge."""
+        """This node is the leader and has applied everything committed in earlier terms."""
         ...
 
     @property
@@ -112,7 +111,7 @@ class Coordinator(Protocol):
         ...
 
     def nodes(self) -> Sequence[peer_pb2.NodeReport]:
-        """What each node last said about itself, this one included. Silent ones are missing."""
+        """The latest report of each node, including this one. Nodes without one are omitted."""
         ...
 
     def compare_state(self) -> None:
@@ -120,7 +119,7 @@ class Coordinator(Protocol):
         ...
 
     def nodes_silent_ms(self) -> dict[NodeName, int]:
-        """For every node of the cluster: since when its last report came; -1: never heard."""
+        """For every node of the cluster, the age of its last report; -1: none was received."""
         ...
 
     def facts(self, session: Handle) -> MemberFacts | None:
@@ -128,14 +127,14 @@ class Coordinator(Protocol):
         ...
 
     def is_unfit(self, session: Handle) -> bool:
-        """As a standby it should get no clients. Followers learn this within a second."""
+        """Whether this standby should get no clients. Followers learn it within a second."""
         ...
 
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
-        """Gets a command applied, through the leader, and waits until THIS node has applied it.
+        """Sends a command to the leader and waits until this node has applied it.
 
-        The command must carry a `request_id`; retries under way use the same one. Raises the
-        Rejected that the state answers with, Unavailable if it certainly did not happen,
+        The command must have a `request_id`, which internal retries reuse. Raises the state
+        machine's Rejected error, Unavailable if the command certainly was not applied, and
         OutcomeUnknown if it may be in a log.
         """
         ...
@@ -152,18 +151,19 @@ class Coordinator(Protocol):
         ...
 
     def serve_calls(self, handler: Callable[[str, bytes, str], Awaitable[bytes]]) -> None:
-        """Who answers other nodes' `call_leader(method, request, actor)`."""
+        """Sets the handler for other nodes' `call_leader(method, request, actor)`."""
         ...
 
     def attach(self, session: SessionId, stream: MemberStream, identity: str = "") -> None:
-        """News of this session goes to this stream from now on (the latest wins).
+        """Routes the session's events to this stream, replacing any earlier stream.
 
-        `identity`: for a session that this node does not know yet. Unless that identity opened it,
-        its heartbeats do not count and the stream gets none of its news."""
+        `identity` is for a session that this node does not know yet. Unless that identity opened
+        the session, its heartbeats are ignored and the stream gets none of its events.
+        """
         ...
 
     def detach(self, stream: MemberStream) -> None:
-        """The connection is gone. No session ends by that."""
+        """Removes a closed connection's stream. Its sessions stay alive."""
         ...
 
     def heartbeat(
@@ -173,13 +173,15 @@ class Coordinator(Protocol):
         report: Report,
         taken: Sequence[tuple[SlotIndex, Term]] = (),
     ) -> None:
-        """A heartbeat. Its ack comes to the session's stream if and when it is committed. Raises
-        TooMuch when too many wait for a leader; InvalidArgument or Unavailable if `taken` does not
-        fit the session's group."""
+        """Queues a heartbeat. The session's stream gets an ack if and when it is committed.
+
+        Raises TooMuch if too many are waiting for a leader, and InvalidArgument or Unavailable if
+        `taken` does not fit the session's group.
+        """
         ...
 
     def subscribe(self, listener: Callable[[Sequence[Event]], None]) -> Callable[[], None]:
-        """Calls `listener` with the events of each applied batch. Returns how to stop that."""
+        """Calls `listener` with the events of each step. Returns a function to unsubscribe."""
         ...
 
     def leader_view(self) -> View:
@@ -190,12 +192,12 @@ class Coordinator(Protocol):
         ...
 
     def record_probe(self, session: Handle, probe: Probe) -> None:
-        """What was seen at a member's address: to be told, never acted on. Forgotten with the
-        session, and by a node that does not lead."""
+        """Records a probe result, which is only displayed and never affects a decision. Ignored on
+        followers, and dropped when the session ends."""
         ...
 
     def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
-        """Asks a member that agreed to it to crash or freeze. False: its stream is not at hand."""
+        """Asks a drillable member to crash or freeze. False: the request could not be sent."""
         ...
 
     def transfer_leadership(self, to: NodeName | None) -> bool: ...

@@ -1,11 +1,11 @@
-"""A node without its sockets: inputs are methods, outputs are lists, time is asked of a port.
+"""A node's logic without I/O: inputs are method calls, outputs are lists, the clock is injected.
 
-    ready = replica.step()        receive and step: the engine runs, proposals are made
-    engine.sync()                 make durable (may be in a thread; inputs go on being noted)
-    effects = replica.finish(ready)   what to send, then what was applied and answered
+    ready = replica.step()            handle queued input, propose, and run the engine
+    engine.sync()                     write to disk (may run in a thread while input is queued)
+    effects = replica.finish(ready)   apply committed entries; return messages and events
 
-The order is a contract: nothing of `finish` may be used before `sync` has returned, and an
-exception from any of the three means that the process must stop.
+The order is a contract: `finish` must not be called before `sync` has returned, and an exception
+from any of the three means that the process must stop.
 """
 
 from collections.abc import Sequence
@@ -36,22 +36,22 @@ from coord.wire.commands import decode_command
 from coord.wire.states import decode_state
 
 SNAPSHOT_BYTES = 16 << 20
-"""So much log calls for a snapshot, however few its entries: with 100,000 members each holds
-thousands of heartbeats, and a node that starts has to apply them all (1-2 s for so much)."""
+"""This much log triggers a snapshot, however few entries it has. With 100,000 members each entry
+holds thousands of heartbeats, and a starting node must apply them all (1-2 s for 16 MiB)."""
 CHECKPOINT_TOKEN = 1 << 61
 """The barrier token that marks a checkpoint (see `state_check`): above every Raft term, and below
 the tokens of reads."""
 CHECKPOINT_MAX_AGE = 200
 """In entries. A node that replays its log skips older checkpoints."""
-AGAIN_MS = 10
-"""Until a request that could not be sent is looked at again."""
+MIN_RESEND_MS = 10
+"""The minimum delay of a step that only sends pending requests."""
 INBOX_MAX = 50_000
-"""Peer messages that wait while the disk blocks a step. More are dropped, as a link may."""
+"""Peer messages queued while a step waits for the disk. More are dropped, like lost messages."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotJob:
-    """A picture of the state to be saved, by another thread if one likes."""
+    """A copy of the state to be written as a snapshot, possibly by another thread."""
 
     index: LogIndex
     raft_term: int
@@ -60,19 +60,18 @@ class SnapshotJob:
 
 @dataclass(slots=True)
 class Effects:
-    """What one step led to. Use it in this order."""
+    """The results of one step. The caller must process the fields in this order."""
 
     outbox: list[tuple[NodeName, peer_pb2.Envelope]] = field(default_factory=list)
     installed: bool = False
-    """The state was replaced by a leader's snapshot: what happened in between is not in
-    `events`."""
+    """The state was replaced by the leader's snapshot; `events` omits what it skipped."""
     events: list[Event] = field(default_factory=list)
     failed: list[tuple[str, CoordError]] = field(default_factory=list)
     """Requests that certainly changed nothing."""
     unknown_sessions: list[SessionId] = field(default_factory=list)
     """Sessions of this node's streams that the cluster does not know."""
     peer_messages: list[tuple[NodeName, peer_pb2.Talk]] = field(default_factory=list)
-    """Messages between nodes that are not the replica's business."""
+    """Messages for the coordinator: node reports, forwarded calls and drills."""
     snapshot_job: SnapshotJob | None = None
     checkpoint: State | None = None
     """A copy of the state at a checkpoint, to be compared with the other nodes'."""
@@ -80,6 +79,8 @@ class Effects:
 
 
 class Replica:
+    """One node's copy of the state machine, and everything that leads into and out of it."""
+
     decode = staticmethod(decode_command)
 
     def __init__(
@@ -103,9 +104,9 @@ class Replica:
         self.snapshot_index = LogIndex(0)
         self._saving = False
         self._applied_bytes = 0
-        """Of the log, since the last snapshot."""
+        """Bytes of log applied since the last snapshot."""
         self._appended: dict[LogIndex, tuple[int, MonoMs]] = {}
-        """When this node first held each entry that is not applied yet, and of which raft term."""
+        """For each unapplied entry: its Raft term, and when it reached this node's log."""
         self._heartbeats = HeartbeatBuffer()
         self._pending = PendingRequests()
         self._leader_name: NodeName | None = None
@@ -113,28 +114,28 @@ class Replica:
         self._outbox: list[tuple[NodeName, peer_pb2.Envelope]] = []
         self._failed: list[tuple[str, CoordError]] = []
         self._unknown_sessions: list[SessionId] = []
-        self._talk: list[tuple[NodeName, peer_pb2.Talk]] = []
+        self._peer_messages: list[tuple[NodeName, peer_pb2.Talk]] = []
 
-    # ---- life ----
+    # ---- startup ----
 
     def start(self) -> None:
-        """Loads what the disk has. Every lease counts anew: nobody knows how long this node was
-        away."""
-        image = self._engine.start()
-        if image is not None:
-            self._load(image)
+        """Loads the snapshot from disk. Every lease restarts, because the downtime is unknown."""
+        snapshot = self._engine.start()
+        if snapshot is not None:
+            self._load(snapshot)
 
-    def _load(self, image: StateSnapshot) -> None:
+    def _load(self, snapshot: StateSnapshot) -> None:
         try:
-            self.state = decode_state(image.payload)
+            self.state = decode_state(snapshot.payload)
         except ValueError as error:
             raise StorageError(
-                f"the snapshot at index {image.index} cannot be read ({error}); if other nodes are "
-                f"well, empty this node's data directory and let it join anew"
+                f"the snapshot at index {snapshot.index} cannot be read ({error}); if the other "
+                f"nodes are healthy, run `coordctl node replace {self.name}`, then start this "
+                "node with an empty data directory"
             ) from error
-        self.snapshot_index = image.index
+        self.snapshot_index = snapshot.index
         self._appended = {
-            index: held for index, held in self._appended.items() if index > image.index
+            index: held for index, held in self._appended.items() if index > snapshot.index
         }
         now_ms = self.leases.read(self._clock.node_ms())
         self.leases.clear()
@@ -144,22 +145,22 @@ class Replica:
         check_cluster_settings(self.state.settings, self._settings)
         check_feature_level(self.state.feature_level)
 
-    # ---- inputs: only noted, until the next step ----
+    # ---- inputs, queued until the next step ----
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> peer_pb2.Envelope | None:
-        """Returns an answer that may leave at once, if there is one. `waits` tells whether a step
-        should follow, and `due_in_ms` when one must."""
+        """Queues a peer's message, or returns a reply that may be sent at once. Afterwards
+        `has_input` says whether a step should follow now, and `due_in_ms` when one must."""
         if envelope.HasField("raft"):
             answer = self._engine.receive(peer, envelope.raft)
             return None if answer is None else peer_pb2.Envelope(raft=answer)
-        talk = envelope.talk
-        if talk.HasField("node_report"):
-            self.leader.peer_levels[peer] = talk.node_report.feature_level
-        gathered = talk.HasField("beats") and self.leader.try_add_heartbeats(
-            talk.beats, self._now_ms()
+        message = envelope.talk
+        if message.HasField("node_report"):
+            self.leader.peer_levels[peer] = message.node_report.feature_level
+        batched = message.HasField("beats") and self.leader.try_add_heartbeats(
+            message.beats, self._now_ms()
         )
-        if not gathered and len(self._inbox) < INBOX_MAX:
-            self._inbox.append((peer, talk))
+        if not batched and len(self._inbox) < INBOX_MAX:
+            self._inbox.append((peer, message))
         return None
 
     @property
@@ -170,7 +171,7 @@ class Replica:
         self._engine.connected(peer)
 
     def disconnected(self, peer: NodeName) -> None:
-        self.leader.peer_levels.pop(peer, None)  # It may come back as another version.
+        self.leader.peer_levels.pop(peer, None)  # It may restart with another version.
         self._engine.disconnected(peer)
 
     @property
@@ -186,9 +187,11 @@ class Replica:
         taken: Sequence[tuple[SlotIndex, Term]],
         identity: str = "",
     ) -> bool:
-        """A member's heartbeat. Acknowledge it when `Renewed` names its sequence, never before.
-        True: it is the first that waits, and `due_in_ms` may be sooner than it was.
-        `identity`: who must have opened the session, where only the leader can check that."""
+        """Buffers a member's heartbeat. Acknowledge it only when `Renewed` has its sequence.
+
+        Returns True if the buffer was empty, in which case `due_in_ms` may have become shorter.
+        `identity` is the caller, for the leader to check if this node does not know the session.
+        """
         first = not (self._heartbeats.pending or self._heartbeats.waiting)
         if first:
             self._heartbeats.since_ms = self._now_ms()
@@ -200,7 +203,7 @@ class Replica:
         return first
 
     def submit(self, request_id: str, command: bytes) -> None:
-        """Asks the leader for a command, again and again, until it is answered or given up."""
+        """Sends a command to the leader, and resends it until it is answered or given up."""
         self._pending.submit(request_id, command, applied=request_id in self.state.requests)
 
     def give_up(self, request_id: str) -> CoordError:
@@ -210,8 +213,8 @@ class Replica:
         return self._pending.give_up(request_id, self.name)
 
     def read_barrier(self, token: int) -> None:
-        """Asks for a barrier: once `Passed` names the token, the state has all that was committed
-        before this call."""
+        """Requests a barrier. Once `Passed` has the token, the state includes everything that was
+        committed before this call."""
         self._pending.add_barrier(token)
 
     def cancel_barrier(self, token: int) -> None:
@@ -225,61 +228,70 @@ class Replica:
     def step(self) -> Ready:
         now_ms = self._now_ms()
         self.leases.read(self._clock.node_ms())
-        found = self._engine.leadership()
-        if found.leader != self._leader_name:
-            self._leader_name = found.leader
-            self._recall(now_ms)
-        for peer in self.leader.update_phase(found, self.state, now_ms):
-            self._say(peer, peer_pb2.Talk(ask_held=peer_pb2.AskHeld(round=found.raft_term)))
-        talk = self._read_inbox(now_ms) if self._inbox else []
+        leadership = self._engine.leadership()
+        if leadership.leader != self._leader_name:
+            self._leader_name = leadership.leader
+            self._requeue_heartbeats(now_ms)
+        for peer in self.leader.update_phase(leadership, self.state, now_ms):
+            self._send(peer, peer_pb2.Talk(ask_held=peer_pb2.AskHeld(round=leadership.raft_term)))
+        peer_messages = self._read_inbox(now_ms) if self._inbox else []
         if self._heartbeats.waiting or self._pending:
             self._forward(now_ms)
         self.leader.propose_due(self.state, now_ms)
         self._engine.fit_backoff(self.leases.shortest_wait_ms())
         ready = self._engine.step()
-        # Read anew: an entry's time must not lie before the moment at which it was here.
+        # Read the clock again: an entry's time must not be earlier than its arrival.
         if ready.appended or ready.committed:
-            held_ms = self.leases.read(self._clock.node_ms())
+            appended_ms = self.leases.read(self._clock.node_ms())
             for index, raft_term in ready.appended:
-                self._appended[index] = (raft_term, held_ms)
-        self._talk = talk
+                self._appended[index] = (raft_term, appended_ms)
+        self._peer_messages = peer_messages
         return ready
 
-    def _recall(self, now_ms: int) -> None:
-        """What an earlier leader may have lost waits again, unless newer heartbeats are due."""
-        young_ms = (self.leases.shortest_wait_ms() or 3000) // 3
-        self._heartbeats.requeue(now_ms, young_ms, self.state.renewed)
+    def _requeue_heartbeats(self, now_ms: int) -> None:
+        """Buffers again what an earlier leader may have lost, unless newer heartbeats are due."""
+        max_age_ms = (self.leases.shortest_wait_ms() or 3000) // 3
+        self._heartbeats.requeue(now_ms, max_age_ms, self.state.renewed)
 
     def _read_inbox(self, now_ms: int) -> list[tuple[NodeName, peer_pb2.Talk]]:
+        """Handles queued peer messages, and returns those that are for the coordinator.
+
+        In the protobuf names, `Talk` is any peer message outside Raft, `strangers` are unknown
+        sessions, and `held` are the heartbeats that a node has buffered for a new leader.
+        """
         inbox, self._inbox = self._inbox, []
         others: list[tuple[NodeName, peer_pb2.Talk]] = []
-        for peer, talk in inbox:
-            match talk.WhichOneof("kind"):
+        for peer, message in inbox:
+            match message.WhichOneof("kind"):
                 case "beats":
-                    self.leader.add_heartbeats(peer, talk.beats, self.state, now_ms)
+                    self.leader.add_heartbeats(peer, message.beats, self.state, now_ms)
                 case "forward":
-                    if talk.forward.request_id:
-                        self.leader.add_request(peer, talk.forward.request_id, talk.forward.command)
-                    self.leader.add_barriers(talk.forward.barriers)
+                    if message.forward.request_id:
+                        self.leader.add_request(
+                            peer, message.forward.request_id, message.forward.command
+                        )
+                    self.leader.add_barriers(message.forward.barriers)
                 case "declined":
-                    self._was_declined(
-                        talk.declined.request_id,
-                        error_from_name(talk.declined.error, talk.declined.message),
+                    self._on_declined(
+                        message.declined.request_id,
+                        error_from_name(message.declined.error, message.declined.message),
                     )
                 case "strangers":
-                    self._unknown_sessions += [SessionId(id_) for id_ in talk.strangers.session_ids]
+                    self._unknown_sessions += [
+                        SessionId(id_) for id_ in message.strangers.session_ids
+                    ]
                 case "ask_held":
-                    self._recall(now_ms)
-                    beats = self._heartbeats.take(now_ms)
-                    held = peer_pb2.Held(round=talk.ask_held.round, beats=beats)
-                    self._say(peer, peer_pb2.Talk(held=held))
+                    self._requeue_heartbeats(now_ms)
+                    heartbeats = self._heartbeats.take(now_ms)
+                    held = peer_pb2.Held(round=message.ask_held.round, beats=heartbeats)
+                    self._send(peer, peer_pb2.Talk(held=held))
                 case "held":
-                    self.leader.handle_held(peer, talk.held, self.state, now_ms)
+                    self.leader.handle_held(peer, message.held, self.state, now_ms)
                 case _:
-                    others.append((peer, talk))
+                    others.append((peer, message))
         return others
 
-    def _was_declined(self, request_id: str, error: CoordError) -> None:
+    def _on_declined(self, request_id: str, error: CoordError) -> None:
         if answer := self._pending.on_declined(request_id, error, self._now_ms()):
             self._failed.append((request_id, answer))
 
@@ -290,40 +302,40 @@ class Replica:
             return
         local = leader == self.name
         if self._heartbeats.waiting and (local or now_ms >= self._heartbeats.due_ms(self.leases)):
-            beats = self._heartbeats.take(now_ms)
+            heartbeats = self._heartbeats.take(now_ms)
             if local:
-                self.leader.add_heartbeats(None, beats, self.state, now_ms)
+                self.leader.add_heartbeats(None, heartbeats, self.state, now_ms)
             else:
-                self._say(leader, peer_pb2.Talk(beats=beats))
+                self._send(leader, peer_pb2.Talk(beats=heartbeats))
         for request_id, command in self._pending.requests_due(leader, now_ms):
             if local:
                 self.leader.add_request(None, request_id, command)
             else:
                 forward = peer_pb2.Forward(request_id=request_id, command=command)
-                self._say(leader, peer_pb2.Talk(forward=forward))
+                self._send(leader, peer_pb2.Talk(forward=forward))
         tokens = self._pending.barriers_due(leader, now_ms)
         if tokens and local:
             self.leader.add_barriers(tokens)
         elif tokens:
-            self._say(leader, peer_pb2.Talk(forward=peer_pb2.Forward(barriers=tokens)))
+            self._send(leader, peer_pb2.Talk(forward=peer_pb2.Forward(barriers=tokens)))
 
-    def _say(self, peer: NodeName, talk: peer_pb2.Talk) -> None:
-        self._outbox.append((peer, peer_pb2.Envelope(talk=talk)))
+    def _send(self, peer: NodeName, message: peer_pb2.Talk) -> None:
+        self._outbox.append((peer, peer_pb2.Envelope(talk=message)))
 
     def finish(self, ready: Ready) -> Effects:
-        """Call it only when everything of `ready` is on disk."""
-        effects = Effects(peer_messages=self._talk)
+        """Applies the committed entries. Call it only when all of `ready` is on disk."""
+        effects = Effects(peer_messages=self._peer_messages)
         if ready.install is not None:
             self._load(ready.install)
             effects.installed = True
-            self._answer_known(effects.events)
+            self._answer_skipped(effects.events)
         for entry in ready.committed:
             events = self._apply(entry)
             effects.events += events
             if self._is_recent_checkpoint(events):
                 effects.checkpoint = self.state.copy()
         if self.leader.declined or self.leader.unknown_sessions:
-            self._tell_judgements()
+            self._send_declines()
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
         effects.outbox += self._outbox
         self._outbox = []
@@ -331,7 +343,7 @@ class Replica:
         effects.unknown_sessions, self._unknown_sessions = self._unknown_sessions, []
         effects.decisions, self.leader.decisions = self.leader.decisions, []
         if ready.committed and not self._saving:
-            effects.snapshot_job = self._capture(ready.committed[-1])
+            effects.snapshot_job = self._start_snapshot(ready.committed[-1])
         return effects
 
     def _is_recent_checkpoint(self, events: list[Event]) -> bool:
@@ -340,32 +352,34 @@ class Replica:
                 return self._engine.status().commit_index - self.state.applied <= CHECKPOINT_MAX_AGE
         return False
 
-    def _tell_judgements(self) -> None:
-        """Answers of this node's judge, to whoever asked."""
+    def _send_declines(self) -> None:
+        """Returns declined requests and unknown sessions to the nodes that sent them."""
         declined, self.leader.declined = self.leader.declined, []
         for origin, request_id, error in declined:
             if origin is None:
-                self._was_declined(request_id, error)
+                self._on_declined(request_id, error)
             else:
                 refusal = peer_pb2.Declined(
                     request_id=request_id, error=type(error).__name__, message=error.message
                 )
-                self._say(origin, peer_pb2.Talk(declined=refusal))
-        strangers, self.leader.unknown_sessions = self.leader.unknown_sessions, {}
-        for origin, sessions in strangers.items():
+                self._send(origin, peer_pb2.Talk(declined=refusal))
+        unknown, self.leader.unknown_sessions = self.leader.unknown_sessions, {}
+        for origin, sessions in unknown.items():
             if origin is None:
                 self._unknown_sessions += sessions
             else:
-                self._say(origin, peer_pb2.Talk(strangers=peer_pb2.Strangers(session_ids=sessions)))
+                self._send(
+                    origin, peer_pb2.Talk(strangers=peer_pb2.Strangers(session_ids=sessions))
+                )
 
     def _apply(self, entry: Entry) -> list[Event]:
-        held = self._appended.pop(entry.index, None)
-        held_ms = self.leases.now_ms
-        if held is not None and held[0] == entry.raft_term:
-            held_ms = held[1]
+        appended = self._appended.pop(entry.index, None)
+        appended_ms = self.leases.now_ms
+        if appended is not None and appended[0] == entry.raft_term:
+            appended_ms = appended[1]
         if entry.index != self.state.applied + 1 and self.state.applied:
             raise BrokenInvariant(
-                f"entry {entry.index} was to be applied after entry {self.state.applied}"
+                f"cannot apply entry {entry.index}: the last applied entry is {self.state.applied}"
             )
         if not entry.command:
             self.state.applied = entry.index
@@ -374,33 +388,33 @@ class Replica:
             command = self.decode(entry.command)
         except ValueError as error:
             raise BrokenInvariant(
-                f"entry {entry.index} cannot be understood ({error}); a newer version wrote it: "
-                f"upgrade this node"
+                f"entry {entry.index} cannot be decoded ({error}); a newer version wrote it: "
+                "upgrade this node"
             ) from error
-        founded = bool(self.state.settings.cluster_id)
+        bootstrapped = bool(self.state.settings.cluster_id)
         self._applied_bytes += len(entry.command)
         events = apply(self.state, entry.index, command)
         update_digest(self.state, entry.command, events)
-        if not founded:
+        if not bootstrapped:
             check_cluster_settings(self.state.settings, self._settings)
         check_feature_level(self.state.feature_level)
-        self._note(events, held_ms)
+        self._track_events(events, appended_ms)
         self.leader.observe(self.state, events, self._now_ms())
         return events
 
-    def _note(self, events: list[Event], held_ms: MonoMs) -> None:
-        """Keeps lease clock and waiting lists in step with the state."""
+    def _track_events(self, events: list[Event], appended_ms: MonoMs) -> None:
+        """Updates the lease clock, the heartbeat buffer and the pending requests."""
         for event in events:
             match event:
                 case Renewed(index, handles, _, not_renewed):
-                    self.leases.renewed(handles, index, held_ms)
-                    at_ms = self._now_ms() - (self.leases.now_ms - held_ms)
+                    self.leases.renewed(handles, index, appended_ms)
+                    at_ms = self._now_ms() - (self.leases.now_ms - appended_ms)
                     self._heartbeats.on_applied(at_ms, handles, not_renewed)
                 case Opened(session):
                     self.leases.opened(
                         session.handle,
                         session.opened_index,
-                        held_ms,
+                        appended_ms,
                         session.ttl_ms,
                         session.drift_ppm,
                     )
@@ -414,8 +428,8 @@ class Replica:
                 case _:
                     pass
 
-    def _answer_known(self, events: list[Event]) -> None:
-        """After a snapshot: requests that were answered in entries which this node never saw."""
+    def _answer_skipped(self, events: list[Event]) -> None:
+        """After a snapshot: answers pending requests that were applied in skipped entries."""
         for request_id in self._pending.request_ids:
             outcome: Outcome | None = self.state.requests.get(request_id)
             if outcome is not None:
@@ -424,7 +438,7 @@ class Replica:
 
     # ---- snapshots ----
 
-    def _capture(self, last: Entry) -> SnapshotJob | None:
+    def _start_snapshot(self, last: Entry) -> SnapshotJob | None:
         many = last.index - self.snapshot_index >= self.snapshot_every
         if not many and self._applied_bytes < SNAPSHOT_BYTES:
             return None
@@ -432,65 +446,70 @@ class Replica:
         return SnapshotJob(last.index, last.raft_term, self.state.copy())
 
     def snapshot_saved(self, index: LogIndex) -> None:
-        """The captured state is on disk: the log before it may go."""
+        """The snapshot is on disk, so the log before it may be compacted."""
         self._saving = False
         self.snapshot_index = index
         self._engine.compact(index)
 
     def snapshot_failed(self) -> None:
-        """The captured state could not be written; a later one will be."""
+        """The snapshot could not be written. A later step starts another one."""
         self._saving = False
 
     # ---- time ----
 
     def due_in_ms(self, idle_ms: int = 0) -> int:
-        """In how many ms the next step is needed if nothing comes in. `idle_ms` at most, for a
-        caller who reads the lease clock itself meanwhile."""
+        """Time until the next step is needed, without new input. `idle_ms` replaces the default
+        upper limit, for a caller that reads the lease clock itself in the meantime."""
         now_ms, idle_ms = self._now_ms(), idle_ms or self.leases.tick_ms()
-        # Rounded up: a node that is woken before the moment has come would spin until then.
-        waits = [idle_ms, ceil((self._engine.due_s() - self._clock.engine_s()) * 1000)]
+        # Rounded up: a node that wakes too early would spin until the deadline.
+        delays = [idle_ms, ceil((self._engine.due_s() - self._clock.engine_s()) * 1000)]
         if self._outbox or self._inbox or self._failed:
             return 0
         if self._leader_name is not None:
             if self._heartbeats.waiting:
                 local = self._leader_name == self.name
-                waits.append(self._heartbeats.due_ms(self.leases, local=local) - now_ms)
+                delays.append(self._heartbeats.due_ms(self.leases, local=local) - now_ms)
             if self._pending:
-                waits.append(max(AGAIN_MS, self._pending.due_in_ms(self._leader_name, now_ms)))
-        judge_ms = self.leader.due_in_ms(now_ms)
-        if judge_ms is not None:
-            waits.append(judge_ms)
-        found = self._engine.leadership()
-        if (found.leader, found.leads) != (
+                delays.append(
+                    max(MIN_RESEND_MS, self._pending.due_in_ms(self._leader_name, now_ms))
+                )
+        leader_ms = self.leader.due_in_ms(now_ms)
+        if leader_ms is not None:
+            delays.append(leader_ms)
+        leadership = self._engine.leadership()
+        if (leadership.leader, leadership.leads) != (
             self._leader_name,
             self.leader.phase is not Phase.FOLLOWING,
         ):
             return 0  # The next step sees the engine's new role.
-        return max(0, min(waits))
+        return max(0, min(delays))
 
 
 def check_feature_level(level: int) -> None:
     """Raises ConfigError if the cluster uses a feature level that this version lacks."""
     if level > FEATURE_LEVEL:
         raise ConfigError(
-            f"the cluster uses features of level {level}, and this version of coord "
-            f"knows {FEATURE_LEVEL}: upgrade this node"
+            f"the cluster uses feature level {level}, but this version of coord supports only "
+            f"level {FEATURE_LEVEL}: upgrade this node"
         )
 
 
 def check_cluster_settings(agreed: Settings, own: Settings) -> None:
-    """Raises ConfigError if this node was configured for another cluster, or would judge members by
-    another measure. A cluster that is not founded yet has agreed on nothing."""
+    """Raises ConfigError if this node is configured for another cluster id or clock drift.
+
+    The settings that were committed at bootstrap bind every node, whatever its own file says.
+    Before bootstrap there is nothing to compare.
+    """
     if not agreed.cluster_id:
         return
     if agreed.cluster_id != own.cluster_id:
         raise ConfigError(
-            f"the data belongs to cluster '{agreed.cluster_id}', the configuration names "
+            f"the data belongs to cluster '{agreed.cluster_id}', but the configuration names "
             f"'{own.cluster_id}': use the right data directory, or an empty one"
         )
     if agreed.drift_ppm != own.drift_ppm:
         raise ConfigError(
             f"max_clock_drift is {agreed.drift_ppm / 1e4:g} % in this cluster, but "
-            f"{own.drift_ppm / 1e4:g} % in this node's configuration: members would be judged by "
-            f"the wrong measure; set it to the cluster's"
+            f"{own.drift_ppm / 1e4:g} % in this node's configuration, so its lease times would be "
+            "wrong; set it to the cluster's value"
         )

@@ -117,27 +117,27 @@ class StateCheck:
         return elapsed_s >= max(INTERVAL_S, INTERVAL_FACTOR * cost_s) and self._cluster.leading
 
     def _compare(self) -> None:
-        known = self._findings
-        self._findings = compare(self._cluster.nodes(), self._cluster.roster, known.values())
+        previous = self._findings
+        self._findings = compare(self._cluster.nodes(), self._cluster.roster, previous.values())
         for name, finding in self._findings.items():
             if name == self._cluster.name and finding.outvoted:
                 raise StateDiverged(explain(finding))
-            if name not in known:
+            if name not in previous:
                 log.critical("replicated state differs", extra={"why": explain(finding)})
 
 
 def compare(
     reports: Sequence[peer_pb2.NodeReport],
     roster: Roster,
-    known: Iterable[peer_pb2.Divergence] = (),
+    previous: Iterable[peer_pb2.Divergence] = (),
 ) -> dict[str, peer_pb2.Divergence]:
     """The nodes whose state differs, by name.
 
-    A node that stopped reports no further digests, so `known` findings stay until the node is
+    A node that stopped reports no further digests, so `previous` findings stay until the node is
     removed, replaced, or agrees with the others at a later checkpoint.
     """
     incarnations = {report.node: report.incarnation for report in reports}
-    findings = {one.node: one for one in known if incarnations.get(one.node) == one.incarnation}
+    findings = {one.node: one for one in previous if incarnations.get(one.node) == one.incarnation}
     # Versions with different feature levels may encode the same state differently.
     digests: dict[tuple[int, int], dict[bytes, set[str]]] = defaultdict(lambda: defaultdict(set))
     for report in reports:
@@ -161,8 +161,10 @@ def compare(
 def divergences(cluster: Cluster) -> list[peer_pb2.Divergence]:
     """What this node has found so far, updated with the newest reports."""
     reports = cluster.nodes()
-    known = [one for report in reports if report.node == cluster.name for one in report.divergences]
-    return list(compare(reports, cluster.roster, known).values())
+    previous = [
+        one for report in reports if report.node == cluster.name for one in report.divergences
+    ]
+    return list(compare(reports, cluster.roster, previous).values())
 
 
 def explain(finding: peer_pb2.Divergence) -> str:

@@ -1,4 +1,7 @@
-"""What each node tells all others about itself, about once a second: `coordctl status` shows it."""
+"""Node reports: the status that each node sends to its peers about once a second.
+
+`coordctl status` displays them.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -10,34 +13,34 @@ from coord.engine.port import EngineStatus
 from coord.store.v1 import peer_pb2
 
 
-class Reports:
-    """The newest report of each node, and when it came."""
+class NodeReports:
+    """The latest report of each node, and when it arrived."""
 
     def __init__(self, nodes: Callable[[], Sequence[NodeName]]) -> None:
-        """`nodes`: who belongs to the cluster now."""
+        """`nodes` returns the cluster's current nodes."""
         self._nodes = nodes
-        self._heard: dict[NodeName, tuple[float, peer_pb2.NodeReport]] = {}
+        self._latest: dict[NodeName, tuple[float, peer_pb2.NodeReport]] = {}
 
-    def heard(self, node: NodeName, report: peer_pb2.NodeReport) -> None:
-        self._heard[node] = (asyncio.get_running_loop().time(), report)
+    def add(self, node: NodeName, report: peer_pb2.NodeReport) -> None:
+        self._latest[node] = (asyncio.get_running_loop().time(), report)
 
     def all(self) -> list[peer_pb2.NodeReport]:
         nodes = self._nodes()
-        return [report for node, (_, report) in self._heard.items() if node in nodes]
+        return [report for node, (_, report) in self._latest.items() if node in nodes]
 
     def silent_ms(self) -> dict[NodeName, int]:
-        """For every node of the cluster; -1: never heard."""
+        """The age of each node's latest report; -1: none was received."""
         now_s = asyncio.get_running_loop().time()
         return {
-            node: int((now_s - self._heard[node][0]) * 1000) if node in self._heard else -1
+            node: int((now_s - self._latest[node][0]) * 1000) if node in self._latest else -1
             for node in self._nodes()
         }
 
 
-def described(
+def fill_report(
     report: peer_pb2.NodeReport, status: EngineStatus, leases: LeaseClock, state: State
 ) -> peer_pb2.NodeReport:
-    """Adds what the engine, the lease clock and the state know."""
+    """Fills in the fields that come from the engine, the lease clock and the state."""
     report.applied_index = state.applied
     report.digest = state.digest
     report.raft_term = status.raft_term

@@ -1,4 +1,4 @@
-"""Checks the slots that a heartbeat reports as taken over, by their number first."""
+"""Validates the slots that a heartbeat reports as taken over, checking their count first."""
 
 from collections.abc import Sequence
 
@@ -8,30 +8,30 @@ from coord.errors import CoordError, InvalidArgument, Unavailable
 
 
 def check_taken(
-    state: State, session: SessionId, taken: Sequence[tuple[SlotIndex, Term]], room: int
+    state: State, session: SessionId, taken: Sequence[tuple[SlotIndex, Term]], capacity: int
 ) -> list[tuple[SlotIndex, Term]]:
-    """The entries to forward to the leader. Raises InvalidArgument, Unavailable.
+    """Returns the entries to forward to the leader. Raises InvalidArgument, Unavailable.
 
-    They only measure how long a failover took. So they are dropped unread, and the heartbeat still
-    counts, if the session is unknown or there are more than `room`.
+    The entries only measure how long a failover took. So if the session is unknown or there are
+    more than `capacity`, they are dropped unchecked and the heartbeat still counts.
     """
-    known = state.sessions.get(state.handles.get(session, NOBODY))
-    if known is None:
+    live = state.sessions.get(state.handles.get(session, NOBODY))
+    if live is None:
         return []
-    group = state.groups[known.group]
+    group = state.groups[live.group]
     if len(taken) > len(group.slots):
-        raise _refusal(state, group, taken[-1][1], f"{len(taken)} entries")
-    if len(taken) > room:
+        raise _out_of_range(state, group, taken[-1][1], f"{len(taken)} entries")
+    if len(taken) > capacity:
         return []
     entries = list(taken)
     slot, term = max(entries)
     if slot >= len(group.slots):
-        raise _refusal(state, group, term, f"slot {slot}")
+        raise _out_of_range(state, group, term, f"slot {slot}")
     return entries
 
 
-def _refusal(state: State, group: Group, term: Term, found: str) -> CoordError:
-    problem = f"taken: group '{group.name}' has slots 0 to {len(group.slots) - 1}; got {found}"
+def _out_of_range(state: State, group: Group, term: Term, got: str) -> CoordError:
+    problem = f"taken: group '{group.name}' has slots 0 to {len(group.slots) - 1}; got {got}"
     if term > (state.settings.epoch << TERM_COUNTER_BITS | state.highest_term):
         # The group may have grown in an entry that this node has not applied yet.
         return Unavailable(f"{problem}; this node does not know term {term}: try another node")

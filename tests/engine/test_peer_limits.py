@@ -73,7 +73,7 @@ async def test_links_with_nodes_of_a_newer_list_are_bounded():
         for writer in writers:
             writer.close()
         await until(lambda: not node.links.connected)
-        assert not node.links._absent
+        assert not node.links._disconnected
 
 
 async def test_a_refusal_before_the_hello_does_not_remove_the_node():

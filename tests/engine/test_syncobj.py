@@ -5,7 +5,7 @@ import pytest
 from coord.core.ids import LogIndex, NodeName
 from coord.engine.port import RaftRole, StateSnapshot
 from coord.engine.raft import stepper
-from coord.engine.raft.progress import UNANSWERED_BYTES
+from coord.engine.raft.progress import IN_FLIGHT_BYTES
 from coord.engine.settings import EngineSettings
 from coord.errors import BrokenInvariant, ConfigError, StorageError, TooMuch
 from coord.store.v1.peer_pb2 import AppendReply
@@ -245,4 +245,4 @@ def test_a_follower_that_does_not_answer_is_not_flooded() -> None:
             for entry in message.append.entries
         )
     assert lone.engine.status().role is RaftRole.LEADER
-    assert sent <= UNANSWERED_BYTES + 4 * (1 << 20)
+    assert sent <= IN_FLIGHT_BYTES + 4 * (1 << 20)

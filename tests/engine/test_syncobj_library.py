@@ -37,7 +37,7 @@ def test_only_the_tested_library_is_accepted(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def go_on(self: Any, kind: object, error: object, trace: object) -> None:
-    stepper.running.clock = None
+    stepper.current.clock = None
 
 
 @needs(memory_of_failure=[(stepper._EngineContext, "__exit__", go_on)])

@@ -3,7 +3,7 @@
 from coord.api.v1.member_pb2 import Beat
 from coord.core.ids import Handle, LogIndex
 from coord.core.planning.ranking import FAILED, HEALTHY, Report
-from coord.node.heartbeats import REMINDERS_AT_ONCE, HeartbeatBuffer
+from coord.node.heartbeats import DEFERRED_PER_MESSAGE, HeartbeatBuffer
 from coord.server.member.decode import decode_report
 
 MEMBER, INDEX = Handle(1), LogIndex(1)
@@ -22,7 +22,7 @@ def test_a_new_leader_hears_at_once_who_is_ill_and_of_all_others_by_and_by() -> 
     everything = told(buffer)
     buffer.requeue(0, 1000, dict.fromkeys(reports, (INDEX, 1)))
     heard = told(buffer)
-    assert (heard[MEMBER], len(heard)) == (FAILED, 1 + REMINDERS_AT_ONCE)
+    assert (heard[MEMBER], len(heard)) == (FAILED, 1 + DEFERRED_PER_MESSAGE)
     while buffer.waiting:
         heard |= told(buffer)
     assert heard == everything

@@ -2,7 +2,7 @@
 
 from coord.core.ids import NodeName
 from coord.errors import NotLeader, OutcomeUnknown, TooMuch
-from coord.node.pending import DECLINED_MS, UNDER_WAY_MAX, PendingRequests
+from coord.node.pending import DECLINED_MS, IN_FLIGHT_MAX, PendingRequests
 
 N1, N2 = NodeName("n1"), NodeName("n2")
 WISH = ("wish", b"command")
@@ -43,11 +43,11 @@ def test_a_crowd_of_requests_reaches_any_leader_only_as_fast_as_he_answers() -> 
     for wish in wishes:
         errands.submit(*wish)
     for leader in (N1, N2):
-        assert errands.requests_due(leader, 0) == wishes[:UNDER_WAY_MAX]
+        assert errands.requests_due(leader, 0) == wishes[:IN_FLIGHT_MAX]
     assert errands.due_in_ms(N2, 1) > 0
     assert errands.forget("0")
     assert errands.due_in_ms(N2, 1) == 0
-    assert errands.requests_due(N2, 1) == [wishes[UNDER_WAY_MAX]]
+    assert errands.requests_due(N2, 1) == [wishes[IN_FLIGHT_MAX]]
     assert not errands.forget("999"), "never sent, so certainly not done"
 
 

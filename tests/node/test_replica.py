@@ -391,4 +391,4 @@ def test_a_leader_knows_how_young_members_are_where_there_is_a_start_grace(repli
     replicas.join(leader, "a")
     state = leader.replica.state
     (young,) = leader.replica.leader.view(state).candidates(state.groups["payments"])
-    assert young.young
+    assert young.in_start_grace

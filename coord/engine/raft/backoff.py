@@ -2,10 +2,10 @@
 
 An election does not help nodes that are starved of CPU: the next leader is as slow as the last.
 
-1. A node's own stall does not count towards its timeouts. It could not have read a heartbeat or an
-   answer meanwhile.
+1. A node's own stall does not count towards its timeouts. It could not have read a heartbeat or a
+   reply in that time.
 2. Repeated delays lengthen the timeouts. A delay is a stall of this node, or a silence long enough
-   to cost a leader its term, after which the peer spoke again on the same connection. A peer that
+   to cost a leader its term, after which the peer sent again on the same connection. A peer that
    crashed never does, so crashes cause no backoff, however many there are.
 
 Only availability depends on this. Leases count from committed entries, on another clock.
@@ -106,7 +106,7 @@ class Backoff:
             self._add_delay(now_s, now_s - since_s)
 
     def _add_delay(self, now_s: float, length_s: float) -> None:
-        """Delays that overlap are one."""
+        """Overlapping delays are merged."""
         if self._delays and now_s - length_s < self._delays[-1].end_s - self._tick_s:
             last = self._delays.pop()
             self._delays.append(_Span(last.end_s, max(last.length_s, length_s)))

@@ -1,23 +1,20 @@
-"""Who may stand for election, and whom to vote for.
+"""Elections: PreVote and leader stickiness in front of the library's own election.
 
-The problem (D9): a node that cannot hear the leader would raise its term again and again, and each
-time it gets a message through, the working leader falls. One cut link gave 25 leader changes a
-minute.
+Without them (D9), a node that cannot reach the leader keeps raising its term, and deposes the
+leader whenever one of its messages gets through. One broken link caused 25 leader changes a minute.
 
-The rule: before a node raises its term it asks the others, changing nothing. Whoever has heard a
-leader within the shortest election timeout says no, to that question and to a real election alike.
-Only a leader who hands over on purpose may break his own protection: his successor's request says
-so. The election itself is the library's.
+So a node first asks for pre-votes, which change no state, and raises its term only if a majority
+grants them. A node that has heard from a leader within the minimum election timeout grants neither
+pre-votes nor votes. The exception is a leadership transfer, which is flagged in the vote request.
 
-A leader whose process dies need not be waited for: his host's kernel closes his connections, and a
-node whose own one was closed asks at once, and says yes to others who ask. A majority must have
-seen it: one connection that breaks, or a node that alone has lost him, topples nobody; and where he
-is connected again he is protected again.
+When a leader's process dies, its kernel closes its connections. A follower that sees this starts a
+pre-vote at once and grants the pre-votes of others. A majority must have seen it, so one broken
+connection deposes no leader, and stickiness returns when the leader reconnects.
 
-So all of them ask within the same few milliseconds. If each said yes to the others, several would
-stand, none would win, and the next try would cost a whole timeout. Therefore the one with the newer
-log, and of equals the one with the lower name, goes first: he says no to the others for a moment,
-and they give way to him.
+All followers then start within the same few milliseconds. If each granted the others' pre-votes,
+the vote would split and the next attempt would cost a whole timeout. So the node with the newer
+log, or with equal logs the lower name, has priority: it briefly rejects the others, and they yield
+to it.
 """
 
 from collections.abc import Callable
@@ -35,39 +32,39 @@ from coord.store.v1 import peer_pb2
 
 
 class PreVote:
-    """One node's rounds of the question "could I win?"."""
+    """Counts the grants in this node's current pre-vote round."""
 
     def __init__(self, name: NodeName, voters: int, number: int = 0) -> None:
         self._name = name
         self.quorum = majority(range(voters))
         self._granted: set[NodeName] = set()
         self.number = number
-        """Answers to earlier rounds do not count: who said yes then may hear a leader now."""
+        """The current round. Older grants are ignored: their senders may have a leader by now."""
 
     def start(self) -> bool:
-        """A new round, with our own yes. True if that is enough."""
+        """Starts a round with this node's own grant. True if that is a quorum."""
         self.number += 1
         self._granted = {self._name}
         return len(self._granted) >= self.quorum
 
     def cancel(self) -> None:
-        """There is a leader again, or an election has begun."""
+        """Ends the round, because there is a leader again or an election has begun."""
         self._granted = set()
 
     @property
     def active(self) -> bool:
         return bool(self._granted)
 
-    def record_grant(self, voter: NodeName, answered: int) -> bool:
-        """Notes a yes. True if this one made the majority."""
-        if answered != self.number or not self._granted or voter in self._granted:
+    def record_grant(self, voter: NodeName, round_number: int) -> bool:
+        """True if this grant completes the quorum."""
+        if round_number != self.number or not self._granted or voter in self._granted:
             return False
         self._granted.add(voter)
         return len(self._granted) == self.quorum
 
 
 class Elections:
-    """What one node does about them."""
+    """Decides when this node campaigns, and answers the vote requests of others."""
 
     core: RaftCore
 
@@ -79,7 +76,7 @@ class Elections:
         settings: EngineSettings,
         clock: Clock,
         send: Callable[..., None],
-        leads_well: Callable[[float], bool],
+        has_quorum: Callable[[float], bool],
         backoff: Backoff,
     ) -> None:
         self._name = name
@@ -87,71 +84,77 @@ class Elections:
         self._journal = journal
         self._clock = clock
         self._election_min_s = settings.election_min_ms / 1000
-        self._patience_s = settings.election_max_ms / 1000
+        self._election_max_s = settings.election_max_ms / 1000
         self._send = send
-        self._leads_well = leads_well
+        self._has_quorum = has_quorum
         self._backoff = backoff
-        # Not what this node had before it was started again, either.
+        # Seeded from the clock, so that round numbers are not reused after a restart.
         first_round = int(clock.engine_s() * 1000)
         self._pre_vote = PreVote(name, len(membership.voters) + 1, first_round)
         self._voters: set[NodeName] = set()
         self._voters_term = 0
-        self._heard_s = -inf
-        """When a leader last spoke."""
-        self._lost = False
-        """His connection has been closed since."""
-        self._asked_s = -inf
-        """When this node last asked whether it could win."""
-        self._refused: dict[NodeName, tuple[int, peer_pb2.VoteRequest]] = {}
-        """Who asked (raft term, question) while the leader seemed well: perhaps they only heard of
-        his death sooner."""
+        self._leader_contact_s = -inf
+        """When the last message from a leader arrived."""
+        self._leader_disconnected = False
+        """The connection to the leader has closed since then."""
+        self._pre_vote_started_s = -inf
+        """When this node started its last pre-vote round."""
+        self._rejected: dict[NodeName, tuple[int, peer_pb2.VoteRequest]] = {}
+        """Pre-votes (raft term, request) that were rejected because the leader seemed alive. Their
+        senders may only have noticed its death sooner."""
         self._should_campaign = False
-        """This node stands with the next tick: a majority agreed, or the leader did."""
+        """Campaign with the next tick: the pre-vote succeeded, or the leader sent TimeoutNow."""
         self._is_transferee = False
-        """It is the leader who asked for it."""
+        """The leader is transferring leadership to this node."""
 
-    # ---- the leader, as others see him ----
+    # ---- leader liveness ----
 
     def on_leader_contact(self, leader: NodeName) -> None:
-        """A leader has spoken."""
-        self._heard_s = self._clock.engine_s()
-        self._backoff.expect(leader, self._heard_s)
-        self._lost = False
-        self._refused.clear()
+        """A message from the leader arrived."""
+        self._leader_contact_s = self._clock.engine_s()
+        self._backoff.expect(leader, self._leader_contact_s)
+        self._leader_disconnected = False
+        self._rejected.clear()
         self._cancel_campaign()
 
     def on_leader_disconnected(self) -> None:
-        """The link to the leader broke. Mostly his process has ended, and the others see it too. If
-        not, they will not agree to an election."""
-        self._lost = True
+        """Usually the leader's process has ended, and the other nodes see that too. If not, they
+        will reject the pre-vote."""
+        self._leader_disconnected = True
         self.core.expire_election_timer()
 
     def on_leader_reconnected(self) -> None:
-        """There is a link to the leader again: he lives, or will be missed like any other."""
-        self._lost = False
+        """Restores stickiness. If the leader is dead after all, the normal timeout applies."""
+        self._leader_disconnected = False
 
     def has_leader_contact(self) -> bool:
-        timeout_s = self._patience_s + self._backoff.extra_s
-        return not self._lost and self._clock.engine_s() - self._heard_s < timeout_s
+        timeout_s = self._election_max_s + self._backoff.extra_s
+        return (
+            not self._leader_disconnected
+            and self._clock.engine_s() - self._leader_contact_s < timeout_s
+        )
 
     def _has_live_leader(self) -> bool:
-        """There is a leader who works: nobody needs a new one."""
+        """There is a working leader, so votes and pre-votes are rejected."""
         timeout_s = self._backoff.timeout_s()
         if self.core.is_leader():
-            return self._leads_well(timeout_s)
-        return not self._lost and self._clock.engine_s() - self._heard_s < timeout_s
+            return self._has_quorum(timeout_s)
+        return (
+            not self._leader_disconnected
+            and self._clock.engine_s() - self._leader_contact_s < timeout_s
+        )
 
-    # ---- standing ----
+    # ---- campaigning ----
 
     def before_tick(self) -> None:
-        """The library would raise its term as soon as its patience ends: that moment never comes,
-        unless a majority has agreed."""
+        """Starts a pre-vote when the election timer expires. The library would raise its term at
+        that point, so it sees an expired timer only after a successful pre-vote."""
         if self.core.is_leader():
             return
         if not self._membership.is_voter:
             self.core.reset_election_timer()
             return
-        if self._refused and not self._has_live_leader():
+        if self._rejected and not self._has_live_leader():
             self._retry_rejected()
         others = self._membership.voters
         if not self._should_campaign and self._clock.engine_s() >= self.core.election_due_s():
@@ -164,27 +167,27 @@ class Elections:
         self._should_campaign = self._is_transferee = False
 
     def on_timeout_now(self) -> None:
-        """The leader hands over to this node."""
+        """The leader is transferring leadership to this node: campaign without a pre-vote."""
         self._should_campaign = self._is_transferee = True
 
     def _cancel_campaign(self) -> None:
-        """Somebody else leads, or is about to."""
+        """Another node is the leader, or is about to be."""
         self._pre_vote.cancel()
         self._should_campaign = self._is_transferee
 
     def _start_pre_vote(self) -> None:
-        self._asked_s = self._clock.engine_s()
+        self._pre_vote_started_s = self._clock.engine_s()
         self._pre_vote.quorum = self._membership.quorum
         self._should_campaign = self._pre_vote.start()
         for peer in self._membership.voters:
-            self._ask(peer, pre=True)
+            self._send_request(peer, pre=True)
 
     def request_vote(self, peer: NodeName) -> None:
-        """For its vote."""
+        """Sends a real vote request, which ends the pre-vote."""
         self._pre_vote.cancel()
-        self._ask(peer, pre=False)
+        self._send_request(peer, pre=False)
 
-    def _ask(self, peer: NodeName, *, pre: bool) -> None:
+    def _send_request(self, peer: NodeName, *, pre: bool) -> None:
         _, last_index, last_term = self._journal[-1]
         request = peer_pb2.VoteRequest(
             last_index=last_index,
@@ -201,14 +204,14 @@ class Elections:
         if raft_term > self.core.term():
             self.core.step_down(raft_term)
             if not self._has_live_leader():
-                self._start_pre_vote()  # We had asked for a term that is over: ask for the next one.
+                self._start_pre_vote()  # The requested term is outdated: ask for the next one.
         elif reply.granted and reply.pre:
             self._should_campaign |= self._pre_vote.record_grant(peer, reply.sequence)
         elif reply.granted and raft_term == self.core.term():
             self._count_vote(peer)
 
     def _count_vote(self, peer: NodeName) -> None:
-        """The library counts answers; only voters count (D17)."""
+        """The library counts replies, so filter out a voter's duplicates (D17)."""
         if self._voters_term != self.core.term():
             self._voters_term, self._voters = self.core.term(), set()
         if peer not in self._voters:
@@ -219,23 +222,25 @@ class Elections:
 
     def on_request(self, peer: NodeName, raft_term: int, request: peer_pb2.VoteRequest) -> None:
         if raft_term < self.core.term() or request.pre:
-            self._answer(peer, raft_term, request)
+            self._reply_to_pre_vote(peer, raft_term, request)
         elif request.transfer or not self._has_live_leader():
             if raft_term > self.core.term():
-                self._cancel_campaign()  # What the others said of the term before counts no more.
+                self._cancel_campaign()  # Pre-votes for the earlier term no longer count.
             self.core.handle_vote_request(peer, raft_term, (request.last_term, request.last_index))
 
-    def _answer(self, peer: NodeName, raft_term: int, request: peer_pb2.VoteRequest) -> None:
-        """Whether `peer` may stand, as far as this node is concerned."""
+    def _reply_to_pre_vote(
+        self, peer: NodeName, raft_term: int, request: peer_pb2.VoteRequest
+    ) -> None:
+        """Grants or rejects a pre-vote. A vote request of an old term is rejected here too."""
         _, last_index, last_term = self._journal[-1]
-        mine, candidate = (last_term, last_index), (request.last_term, request.last_index)
-        granted = raft_term > self.core.term() and candidate >= mine
+        own, candidate = (last_term, last_index), (request.last_term, request.last_index)
+        granted = raft_term > self.core.term() and candidate >= own
         if granted and self._has_live_leader():
             granted = False
             if not self.core.is_leader():
-                self._refused[peer] = (raft_term, request)
+                self._rejected[peer] = (raft_term, request)
         if granted and (self._pre_vote.active or self._should_campaign):
-            granted = candidate > mine or peer < self._name or not self._pre_vote_is_recent()
+            granted = candidate > own or peer < self._name or not self._pre_vote_is_recent()
         if granted:
             self._cancel_campaign()
             self.core.reset_election_timer()
@@ -243,10 +248,10 @@ class Elections:
         self._send(peer, vote_reply=reply)
 
     def _retry_rejected(self) -> None:
-        refused, self._refused = self._refused, {}
-        for peer, (raft_term, request) in refused.items():
-            self._answer(peer, raft_term, request)
+        rejected, self._rejected = self._rejected, {}
+        for peer, (raft_term, request) in rejected.items():
+            self._reply_to_pre_vote(peer, raft_term, request)
 
     def _pre_vote_is_recent(self) -> bool:
-        """Long enough for the answers; not so long that a node whom nobody hears is in the way."""
-        return self._clock.engine_s() - self._asked_s < self._election_min_s / 4
+        """Long enough for replies, but short enough that an isolated node blocks no other."""
+        return self._clock.engine_s() - self._pre_vote_started_s < self._election_min_s / 4

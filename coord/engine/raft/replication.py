@@ -1,10 +1,9 @@
-"""One node's conversation with the others, around the library's Raft.
+"""Log replication: translates between peer messages and the Raft core.
 
-Inputs are only noted. `step` takes them in order, shows the library what `validation` lets through,
-ticks it once, and returns everything that came of it. Since a step first places new commands and
-counts answers, and then ticks, a command is sent in the step in which it was noted, and committed
-in the step in which the deciding answer was. (Left alone, the library needs one or two ticks more
-for each.)
+Within a step, each message is checked by `validation` and passed to the core, then proposals are
+appended, and then the core ticks once. With that order a command is sent in the step that takes it
+from the queue, and committed in the step that reads the deciding reply. On its own the library
+needs one or two more ticks for each.
 """
 
 from collections.abc import Sequence
@@ -28,11 +27,11 @@ from coord.ports import Clock
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import peek_roster
 
-ANSWERS = ("append_reply", "vote_reply")
+REPLIES = ("append_reply", "vote_reply")
 
 
 class Replicator:
-    """Lives as long as the process. Raises whatever is wrong; its owner then stops the node."""
+    """Handles one node's Raft messages. After any exception, its owner must stop the node."""
 
     def __init__(
         self,
@@ -44,7 +43,7 @@ class Replicator:
     ) -> None:
         self.ready = Ready()
         self.outgoing_snapshot: OutgoingSnapshot | None = None
-        """The newest saved snapshot, for followers that need one. Never taken back (D21)."""
+        """The newest saved snapshot, for followers that need one. Never reset to None (D21)."""
         self.name = name
         self.membership = membership
         self.journal = journal
@@ -53,18 +52,18 @@ class Replicator:
         self.progress: dict[NodeName, Progress] = {}
         self.backoff = Backoff(settings, clock)
         self.elections = Elections(
-            name, membership, journal, settings, clock, self._send, self._leads_well, self.backoff
+            name, membership, journal, settings, clock, self._send, self._has_quorum, self.backoff
         )
         self.transferee: NodeName | None = None
         self._transfer_deadline_s = 0.0
-        self._receiving = SnapshotReceiver()
+        self._receiver = SnapshotReceiver()
         self.installed: Snapshot | None = None
-        """A leader's snapshot that is not on this disk yet."""
+        """A snapshot received from the leader that is not on this node's disk yet."""
 
     def attach_core(self, core: RaftCore) -> None:
-        """The library's Raft, made for this replicator."""
+        """Completes construction. The core is created second, because it refers to this object."""
         self.core = self.elections.core = core
-        self._elect(Roster())
+        self._sync_members(Roster())
 
     # ---- a step ----
 
@@ -74,9 +73,9 @@ class Replicator:
             self.core.delay_election(delay_s)
 
     def advance(self, proposals: Sequence[tuple[int, bytes]]) -> None:
-        """Places what is proposed, then lets the library act."""
+        """Appends the proposals, ticks the core, and collects the committed entries."""
         now_s = self._clock.engine_s()
-        self._hand_over(now_s)
+        self._continue_transfer(now_s)
         if self.core.is_leader() and self.transferee is None:
             for number, command in proposals:
                 roster = peek_roster(command)
@@ -87,47 +86,50 @@ class Replicator:
                 self.ready.placed.append((number, index, self.core.term()))
                 self.ready.appended.append((index, self.core.term()))
                 if roster is not None:
-                    self._written([self.journal[-1]])
+                    self._update_membership([self.journal[-1]])
         else:
             self.ready.dropped += [number for number, _ in proposals]
-        self._expect_answers()
+        self._expect_replies()
         self.elections.before_tick()
         self.core.tick()
         self.elections.after_tick()
         self.ready.committed, self.core.committed = self.core.committed, []
 
-    def _expect_answers(self) -> None:
-        """If a leader's majority is overdue, measure how late the missing answers come."""
-        if self.core.is_leader() and not self._leads_well(self._election_min_s):
+    def _expect_replies(self) -> None:
+        """If a leader's quorum is overdue, measures how late the missing replies arrive."""
+        if self.core.is_leader() and not self._has_quorum(self._election_min_s):
             recent = self._recent(self.membership.voters, self._election_min_s)
             for peer in self.membership.voters:
                 if peer not in recent and self.core.is_connected(peer):
                     self.backoff.expect(peer, self.progress[peer].answered_s)
 
-    # ---- who the others are ----
+    # ---- membership ----
 
-    def _written(self, entries: Sequence[validation.LogEntry]) -> None:
-        """The log goes on with these: lists of nodes count from now on."""
+    def _update_membership(self, entries: Sequence[validation.LogEntry]) -> None:
+        """Applies the configurations among newly appended entries."""
         before = self.membership.roster
         if self.membership.on_append(entries):
-            self._elect(before)
+            self._sync_members(before)
 
-    def _elect(self, before: Roster) -> None:
-        membership, known = self.membership, {node.name: node.since for node in before.nodes}
+    def _sync_members(self, before: Roster) -> None:
+        membership, previous_since = (
+            self.membership,
+            {node.name: node.since for node in before.nodes},
+        )
         new = [
             node.name
             for node in membership.roster.nodes
-            if node.name != self.name and known.get(node.name) != node.since
+            if node.name != self.name and previous_since.get(node.name) != node.since
         ]
         self.progress |= {peer: Progress(self._clock.engine_s()) for peer in new}
         learners = [peer for peer in membership.others if peer not in membership.voters]
         self.core.set_members(membership.voters, learners, new)
 
     def check_change(self, roster: Roster) -> CoordError | None:
-        """Why this leader may not write down this list of nodes now; None: it may."""
+        """Why this leader may not append this configuration now; None: it may."""
         if not self.core.is_leader():
-            return None  # Then nothing is written at all.
-        answering = self._recent(self.membership.others, self._answer_timeout_s())
+            return None  # A follower drops the proposal anyway.
+        answering = self._recent(self.membership.others, self._reply_timeout_s())
         return self.membership.check_change(
             roster,
             committed=self.core.commit_index(),
@@ -135,13 +137,13 @@ class Replicator:
             matches={peer: self.core.match_index(peer) for peer in answering},
         )
 
-    # ---- what the library sends ----
+    # ---- outgoing messages ----
 
     def on_core_message(self, peer: NodeName, message: dict[str, Any]) -> None:
         match message["type"]:
             case "append_entries":
                 entries = message["entries"]
-                self._append(peer, message["prevLogIdx"], message["prevLogTerm"], entries)
+                self._send_append(peer, message["prevLogIdx"], message["prevLogTerm"], entries)
                 if entries and self.progress[peer].full:
                     self.core.pause_peer(peer)
             case "request_vote":
@@ -149,9 +151,11 @@ class Replicator:
             case "response_vote":
                 self._send(peer, vote_reply=peer_pb2.VoteReply(granted=True))
             case other:
-                raise BrokenInvariant(f"the library sent {other}, which coord never uses")
+                raise BrokenInvariant(
+                    f"PySyncObj sent a message of type {other}, which coord never uses"
+                )
 
-    def _append(
+    def _send_append(
         self, peer: NodeName, previous: int, previous_term: int, entries: list[validation.LogEntry]
     ) -> None:
         size = sum(len(command) for command, _, _ in entries)
@@ -167,21 +171,20 @@ class Replicator:
         self._send(peer, append=append)
 
     def can_send_entries(self, peer: NodeName) -> bool:
-        """It has room for more, and what it needs next is still in the log."""
+        """The peer is below its in-flight limit, and its next entry is still in the log."""
         return self.core.next_index(peer) > self.journal[0][1] and not self.progress[peer].full
 
     def send_heartbeat(self, peer: NodeName) -> None:
-        """A heartbeat for a follower that the library is not shown now; or its snapshot's next
-        part."""
-        following = self.core.next_index(peer)
-        if following > self.journal[0][1]:
+        """For a follower that gets no entries now: an empty append, or a snapshot chunk."""
+        next_index = self.core.next_index(peer)
+        if next_index > self.journal[0][1]:
             self.progress[peer].sending = None
-            previous = self.journal[following - 1 - self.journal[0][1]]
-            self._append(peer, previous[1], previous[2], [])
+            previous = self.journal[next_index - 1 - self.journal[0][1]]
+            self._send_append(peer, previous[1], previous[2], [])
             return
         progress = self.progress[peer]
         if self.outgoing_snapshot is None:
-            raise BrokenInvariant(f"{peer} needs a snapshot, and the log was cut without one")
+            raise BrokenInvariant(f"{peer} needs a snapshot, but the log was compacted without one")
         if progress.sending is None:
             progress.sending = SnapshotSender(self.outgoing_snapshot)
         sequence = progress.record_send(self._clock.engine_s())
@@ -196,10 +199,10 @@ class Replicator:
             )
             self.ready.outbox.append((peer, message))
 
-    # ---- what the others say ----
+    # ---- incoming messages ----
 
     def on_connection(self, peer: NodeName, connected: bool) -> None:
-        """What was on its way is lost."""
+        """The link to the peer came up or went down. Messages in flight are lost."""
         self.core.set_connected(peer, connected)
         self.backoff.forget(peer)
         if peer == self.core.leader():
@@ -214,14 +217,14 @@ class Replicator:
         progress.clear_in_flight()
         progress.sending = None
         if self.core.is_leader():
-            # From what it has for sure; if that is not known yet, its answer will tell.
-            proven = self.core.match_index(peer)
-            self.core.rewind(peer, proven + 1 if proven else self.core.next_index(peer))
+            # Resume after the match index. If that is unknown, the peer's reply will correct us.
+            matched = self.core.match_index(peer)
+            self.core.rewind(peer, matched + 1 if matched else self.core.next_index(peer))
 
     def receive(self, peer: NodeName, message: peer_pb2.Raft) -> None:
         self.backoff.received(peer)
         kind = message.WhichOneof("kind")
-        if kind in ANSWERS and not self.membership.accepts_reply(peer, message.since):
+        if kind in REPLIES and not self.membership.accepts_reply(peer, message.since):
             return
         match kind:
             case "append":
@@ -246,45 +249,43 @@ class Replicator:
         ):
             return
         self._check_rollback(raft_term, append.acked_index)
-        fitting = validation.match_append(self.journal, self.core.commit_index(), append)
-        if isinstance(fitting, validation.LogMismatch):
+        result = validation.match_append(self.journal, self.core.commit_index(), append)
+        if isinstance(result, validation.LogMismatch):
             self._follow(peer, raft_term, None)
             reply = peer_pb2.AppendReply(
-                reset=True, next_index=fitting.index + 1, conflict_term=fitting.raft_term
+                reset=True, next_index=result.index + 1, conflict_term=result.raft_term
             )
         else:
-            self._follow(peer, raft_term, fitting)
-            self._written(fitting.entries)
-            self.ready.appended += [(LogIndex(index), term) for _, index, term in fitting.entries]
-            reply = peer_pb2.AppendReply(success=True, next_index=fitting.acked_index + 1)
+            self._follow(peer, raft_term, result)
+            self._update_membership(result.entries)
+            self.ready.appended += [(LogIndex(index), term) for _, index, term in result.entries]
+            reply = peer_pb2.AppendReply(success=True, next_index=result.acked_index + 1)
         reply.sequence = append.sequence
         self._send(peer, append_reply=reply)
 
     def _is_leader(self, peer: NodeName, raft_term: int, sequence: int) -> bool:
-        """Tells one of an older term about the newer one (D9)."""
+        """Whether the sender is a current leader. A stale one is sent the newer term (D9)."""
         if raft_term < self._term():
             self._send(peer, append_reply=peer_pb2.AppendReply(sequence=sequence))
             return False
         if raft_term == self._term() and self.core.leader() not in (None, peer):
             raise BrokenInvariant(
-                f"{peer} and {self.core.leader()} both lead raft term {raft_term}: a node's disk "
-                "has forgotten its vote. Find it (its log says so, or its disk was restored), and "
-                "add it again as a new node"
+                f"{peer} and {self.core.leader()} are both leader in raft term {raft_term}: a "
+                "node has lost its vote from disk. Find it (its log reports this, or its disk "
+                "was restored), and run `coordctl node replace NAME`"
             )
         return True
 
     def _check_rollback(self, raft_term: int, acked_index: int) -> None:
-        if self.membership.since != UNKNOWN:  # Else he means the one that had this name before.
+        if self.membership.since != UNKNOWN:  # Otherwise the leader means this node's predecessor.
             validation.check_rollback(self.journal[-1][1], self._term(), acked_index, raft_term)
 
-    def _follow(
-        self, leader: NodeName, raft_term: int, fitting: validation.LogMatch | None
-    ) -> None:
+    def _follow(self, leader: NodeName, raft_term: int, match: validation.LogMatch | None) -> None:
         self.elections.on_leader_contact(leader)
-        self.core.handle_append(leader, raft_term, fitting)
+        self.core.handle_append(leader, raft_term, match)
 
     def _on_append_reply(self, peer: NodeName, raft_term: int, reply: peer_pb2.AppendReply) -> None:
-        """Only answers of this very term count (D6)."""
+        """Only replies from the current term count (D6)."""
         if raft_term > self._term():
             self.core.step_down(raft_term)
         if raft_term != self._term() or not self.core.is_leader():
@@ -297,10 +298,10 @@ class Replicator:
         elif reply.reset and progress.may_rewind(reply.sequence):
             if peer not in self.membership.voters:
                 self.core.reset_match_index(peer)
-            following = validation.next_to_try(
+            next_index = validation.next_to_try(
                 self.journal, reply.next_index - 1, reply.conflict_term
             )
-            self.core.rewind(peer, following)
+            self.core.rewind(peer, next_index)
         if progress.sending and progress.sending.record_reply(reply.sequence, reply.snapshot_bytes):
             if reply.success:
                 progress.sending = None
@@ -314,9 +315,13 @@ class Replicator:
     def try_fast_path(
         self, peer: NodeName, message: peer_pb2.Raft
     ) -> tuple[bool, peer_pb2.Raft | None]:
-        """Whether it was such a message, and is dealt with; and the answer to it, if it wants one.
+        """Handles a heartbeat that changes nothing, or the reply to one, without a step.
 
-        To be called between steps, with nothing noted for the next one and everything on disk.
+        Nearly all messages of an idle cluster are of this kind, and a step would have the same
+        result. Anything with a new term, entry or commit index must go through `receive`. Call this
+        only between steps, with no input queued and everything on disk.
+
+        Returns whether the message was handled, and the reply to send, if any.
         """
         self.observe_stalls()
         self.backoff.received(peer)
@@ -333,7 +338,7 @@ class Replicator:
                 return False, None
 
     def _is_idle_heartbeat(self, peer: NodeName, raft_term: int, append: peer_pb2.Append) -> bool:
-        """From the leader that this node follows, who has nothing new to say."""
+        """An append from the current leader with no entries and no new commit index."""
         core = self.core
         return (
             core.leader() == peer
@@ -353,7 +358,7 @@ class Replicator:
         return peer_pb2.Raft(raft_term=message.raft_term, since=since, append_reply=reply)
 
     def _is_idle_reply(self, peer: NodeName, message: peer_pb2.Raft) -> bool:
-        """It only says that the peer lives, and has what is committed already."""
+        """A reply that acknowledges only committed entries, from a peer that lacks nothing."""
         reply, core = message.append_reply, self.core
         progress = self.progress.get(peer)
         return (
@@ -368,35 +373,36 @@ class Replicator:
             and self.membership.accepts_reply(peer, message.since)
         )
 
-    # ---- leading, and giving it up ----
+    # ---- becoming leader, and leadership transfer ----
 
     def on_become_leader(self, no_op: tuple[LogIndex, int]) -> None:
-        """This node has just won."""
+        """Resets the followers' progress. `no_op`: (index, term) of the term's first entry."""
         now_s = self._clock.engine_s()
         self.progress = {other: Progress(now_s) for other in self.membership.others}
         self.transferee = None
         self.ready.appended.append(no_op)
 
     def transfer_leadership(self, to: NodeName | None) -> bool:
-        """Chooses a successor; the hand-over itself comes with the next steps."""
+        """Chooses the transferee; later steps carry out the transfer. False: no peer qualifies."""
         if not self.core.is_leader():
             return False
         now_s = self._clock.engine_s()
-        able = [
+        eligible = [
             peer
-            for peer in self._recent(self.membership.voters, self._answer_timeout_s())
+            for peer in self._recent(self.membership.voters, self._reply_timeout_s())
             if to in (None, peer)
             and self.core.is_connected(peer)
             and self.core.match_index(peer) >= self.journal[0][1]
         ]
-        if not able:
+        if not eligible:
             return False
-        self.transferee = max(able, key=lambda peer: (self.core.match_index(peer), peer))
+        self.transferee = max(eligible, key=lambda peer: (self.core.match_index(peer), peer))
         self._transfer_deadline_s = now_s + self._election_min_s
         return True
 
-    def _hand_over(self, now_s: float) -> None:
-        """No new entries meanwhile, so that the successor can catch up; but not for long."""
+    def _continue_transfer(self, now_s: float) -> None:
+        """Sends TimeoutNow once the transferee has caught up. Proposals are dropped until then, so
+        the transfer is abandoned after the minimum election timeout."""
         if self.transferee is None:
             return
         if not self.core.is_leader() or now_s >= self._transfer_deadline_s:
@@ -415,11 +421,11 @@ class Replicator:
         self._follow(peer, raft_term, None)
         reply = peer_pb2.AppendReply(sequence=chunk.sequence)
         if not validation.needs_snapshot(self.journal, self.core.commit_index(), chunk):
-            self._receiving.reset()
+            self._receiver.reset()
             reply.success, reply.next_index = True, chunk.last_index + 1
         else:
-            snapshot = self._receiving.add(chunk)
-            reply.snapshot_bytes = self._receiving.arrived
+            snapshot = self._receiver.add(chunk)
+            reply.snapshot_bytes = self._receiver.received_bytes
             if snapshot is not None:
                 self._install(snapshot)
                 reply.success, reply.next_index = True, snapshot.index + 1
@@ -429,32 +435,32 @@ class Replicator:
         validation.reset_to_snapshot(self.journal, snapshot)
         before = self.membership.roster
         self.membership.restore(snapshot.index, snapshot.nodes)
-        self._elect(before)
+        self._sync_members(before)
         self.core.restore(snapshot)
         self.ready.install = StateSnapshot(
             LogIndex(snapshot.index), snapshot.raft_term, snapshot.payload
         )
         self.installed = snapshot
 
-    # ---- what can be seen ----
+    # ---- status ----
 
-    def _answer_timeout_s(self) -> float:
-        """Without this node's stalls: what it reports after a long pause must not be stale."""
+    def _reply_timeout_s(self) -> float:
+        """Not extended by this node's stalls, so that its status after a pause is not stale."""
         return self._election_min_s + self.backoff.extra_s
 
-    def _leads_well(self, within_s: float) -> bool:
-        """Has recent answers of a majority."""
+    def _has_quorum(self, within_s: float) -> bool:
+        """Whether a majority, counting this node, has replied within `within_s`."""
         return len(self._recent(self.membership.voters, within_s)) + 1 >= self.membership.quorum
 
     def _recent(self, peers: Sequence[NodeName], within_s: float) -> list[NodeName]:
-        """Those of them that answer."""
+        """The peers that have replied within `within_s`."""
         since_s = self._clock.engine_s() - within_s
         return [peer for peer in peers if self.progress[peer].answered_s > since_s]
 
     def status(self) -> EngineStatus:
         role, leader = self.core.role(), self.core.leader()
         leads = role is RaftRole.LEADER
-        hears = leader is not None and self.elections.has_leader_contact()
+        has_contact = leader is not None and self.elections.has_leader_contact()
         return EngineStatus(
             role=role,
             leader=leader,
@@ -463,7 +469,7 @@ class Replicator:
             commit_index=LogIndex(self.core.commit_index()),
             first_index=LogIndex(self.journal[0][1]),
             noop_index=LogIndex(self.core.noop_index()),
-            quorum=self._leads_well(self._answer_timeout_s()) if leads else hears,
+            quorum=self._has_quorum(self._reply_timeout_s()) if leads else has_contact,
             peers=tuple(
                 PeerStatus(
                     peer,

@@ -1,8 +1,8 @@
-"""Sending a snapshot to a follower whose log ends before the leader's begins.
+"""Sends a snapshot to a follower whose log ends before the leader's begins (InstallSnapshot).
 
-In chunks, one on its way at a time: the follower's answer says how many bytes it has, and the next
-chunk begins there. So a lost or repeated chunk, or another leader with the very same snapshot,
-costs nothing. Nothing counts before the last byte has come and the digest is right (D3).
+One chunk is in flight at a time. The follower's reply states how many bytes it has, and the next
+chunk starts there. So a lost or repeated chunk, or a new leader with the same snapshot, needs no
+restart. The snapshot is used only when it is complete and its digest matches (D3).
 """
 
 import zlib
@@ -13,13 +13,13 @@ from coord.engine.storage.snapshot import Snapshot
 from coord.store.v1 import peer_pb2
 
 CHUNK_BYTES = 1 << 20
-"""Short enough that heartbeats behind it are not late: 10 ms at 1 Gbit/s."""
+"""Small enough not to delay the heartbeats queued behind it: 10 ms at 1 Gbit/s."""
 
 
 @dataclass(frozen=True, slots=True)
 class OutgoingSnapshot:
-    """A saved snapshot, ready to be sent. It is kept for as long as there is no newer one, and
-    hardly ever asked for: so its payload is compressed."""
+    """A saved snapshot, ready to be sent. It stays in memory until there is a newer one and is
+    rarely needed, so its payload is compressed."""
 
     snapshot: Snapshot
     """Without its payload."""
@@ -45,41 +45,41 @@ class OutgoingSnapshot:
 
 @dataclass(slots=True)
 class SnapshotSender:
-    """One follower's way through one offer."""
+    """The transfer of one snapshot to one follower."""
 
-    offer: OutgoingSnapshot
-    arrived: int = 0
-    asked: int = 0
-    """Sequence number of the chunk that is on its way; 0: none."""
+    outgoing: OutgoingSnapshot
+    received_bytes: int = 0
+    in_flight: int = 0
+    """The sequence number of the chunk in flight; 0: none."""
 
     def chunk(self, sequence: int) -> peer_pb2.SnapshotChunk:
-        """The next part; while one is on its way an empty one, which is a heartbeat."""
-        snapshot = self.offer.snapshot
+        """The next chunk. While one is in flight it is empty, and serves as a heartbeat."""
+        snapshot = self.outgoing.snapshot
         data = b""
-        if not self.asked:
-            self.asked = sequence
-            data = self.offer.payload(self.arrived)
-        is_last = self.arrived + len(data) == self.offer.size
+        if not self.in_flight:
+            self.in_flight = sequence
+            data = self.outgoing.payload(self.received_bytes)
+        is_last = self.received_bytes + len(data) == self.outgoing.size
         return peer_pb2.SnapshotChunk(
             last_index=snapshot.index,
             last_term=snapshot.raft_term,
             previous_index=snapshot.previous_index,
             previous_term=snapshot.previous_term,
             last_command=snapshot.command if is_last else b"",
-            offset=self.arrived,
-            total_bytes=self.offer.size,
+            offset=self.received_bytes,
+            total_bytes=self.outgoing.size,
             data=data,
-            digest=self.offer.digest,
+            digest=self.outgoing.digest,
             sequence=sequence,
             nodes=snapshot.nodes if is_last else b"",
         )
 
-    def record_reply(self, sequence: int, arrived: int) -> bool:
-        """True if the next chunk may go: the last one has come, or was lost."""
-        if not self.asked or sequence < self.asked:
+    def record_reply(self, sequence: int, received_bytes: int) -> bool:
+        """True if the next chunk may be sent, because the last one has arrived or was lost."""
+        if not self.in_flight or sequence < self.in_flight:
             return False
-        self.asked = 0
-        self.arrived = min(arrived, self.offer.size)
+        self.in_flight = 0
+        self.received_bytes = min(received_bytes, self.outgoing.size)
         return True
 
 
@@ -88,18 +88,18 @@ def is_intact(payload: bytes, digest: bytes) -> bool:
 
 
 class SnapshotReceiver:
-    """Puts a snapshot together. Never holds more than one."""
+    """Reassembles a snapshot from its chunks. Holds at most one at a time."""
 
     def __init__(self) -> None:
         self._identity: tuple[int, int, int, bytes] | None = None
         self._data = bytearray()
 
     @property
-    def arrived(self) -> int:
+    def received_bytes(self) -> int:
         return len(self._data)
 
     def add(self, chunk: peer_pb2.SnapshotChunk) -> Snapshot | None:
-        """Returns the snapshot once it is whole and undamaged."""
+        """Returns the snapshot once it is complete and its digest matches."""
         identity = (chunk.last_index, chunk.last_term, chunk.total_bytes, chunk.digest)
         if identity != self._identity:
             self._identity = identity

@@ -1,7 +1,7 @@
-"""The engine's outer half: inputs are noted, a step runs, its results become durable.
+"""The engine's step cycle: queue inputs, run a step, and make its results durable.
 
-Three things happen beside the steps: the disk's sync, in one other thread, snapshots being saved in
-a third, and inputs. None of them touches what a step works on.
+Three things happen between or beside the steps: inputs are queued, one thread syncs the journal,
+and another saves snapshots. None of them touches the data that a step works on.
 """
 
 import threading
@@ -26,27 +26,27 @@ from coord.store.v1 import peer_pb2
 from coord.wire.commands import peek_roster
 
 PROPOSALS_MAX = 10_000
-"""Noted for one step. A step takes a few milliseconds, so more than this is a node that hangs."""
+"""Proposals queued for one step. A step takes a few ms, so a longer queue means a hung node."""
 COMPACT_PER_STEP = 10_000
-"""Entries that a step frees, after a snapshot: more would keep heartbeats waiting."""
-MESSAGES = 50_000
-"""Noted for one step. What is above is dropped: Raft lives with lost messages."""
-MESSAGE_BYTES = 64 << 20
-"""The same by size: eight times what a leader sends without an answer."""
+"""Entries that one step frees after a snapshot. Freeing more would delay heartbeats."""
+INBOX_MAX = 50_000
+"""Messages queued for one step. More are dropped, which Raft tolerates."""
+INBOX_BYTES_MAX = 64 << 20
+"""The same limit in bytes: eight times what a leader may have in flight."""
 
 
-class _Running(threading.local):
-    """The clock of the engine that this thread is in. Simulated nodes share a process, not a
-    clock."""
+class _CurrentEngine(threading.local):
+    """The clock of the engine that this thread is running. Simulated nodes share a process, but
+    each has its own clock."""
 
     clock: Clock | None = None
 
 
-running = _Running()
+current = _CurrentEngine()
 
 
 class Stepper(ABC):
-    """Implements `coord.engine.port.Engine` around whatever `_found` makes."""
+    """Implements `coord.engine.port.Engine`. A subclass supplies the Raft core."""
 
     def __init__(
         self,
@@ -75,16 +75,16 @@ class Stepper(ABC):
         self._space_due_s = -inf
         self._must_sync = False
         self._synced = (0, 0)
-        """The term and the last index that are on the disk for sure."""
+        """The term and the last index that are known to be on disk."""
         self._failure: BaseException | None = None
         self._leadership = Leadership(False, None, 0, LogIndex(0))
 
     @abstractmethod
-    def _found(self, replicator: Replicator) -> RaftCore:
-        """The Raft itself, on the replicator's journal."""
+    def _create_core(self, replicator: Replicator) -> RaftCore:
+        """Creates the Raft core on the replicator's journal."""
 
     def join(self) -> None:
-        """To be called before `start`: the cluster runs already, and this node did not found it."""
+        """Marks this node as joining a running cluster. Call it before `start`."""
         self._replicator.membership.bootstrap(())
 
     def start(self) -> StateSnapshot | None:
@@ -98,7 +98,7 @@ class Stepper(ABC):
             membership.on_append(
                 [e for e in self._journal[:] if snapshot is None or e[1] > snapshot.index]
             )
-            core = self._found(self._replicator)
+            core = self._create_core(self._replicator)
             self._replicator.attach_core(core)
             first_new = 0
             if snapshot is not None:
@@ -124,32 +124,32 @@ class Stepper(ABC):
                 limit=self._settings.max_command_bytes,
             )
         if len(self._proposals) >= PROPOSALS_MAX:
-            raise TooMuch(f"{PROPOSALS_MAX} commands wait already: try again later")
+            raise TooMuch(f"{PROPOSALS_MAX} commands are already queued: try again later")
         if self._disk_full:
             raise TooMuch(
                 f"less than {self._settings.free_bytes_min} bytes are free on this node's disk: "
-                "make room, then try again"
+                "free some space, then try again"
             )
         roster = peek_roster(command)
         if roster is not None and command != self._replicator.membership.command:
-            why = self._replicator.check_change(roster)
-            if why:
-                raise why
+            error = self._replicator.check_change(roster)
+            if error:
+                raise error
         self._proposed += 1
         self._proposals.append((self._proposed, command))
         return self._proposed
 
     def receive(self, peer: NodeName, message: peer_pb2.Raft) -> peer_pb2.Raft | None:
-        if not self._is_known(peer) or len(self._inbox) >= MESSAGES:
+        if not self._is_known(peer) or len(self._inbox) >= INBOX_MAX:
             return None
-        # Nothing may overtake what is noted, nor speak of what is not on the disk yet.
+        # The fast path must not overtake queued input or acknowledge unsynced state.
         if not (self._inbox or self._must_sync or self._failure) and self._leadership.raft_term:
             with _EngineContext(self):
-                idle, answer = self._replicator.try_fast_path(peer, message)
-            if idle:
-                return answer
+                handled, reply = self._replicator.try_fast_path(peer, message)
+            if handled:
+                return reply
         size = message.ByteSize()
-        if self._inbox_bytes + size <= MESSAGE_BYTES:
+        if self._inbox_bytes + size <= INBOX_BYTES_MAX:
             self._inbox_bytes += size
             self._inbox.append((peer, message))
         return None
@@ -168,7 +168,7 @@ class Stepper(ABC):
         self._linked.discard(peer)
 
     def _is_known(self, peer: NodeName) -> bool:
-        """In this node's list, or in a newer one: then there is a link with it (D10)."""
+        """In this node's configuration, or accepted by the transport for a newer one (D10)."""
         return peer in self._linked or peer in self._replicator.membership.others
 
     # ---- the step ----
@@ -176,16 +176,18 @@ class Stepper(ABC):
     def step(self) -> Ready:
         with _EngineContext(self):
             if self._must_sync:
-                raise BrokenInvariant("a step was asked for before the last one was made durable")
+                raise BrokenInvariant(
+                    "step() was called before sync() made the previous step durable"
+                )
             replicator = self._replicator
             replicator.observe_stalls()
-            noted, self._inbox, self._inbox_bytes = self._inbox, [], 0
+            inbox, self._inbox, self._inbox_bytes = self._inbox, [], 0
             proposals, self._proposals = self._proposals, []
-            for peer, note in noted:
-                if isinstance(note, bool):
-                    replicator.on_connection(peer, note)
+            for peer, item in inbox:
+                if isinstance(item, bool):
+                    replicator.on_connection(peer, item)
                 else:
-                    replicator.receive(peer, note)
+                    replicator.receive(peer, item)
             replicator.advance(proposals)
             self._compact()
             self._check_free_space()
@@ -201,10 +203,13 @@ class Stepper(ABC):
             return ready
 
     def _release_appends_early(self, core: RaftCore, ready: Ready) -> None:
-        """A leader's entries go to the others while they are written here: two disks then take as
-        long as one. Their answers are counted in a later step, when this disk has the entries too,
-        so it still is a majority of DISKS that commits. All else waits: votes and answers speak of
-        this very disk; and so does a leader whose own term or committed entries are not on it."""
+        """Moves a leader's appends to `ready.early`, so that it and its followers write in
+        parallel.
+
+        The replies are counted in a later step, after the local sync, so a commit still needs a
+        majority of disks. Votes and replies report the state of the local disk and must wait for
+        it. So must a leader whose own term or committed entries are not on disk yet.
+        """
         term, last_index = self._synced
         if core.is_leader() and core.term() == term and core.commit_index() <= last_index:
             outbox, ready.outbox = ready.outbox, []
@@ -216,7 +221,7 @@ class Stepper(ABC):
         with _EngineContext(self):
             installed = self._replicator.installed
             if installed is not None:
-                # First: a journal that begins behind a missing snapshot would be lost.
+                # The snapshot first: a journal that starts after a missing one is unusable.
                 self._save(installed)
                 self._replicator.installed = None
             self._journal.sync()
@@ -229,7 +234,7 @@ class Stepper(ABC):
             self._space_due_s = now_s + 1.0
             self._disk_full = self._disk.free_bytes() < self._settings.free_bytes_min
             if self._disk_full:
-                # Nothing gets into the log under a leader without room. Others may have some.
+                # A leader without disk space accepts no proposals. A peer may have space.
                 self._replicator.transfer_leadership(None)
 
     def due_s(self) -> float:
@@ -246,7 +251,7 @@ class Stepper(ABC):
 
     @property
     def roster(self) -> tuple[Roster, LogIndex]:
-        """The nodes that this one goes by, and the entry that named them; 0: they founded it."""
+        """The configuration in effect and its log index; 0: the initial configuration."""
         membership = self._replicator.membership
         return membership.roster, LogIndex(membership.index)
 
@@ -258,22 +263,22 @@ class Stepper(ABC):
 
     # ---- snapshots ----
 
-    def save(self, image: StateSnapshot) -> None:
-        previous = self._entry(image.index - 1)
+    def save(self, snapshot: StateSnapshot) -> None:
+        previous = self._entry(snapshot.index - 1)
         self._save(
             Snapshot(
-                index=image.index,
-                raft_term=image.raft_term,
+                index=snapshot.index,
+                raft_term=snapshot.raft_term,
                 previous_index=previous[1] if previous else 0,
                 previous_term=previous[2] if previous else 0,
-                command=(self._entry(image.index) or (b"", 0, 0))[0],
-                payload=image.payload,
-                nodes=self._replicator.membership.command_at(image.index),
+                command=(self._entry(snapshot.index) or (b"", 0, 0))[0],
+                payload=snapshot.payload,
+                nodes=self._replicator.membership.command_at(snapshot.index),
             )
         )
 
     def _entry(self, index: int) -> LogEntry | None:
-        """Called beside a step, which may compact meanwhile: then positions have moved."""
+        """Retries, because a concurrent step may compact the log and shift list positions."""
         while True:
             try:
                 entry = entry_at(self._journal, index)
@@ -283,10 +288,10 @@ class Stepper(ABC):
                 return entry
 
     def _save(self, snapshot: Snapshot) -> None:
-        """An older one never replaces a newer one, whichever thread comes first."""
+        """Never replaces a newer snapshot with an older one, whichever thread comes first."""
         with self._saving:
-            offer = self._replicator.outgoing_snapshot
-            if offer is None or offer.snapshot.index < snapshot.index:
+            saved = self._replicator.outgoing_snapshot
+            if saved is None or saved.snapshot.index < snapshot.index:
                 self._store.save(snapshot)
                 self._replicator.outgoing_snapshot = OutgoingSnapshot.of(snapshot)
 
@@ -294,20 +299,20 @@ class Stepper(ABC):
         self._compact_to = max(self._compact_to, index)
 
     def _compact(self) -> None:
-        offer = self._replicator.outgoing_snapshot
-        if not self._compact_to or offer is None:
+        saved = self._replicator.outgoing_snapshot
+        if not self._compact_to or saved is None:
             return
-        covered = min(self._compact_to, offer.snapshot.index)
+        covered = min(self._compact_to, saved.snapshot.index)
         self._compact_to = 0
-        # The library needs the entry before the covered one in any case.
+        # The library always needs the entry before the snapshot's last one.
         position = covered - 1 - self._journal[0][1]
         last = position - self._settings.tail_kept + 1
-        room = self._settings.tail_bytes
-        while position > max(0, last) and room > 0:
+        bytes_left = self._settings.tail_bytes
+        while position > max(0, last) and bytes_left > 0:
             position -= 1
-            room -= len(self._journal[position][0])
+            bytes_left -= len(self._journal[position][0])
         if position > COMPACT_PER_STEP:
-            position, self._compact_to = COMPACT_PER_STEP, covered  # The next step goes on.
+            position, self._compact_to = COMPACT_PER_STEP, covered  # The next step continues.
         if position > 0:
             self._journal.deleteEntriesTo(position)
 
@@ -316,8 +321,8 @@ class Stepper(ABC):
 
 
 class _EngineContext:
-    """In here the library sees this engine's clock, and any exception ends the engine for good: the
-    step is half done, and nobody may see its half."""
+    """Gives the library this engine's clock. Any exception stops the engine permanently, because
+    the step is half done and its partial results must not be used."""
 
     __slots__ = ("_engine",)
 
@@ -329,9 +334,9 @@ class _EngineContext:
             raise BrokenInvariant(
                 f"this node's engine has stopped: {self._engine._failure}"
             ) from self._engine._failure
-        running.clock = self._engine._clock
+        current.clock = self._engine._clock
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        running.clock = None
+        current.clock = None
         if error is not None:
             self._engine._failure = error

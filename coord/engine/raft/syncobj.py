@@ -1,9 +1,8 @@
-"""The consensus engine: PySyncObj's Raft behind `coord.engine.port.Engine`.
+"""The adapter for PySyncObj, and the only module that imports it.
 
-`SyncObj` is the library's class with its seams closed: it decides elections, keeps the log and
-counts majorities. `SyncObjEngine` stands before it: it notes what comes in, shows the library only
-what it handles rightly, and hands out what a step produced. Why each detour is needed stands in the
-package's docstring; D-numbers refer to it.
+`SyncObj` subclasses the library's class to implement `RaftCore`. It keeps the election, the sending
+of entries and the commit rule, and disables or replaces the rest. `SyncObjEngine` is the complete
+`coord.engine.port.Engine` built on it. D-numbers refer to the defects listed in docs/raft.md.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,7 +20,7 @@ from pysyncobj.transport import Transport
 from coord.core.ids import LogIndex, NodeName
 from coord.engine.port import Entry, RaftRole
 from coord.engine.raft.replication import Replicator
-from coord.engine.raft.stepper import Stepper, running
+from coord.engine.raft.stepper import Stepper, current
 from coord.engine.raft.validation import LogEntry, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
@@ -31,18 +30,19 @@ from coord.ports import Clock, Disk, RandomSource
 
 VERSION = "0.3.17"
 DIGEST = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
-"""sha256 of the library's syncobj.py."""
+"""sha256 of the library's syncobj.py. Private methods are overridden here, so any other source
+needs a new review and a run of all tests of this package."""
 
 BATCH_BYTES = 2 << 20
-"""Entries in one append, but for the last one: far above the largest command, so that the library
-never cuts one in pieces (D7)."""
+"""The size limit of one append, which its last entry may exceed. It is far above the largest
+command, so that the library never splits an entry (D7)."""
 BATCH_ENTRIES = 1024
-"""Small entries cost their number, not their size."""
+"""Also limits an append, because small entries cost time by number and not by size."""
 COMMITTED_PER_STEP = 2048
-"""Applying so many takes some 40 ms; the rest comes with the next steps, heartbeats in between."""
+"""Applying this many takes about 40 ms. Later steps return the rest, with heartbeats between."""
 
 COMMAND = b"\x00"
-"""First byte of an entry with a command, as the library has it."""
+"""The library's type byte at the start of an entry that holds a command."""
 
 
 _library_clock: Callable[[], float] = library.monotonicTime
@@ -50,7 +50,7 @@ _library_journal: Callable[[Any], Any] = library.createJournal
 
 
 def _now_s() -> float:
-    clock = running.clock
+    clock = current.clock
     return clock.engine_s() if clock is not None else _library_clock()
 
 
@@ -74,8 +74,8 @@ class _Peer(Node):  # type: ignore[misc]
         return self._hash
 
 
-class Outgoing(Transport):  # type: ignore[misc]
-    """Where the library believes to have a network. Messages go to the engine, as dicts."""
+class _Transport(Transport):  # type: ignore[misc]
+    """The library's transport. It passes the library's message dicts to the replicator."""
 
     def __init__(self, send: Callable[[NodeName, dict[str, Any]], None]) -> None:
         super().__init__(None, None, [])
@@ -87,7 +87,7 @@ class Outgoing(Transport):  # type: ignore[misc]
 
 
 class _Stub:
-    """Stands where the library would poll sockets and write snapshots by itself (D3, D11, D13)."""
+    """Replaces the library's socket poller and its snapshot serializer (D3, D11, D13)."""
 
     def poll(self, _: float) -> None: ...
 
@@ -95,9 +95,11 @@ class _Stub:
 
 
 class SyncObj(library.SyncObj):  # type: ignore[misc]
-    """The library's class, under its own name ON PURPOSE: Python spells a private `__name` of both
-    `_SyncObj__name`. So what is defined here with two underscores replaces the library's own
-    method, and what is read here with two underscores is the library's own attribute.
+    """Implements `RaftCore`, where its methods are documented.
+
+    The class must have the same name as its base. Python mangles a private `__name` in both to
+    `_SyncObj__name`, so a method defined here with two underscores overrides the library's, and an
+    attribute read here with two underscores is the library's own.
     """
 
     def __init__(self, replicator: Replicator, settings: EngineSettings, rng: RandomSource) -> None:
@@ -106,7 +108,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.peers: dict[NodeName, _Peer] = {}
         self.committed: list[Entry] = []
         self.elections = 0
-        self._told_commit = 0
+        self._sent_commit = 0
         shortest_s = settings.election_min_ms / 1000
         longest_s = settings.election_max_ms / 1000
         conf = library.SyncObjConf(
@@ -125,7 +127,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
             _Peer(replicator.name),
             [],
             conf=conf,
-            transport=Outgoing(replicator.on_core_message),
+            transport=_Transport(replicator.on_core_message),
         )
         self._poller = _Stub()
         self.__serializer = _Stub()
@@ -137,7 +139,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
     def set_members(
         self, voters: Sequence[NodeName], learners: Sequence[NodeName], new: Sequence[NodeName]
     ) -> None:
-        """Whom the library counts from now on, and to whom it only sends."""
+        """The library counts `otherNodes` for majorities, and only sends to `readonlyNodes`."""
         self.peers |= {peer: _Peer(peer) for peer in new}
         self.__otherNodes = {self.peers[peer] for peer in voters}
         self.__readonlyNodes = {self.peers[peer] for peer in learners}
@@ -146,7 +148,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
             self.__raftMatchIndex[node] = 0
             self.__lastResponseTime[node] = _now_s()
 
-    # ---- what the engine asks ----
+    # ---- RaftCore: state ----
 
     def role(self) -> RaftRole:
         return tuple(RaftRole)[self.__raftState]  # In the library's order.
@@ -185,59 +187,53 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
     def election_due_s(self) -> float:
         return float(self.__raftElectionDeadline)
 
-    # ---- what the engine tells ----
+    # ---- RaftCore: inputs ----
 
     def set_connected(self, peer: NodeName, connected: bool) -> None:
         node = self.peers.setdefault(peer, _Peer(peer))
         (self.__connectedNodes.add if connected else self.__connectedNodes.discard)(node)
 
     def restore(self, snapshot: Snapshot) -> None:
-        """The state is that of a snapshot, which the log contains."""
         self.__raftCommitIndex = self.__raftLastApplied = snapshot.index
 
     def append(self, command: bytes) -> int:
-        """As leader: a new entry, sent with the next tick."""
         index = int(self.__raftLog[-1][1]) + 1
         self.__raftLog.add(COMMAND + command, index, self.__raftCurrentTerm)
         self.send_soon()
         return index
 
     def send_soon(self) -> None:
-        """With the next tick, not only when the leader's next heartbeat is due."""
         self.__newAppendEntriesTime = -inf
 
-    def handle_append(self, leader: NodeName, raft_term: int, fitting: LogMatch | None) -> None:
-        """Hears a leader of this term or a newer one; with `fitting` also his entries."""
+    def handle_append(self, leader: NodeName, raft_term: int, match: LogMatch | None) -> None:
+        """Without a match, the library gets its own commit index, so it commits nothing (D14)."""
         message = {"type": "append_entries", "term": raft_term, "commit_index": self.commit_index()}
-        if fitting is not None:
+        if match is not None:
             message |= {
-                "commit_index": fitting.commit_index,
-                "prevLogIdx": fitting.previous[1],
-                "prevLogTerm": fitting.previous[2],
-                "entries": fitting.entries,
+                "commit_index": match.commit_index,
+                "prevLogIdx": match.previous[1],
+                "prevLogTerm": match.previous[2],
+                "entries": match.entries,
             }
         self.__onMessageReceived(self.peers[leader], message)
 
     def handle_ack(self, peer: NodeName, index: int) -> None:
-        """The library would go back to `index`, though more is on its way (D5)."""
+        """The library would move the next index back to `index` despite entries in flight (D5)."""
         node = self.peers[peer]
-        following = self.__raftNextIndex[node]
+        next_index = self.__raftNextIndex[node]
         message = {"next_node_idx": index + 1, "reset": False, "success": True}
         self.__onMessageReceived(node, {"type": "next_node_idx"} | message)
-        self.__raftNextIndex[node] = max(following, self.__raftMatchIndex[node] + 1)
+        self.__raftNextIndex[node] = max(next_index, self.__raftMatchIndex[node] + 1)
 
     def set_last_response(self, peer: NodeName, at_s: float) -> None:
-        """The peer has answered a message that was sent at `at_s` (D6)."""
         self.__lastResponseTime[self.peers[peer]] = at_s
 
     def rewind(self, peer: NodeName, next_index: int) -> None:
-        """Goes on with this entry; what the peer has acknowledged, it has."""
         node = self.peers[peer]
         self.__raftNextIndex[node] = max(next_index, self.__raftMatchIndex[node] + 1)
         self.send_soon()
 
     def reset_match_index(self, peer: NodeName) -> None:
-        """What a learner has acknowledged may have come from the node that had its name before."""
         self.__raftMatchIndex[self.peers[peer]] = 0
 
     def handle_vote_request(
@@ -247,12 +243,10 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.__onMessageReceived(self.peers[candidate], {"type": "request_vote"} | message)
 
     def handle_vote(self, peer: NodeName) -> None:
-        """One more member has voted for this candidate."""
         message = {"type": "response_vote", "term": self.__raftCurrentTerm}
         self.__onMessageReceived(self.peers[peer], message)
 
     def step_down(self, raft_term: int) -> None:
-        """Somewhere there is a newer term: whoever led in an older one does so no more (D9)."""
         self.__setCurrentTerm(raft_term, None)
         self.__setState(library._RAFT_STATE.FOLLOWER)
         self.__raftLeader = None
@@ -266,31 +260,29 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.__raftElectionDeadline += delay_s
 
     def expire_election_timer(self) -> None:
-        """No patience is left."""
         self.__raftElectionDeadline = min(self.__raftElectionDeadline, _now_s())
 
     def campaign(self) -> None:
-        """An election with the next tick."""
         self.__raftElectionDeadline = -inf
 
     def tick(self) -> None:
         now_s = _now_s()
-        worked_s, seconds = now_s - self.__startTime, self.__numOneSecondDumps  # type: ignore[has-type]
-        if worked_s > seconds:
-            self.__numOneSecondDumps = int(worked_s)  # Seconds that were slept through are over.
+        uptime_s, seconds = now_s - self.__startTime, self.__numOneSecondDumps  # type: ignore[has-type]
+        if uptime_s > seconds:
+            self.__numOneSecondDumps = int(uptime_s)  # Skip the seconds that were slept through.
         if self.is_leader():
             self.conf.leaderFallbackTimeout = self._replicator.backoff.timeout_s()
             if now_s >= self.__newAppendEntriesTime:
-                self.__newAppendEntriesTime = -inf  # The library waits until the moment has PASSED.
+                self.__newAppendEntriesTime = -inf  # The library sends only after the deadline.
         elif (
-            worked_s <= seconds
+            uptime_s <= seconds
             and now_s <= self.__raftElectionDeadline
             and self.__raftCommitIndex == self.__raftLastApplied
         ):
-            return  # The library would look at everything, and do nothing.
+            return  # Nothing is due, so skip the library's tick.
         self._onTick(0.0)
 
-    # ---- replaced ----
+    # ---- overrides of the library's methods ----
 
     def __generateRaftTimeout(self) -> float:  # noqa: N802
         shortest, longest = self.conf.raftMinTimeout, self.conf.raftMaxTimeout
@@ -302,7 +294,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.elections += state == library._RAFT_STATE.CANDIDATE
         super().__setState(state)
         if led and not self.is_leader():
-            self.reset_election_timer()  # Its own patience has not been drawn for long.
+            self.reset_election_timer()  # A leader's timer expired long ago.
 
     def __onBecomeLeader(self) -> None:  # noqa: N802
         no_op = LogIndex(self.__raftLog[-1][1] + 1)
@@ -317,69 +309,71 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         return list(entries)
 
     def __sendNextNodeIdx(self, *_: Any, **__: Any) -> None:  # noqa: N802
-        """The engine answers: only it knows what was proven (D5, D6)."""
+        """The replicator replies instead: only it knows how far the logs match (D5, D6)."""
 
     def __sendAppendEntries(self) -> None:  # noqa: N802
-        """The library sends all it has, at once, and cannot send our snapshots: followers that have
-        enough to do, or nothing, or that need a snapshot, are shown to it as disconnected."""
+        """The library sends everything at once and cannot send coord's snapshots. So it sees a
+        follower as disconnected if that is at its in-flight limit, up to date, or needs a
+        snapshot."""
         linked: set[_Peer] = self.__connectedNodes  # type: ignore[has-type]
         connected = [peer for peer in self._replicator.membership.others if self.is_connected(peer)]
-        last, takes_entries = self.__raftLog[-1][1], self._replicator.can_send_entries
-        shown = [
-            peer for peer in connected if self.next_index(peer) <= last and takes_entries(peer)
-        ]
-        if shown:
-            self.__connectedNodes = {self.peers[peer] for peer in shown}
+        last, can_send = self.__raftLog[-1][1], self._replicator.can_send_entries
+        receivers = [peer for peer in connected if self.next_index(peer) <= last and can_send(peer)]
+        if receivers:
+            self.__connectedNodes = {self.peers[peer] for peer in receivers}
             try:
                 super().__sendAppendEntries()
             finally:
                 self.__connectedNodes = linked
         else:
             self.__newAppendEntriesTime = _now_s() + self.conf.appendEntriesPeriod
-        self._told_commit = self.__raftCommitIndex
+        self._sent_commit = self.__raftCommitIndex
         for peer in connected:
-            if peer not in shown:
+            if peer not in receivers:
                 self._replicator.send_heartbeat(peer)
 
     def pause_peer(self, peer: NodeName) -> None:
-        """While the library sends: enough for this one."""
+        """Takes effect on the temporary set of `__sendAppendEntries`."""
         self.__connectedNodes.discard(self.peers[peer])
 
     def __applyLogEntries(self) -> bool:  # noqa: N802
-        """Hands out committed entries instead of calling anything (D8). True: tell the
-        followers."""
+        """Collects committed entries instead of running callbacks (D8). True: the followers must be
+        sent the new commit index."""
         count = min(self.__raftCommitIndex - self.__raftLastApplied, COMMITTED_PER_STEP)
         if count > 0:
             entries = self.__getEntries(self.__raftLastApplied + 1, count)
             if not entries:
-                raise BrokenInvariant(f"entry {self.__raftLastApplied + 1} is committed and gone")
+                raise BrokenInvariant(
+                    f"entry {self.__raftLastApplied + 1} is committed but missing from the log"
+                )
             for stored, index, raft_term in entries:
                 command = stored[1:] if stored[:1] == COMMAND else b""
                 self.committed.append(Entry(LogIndex(index), raft_term, command))
                 self.__raftLastApplied = index
-        return bool(self.__raftCommitIndex != self._told_commit)
+        return bool(self.__raftCommitIndex != self._sent_commit)
 
     def __deleteEntriesFrom(self, index: int) -> None:  # noqa: N802
         if index <= max(self.__raftCommitIndex, self.__raftLastApplied):
             raise BrokenInvariant(
-                f"the library would drop entry {index}, but {self.__raftCommitIndex} is committed"
+                f"PySyncObj tried to truncate the log from entry {index}, but entry "
+                f"{self.__raftCommitIndex} is committed"
             )
         super().__deleteEntriesFrom(index)
 
     def _checkCommandsToApply(self) -> None:  # noqa: N802
-        """Proposals come through `append`."""
+        """Disabled: proposals arrive through `append`, and are never forwarded (D19)."""
 
     def __tryLogCompaction(self) -> None:  # noqa: N802
-        """The node takes its snapshots itself (D11, D13)."""
+        """Disabled: the node takes its own snapshots (D11, D13)."""
 
     def __loadDumpFile(self, clearJournal: bool) -> None:  # noqa: N802, N803
-        raise BrokenInvariant("the library tried to load a snapshot")
+        raise BrokenInvariant("PySyncObj tried to load a snapshot")
 
     def __doApplyCommand(self, command: bytes) -> None:  # noqa: N802
-        raise BrokenInvariant("the library tried to apply a command")
+        raise BrokenInvariant("PySyncObj tried to apply a command")
 
     def __parseChangeClusterRequest(self, command: bytes) -> None:  # noqa: N802
-        """Its membership changes are not safe, and pickled (D10, D16): there are none."""
+        """Disabled: the library's membership changes are unsafe and pickled (D10, D16)."""
 
 
 @cache
@@ -387,15 +381,18 @@ def _installed(file: str) -> tuple[str, str]:
     return version("pysyncobj"), sha256(Path(file).read_bytes()).hexdigest()
 
 
-def check_library(file: str, replacing: type, replaced: type) -> None:
-    """Raises BrokenInvariant unless the library, whose syncobj.py is `file`, is this one."""
+def check_library(file: str, subclass: type, base: type) -> None:
+    """Raises BrokenInvariant unless the installed library is exactly the tested one.
+
+    `file` is the path of its syncobj.py. Every private method of `subclass` must exist in `base`.
+    """
     found, digest = _installed(file)
-    names = [name for name in vars(replacing) if name.startswith("_SyncObj__")]
-    missing = [name for name in names if not hasattr(replaced, name)]
+    names = [name for name in vars(subclass) if name.startswith("_SyncObj__")]
+    missing = [name for name in names if not hasattr(base, name)]
     if found != VERSION or digest != DIGEST or missing:
         raise BrokenInvariant(
-            f"coord needs PySyncObj {VERSION} exactly as released, and found another one: "
-            f"pip install --force-reinstall pysyncobj=={VERSION}",
+            f"coord needs PySyncObj {VERSION} exactly as released, but another version is "
+            f"installed: pip install --force-reinstall pysyncobj=={VERSION}",
             found=found,
             digest=digest,
         )
@@ -415,11 +412,11 @@ class SyncObjEngine(Stepper):
         settings: EngineSettings,
         joins: bool = False,
     ) -> None:
-        """`peers`: the other voters that founded the cluster; they count until the log names
-        others. `joins`: this node came later, and the log will tell it everything."""
+        """`peers`: the other initial voters, used until the log has a configuration. `joins`: this
+        node joins a running cluster and learns the configuration from the log."""
         check_library(library.__file__, SyncObj, library.SyncObj)
         super().__init__(name, [] if joins else [name, *peers], clock, disk, settings)
         self._rng = rng
 
-    def _found(self, replicator: Replicator) -> SyncObj:
+    def _create_core(self, replicator: Replicator) -> SyncObj:
         return SyncObj(replicator, self._settings, self._rng)

@@ -1,0 +1,5 @@
+"""The files in a node's data directory.
+
+Read `journal` (the Raft log, term and vote) first; `segments` is its file format. `snapshot` stores
+the state at one log index, and `identity` ties the directory to one node.
+"""

@@ -1,12 +1,12 @@
-"""Whose data directory this is.
+"""The identity file, which ties a data directory to one node of one cluster.
 
-A node that lost its disk must not come back under its old name: it has forgotten which entries it
-acknowledged and whom it voted for, and with it a majority could decide twice. So a directory has an
-identity from its first start on, and in it 16 random bytes, the incarnation. The other nodes know
-the incarnation and refuse another one under the same name. A directory without identity is started
-only if the operator says that this is the first start.
+A node that lost its disk must not return under its old name. It has forgotten its votes and the
+entries that it acknowledged, so a majority that includes it could decide twice. A directory
+therefore gets an identity at its first start, with 16 random bytes, the incarnation. The other
+nodes remember the incarnation and reject a different one under the same name. A directory without
+an identity is used only if the operator declares a first start.
 
-The identity is written last, after an empty journal: a directory that has one had both.
+The identity is written last, after an empty journal, so a directory with an identity had both.
 """
 
 import json
@@ -24,7 +24,7 @@ NAME = "identity"
 NEW = "identity.new"
 FORMAT = 1
 
-_AGAIN = "remove this node from the cluster, empty the directory, and add it again as a new node"
+_REMEDY = "remove this node from the cluster, empty the directory, and add it again as a new node"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,10 +38,10 @@ class Identity:
 def open_identity(
     disk: Disk, rng: RandomSource, *, cluster_id: str, node: NodeName, create: bool = False
 ) -> Identity:
-    """Locks the directory and tells whose it is. With `create`, an empty one becomes this node's.
+    """Locks the directory and returns its identity. With `create`, initializes an empty one.
 
-    StorageError if the directory is in use, belongs to another node or cluster, has no identity, or
-    has one but has lost its journal.
+    Raises StorageError if the directory is in use, belongs to another node or cluster, has no
+    identity, or has lost its journal.
     """
     try:
         disk.lock()
@@ -50,13 +50,13 @@ def open_identity(
             identity = _decode(disk.read(NAME))
         elif create:
             identity = Identity(cluster_id, node, rng.token(16))
-            _found(disk, identity)
+            _initialize(disk, identity)
             names = disk.names()
         else:
             raise StorageError(
                 "the data directory has no identity: it is new, or the disk was emptied. If this "
-                f"is the very first start of node {node}, say so with --first-start. If the node "
-                f"has run before, {_AGAIN}"
+                f"is the first start of node {node}, pass --first-start. If the node has run "
+                f"before, {_REMEDY}"
             )
     except OSError as error:
         raise StorageError(f"the data directory cannot be used: {error}", file=NAME) from error
@@ -70,25 +70,25 @@ def open_identity(
         )
     if not any(name.startswith(PREFIX) for name in names):
         raise StorageError(
-            f"the data directory of node {node} has lost its journal, and with it the node's votes "
-            f"and entries. If the other nodes are a majority and well, {_AGAIN}"
+            f"the data directory of node {node} has lost its journal, which held the node's votes "
+            f"and entries. If the other nodes are a healthy majority, {_REMEDY}"
         )
     return identity
 
 
-def _found(disk: Disk, identity: Identity) -> None:
+def _initialize(disk: Disk, identity: Identity) -> None:
     journal = Journal(disk)
     journal.open()
     if len(journal) or journal.getCurrentTerm() or SNAPSHOT in disk.names():
         raise StorageError(
-            "the data directory has a journal or snapshot but no identity, so this is no first "
-            f"start. If the other nodes are a majority and well, {_AGAIN}"
+            "the data directory has a journal or snapshot but no identity, so this is not a "
+            f"first start. If the other nodes are a healthy majority, {_REMEDY}"
         )
     write_identity(disk, identity)
 
 
 def write_identity(disk: Disk, identity: Identity) -> None:
-    """From now on the directory is this node's. To be called when all else is in place."""
+    """Assigns the directory to the node. Call it after all other files are in place."""
     if NEW in disk.names():
         disk.remove(NEW)
     disk.append(NEW, _encode(identity))
@@ -113,7 +113,7 @@ def _decode(data: bytes) -> Identity:
         pass
     raise StorageError(
         f"the file {NAME} in the data directory is damaged, or was written by a newer coord. "
-        f"Restore exactly that file from a copy, or {_AGAIN}",
+        f"Restore exactly that file from a copy, or {_REMEDY}",
         file=NAME,
     )
 

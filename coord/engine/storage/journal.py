@@ -1,17 +1,16 @@
-# ruff: noqa: N802, N803 - the engine calls the journal by its own names.
-"""The Raft log, term and vote of one node, on disk before anyone hears of them.
+# ruff: noqa: N802, N803 - PySyncObj dictates the method and parameter names.
+"""The write-ahead journal: one node's Raft log, term and vote.
 
-What was changed since the last `sync` is written as ONE frame, which counts as a whole or not at
-all. The next one is written when the former is known to be durable. So a bad frame with nothing
-behind it is the write during which the power went, of which nobody has heard: it is left out. A bad
-frame with a good one behind it is damage to something that others were told: the node refuses to
-start. `segments.py` has the frames and the files.
+All changes since the last `sync` are written as one atomic frame, and a frame is written only after
+the previous one is durable. So a bad frame at the very end is a write torn by a power loss, which
+was never acknowledged: it is dropped. A bad frame followed by a good one is damage to acknowledged
+data, and the node refuses to start. `segments.py` defines the frames and files.
 
-Every file begins with the state that the former ones led to. So compaction is a small record, and
-then the removal of whole files from which no entry is left; nothing is ever rewritten.
+Every segment file starts with the state that the earlier ones led to. So compaction writes a small
+record and then removes whole files that hold no live entry; nothing is ever rewritten.
 
-Why no mmap: a full disk would be a signal instead of an error, and nobody knows what the kernel
-wrote in which order. Why no separate file for term and vote: two files can disagree.
+There is no mmap, because a full disk would raise a signal instead of an error and the order of
+writes would be unknown. Term and vote have no file of their own, because two files can disagree.
 """
 
 from typing import overload
@@ -19,29 +18,29 @@ from typing import overload
 from coord.engine.storage.segments import (
     AT,
     ENTRY,
+    IS_COMPACT,
     IS_CONTINUED,
-    IS_CUT_FROM,
-    IS_CUT_TO,
     IS_ENTRY,
     IS_MARK,
     IS_RESET,
     IS_START,
+    IS_TRUNCATE,
     IS_VOTE,
     MARK,
-    NOWHERE,
+    NO_INDEX,
     PREFIX,
     REMEDY,
+    Contents,
     Frame,
-    Images,
     Segment,
     State,
+    check_torn_tail,
     damaged,
+    encode_frame,
     frame_at,
-    framed,
     missing,
     read_start,
     read_vote,
-    refuse_if_followed,
     start_of,
     start_record,
     unknown_format,
@@ -51,18 +50,18 @@ from coord.errors import BrokenInvariant, StorageError
 from coord.ports import Clock, Disk
 
 SEGMENT_BYTES = 8 << 20
-"""A new file begins once the last one has this size: few files, and compaction gives back all but
-the last 8 MiB."""
+"""A new segment starts once the last one has this size. This keeps files few, and lets compaction
+free all but the last 8 MiB."""
 
 Entry = tuple[bytes, int, int]
-"""(command, index, raft term), as the engine wants it."""
+"""(command, index, raft term), in PySyncObj's order."""
 
 
 class Journal:
-    """A list of entries with a disk behind it. Changes are durable after `sync`, not before.
+    """A list of entries backed by a disk. Changes are durable after `sync`, not before.
 
     Not thread-safe; `sync` may run in another thread while no other method is called. After the
-    first error of the disk nobody knows what is on it, so every further sync raises StorageError.
+    first disk error the contents of the disk are unknown, so every later sync raises StorageError.
     """
 
     def __init__(self, disk: Disk, *, fsync: bool = True, clock: Clock | None = None) -> None:
@@ -74,20 +73,20 @@ class Journal:
         self._entries: list[Entry] = []
         self._term = 0
         self._vote: str | None = None
-        self._first = NOWHERE
-        self._next = NOWHERE
+        self._first = NO_INDEX
+        self._next = NO_INDEX
         self._durable = State()
         """The state as of the last sync: what a new segment begins with."""
         self._pending: list[bytes] = []
         self._segments: list[Segment] = []
         self._last_crc = 0
         self._roll = False
-        self._unproven = False
-        """The last frame has no successor yet that would tell its damage from a torn write."""
+        self._needs_mark = False
+        """No frame follows the last one yet, so damage to it would look like a torn write."""
         self._quiet = False
         self._failure: StorageError | None = None
 
-    # ---- what the engine asks ----
+    # ---- PySyncObj's journal interface ----
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -102,26 +101,26 @@ class Journal:
         return self._entries[item]
 
     def add(self, command: bytes, idx: int, term: int) -> None:
-        """Entries follow each other without a gap; only after `clear` any index may come."""
-        if idx != self._next and self._next != NOWHERE:
+        """Indexes must be consecutive; only the first one after `clear` is free."""
+        if idx != self._next and self._next != NO_INDEX:
             raise BrokenInvariant(f"journal: entry {idx} was added where {self._next} comes next")
-        self._note(ENTRY.pack(IS_ENTRY, idx, term, len(command)) + command)
+        self._add_record(ENTRY.pack(IS_ENTRY, idx, term, len(command)) + command)
         self._apply_entry(command, idx, term)
 
     def clear(self) -> None:
-        """Forgets all entries. Term and vote stay."""
-        if self._next != NOWHERE:
-            self._note(bytes([IS_RESET]))
+        """Removes all entries. Term and vote stay."""
+        if self._next != NO_INDEX:
+            self._add_record(bytes([IS_RESET]))
             self._apply_reset()
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
-        """Drops the entries at list position `entryFrom` and behind it."""
+        """Drops the entries from list position `entryFrom` on."""
         if not 0 <= entryFrom <= len(self._entries):
             raise BrokenInvariant(f"journal: truncation at {entryFrom} of {len(self._entries)}")
         if entryFrom < len(self._entries):
             index = self._entries[entryFrom][1]
-            self._note(AT.pack(IS_CUT_FROM, index))
-            self._apply_cut_from(index)
+            self._add_record(AT.pack(IS_TRUNCATE, index))
+            self._apply_truncate(index)
 
     def deleteEntriesTo(self, entryTo: int) -> None:
         """Drops the entries before list position `entryTo`."""
@@ -129,12 +128,12 @@ class Journal:
             raise BrokenInvariant(f"journal: compaction to {entryTo} of {len(self._entries)}")
         if entryTo > 0:
             index = self._entries[entryTo - 1][1] + 1
-            self._note(AT.pack(IS_CUT_TO, index))
-            self._apply_cut_to(index)
+            self._add_record(AT.pack(IS_COMPACT, index))
+            self._apply_compact(index)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
         if (term, votedForNodeId) != (self._term, self._vote):
-            self._note(vote_record(term, votedForNodeId))
+            self._add_record(vote_record(term, votedForNodeId))
             self._term, self._vote = term, votedForNodeId
 
     def getCurrentTerm(self) -> int:
@@ -152,19 +151,19 @@ class Journal:
     def onOneSecondTimer(self) -> None:
         """After a second without writes, marks the last one as durable (with the next sync).
         Without the mark its later damage would look like a torn write."""
-        if self._quiet and self._unproven and not self._pending:
-            self._note(MARK)
+        if self._quiet and self._needs_mark and not self._pending:
+            self._add_record(MARK)
         self._quiet = True
 
     def _destroy(self) -> None:
-        """The engine's last word. The disk belongs to whoever opened it."""
+        """Called by the library on shutdown. The disk is closed by the code that opened it."""
 
-    def _note(self, record: bytes) -> None:
+    def _add_record(self, record: bytes) -> None:
         if self._failure is not None:
             raise self._failure
         self._pending.append(record)
 
-    # ---- to the disk ----
+    # ---- writing ----
 
     @property
     def dirty(self) -> bool:
@@ -176,8 +175,8 @@ class Journal:
         return sum(segment.size for segment in self._segments)
 
     def sync(self) -> None:
-        """Makes every change so far durable: one write, one fdatasync. Raises StorageError, and for
-        ever, once the disk has failed."""
+        """Makes all changes durable with one write and one fdatasync. Once the disk has failed,
+        this and every later call raise StorageError."""
         if self._failure is not None:
             raise self._failure
         if not self._pending:
@@ -187,8 +186,9 @@ class Journal:
             self._write(b"".join(self._pending))
         except Exception as error:
             self._failure = StorageError(
-                f"the journal cannot be written: {error}. This node stops, because nobody knows "
-                "what is on the disk. Check its health and free space, then start the node again"
+                f"the journal cannot be written: {error}. This node stops, because the contents "
+                "of the disk are now unknown. Check the disk's health and free space, then start "
+                "the node again"
             )
             raise self._failure from error
         if self._clock:
@@ -201,15 +201,16 @@ class Journal:
         else:
             self._last_crc = self._append(last, body)
             self._sync_file(last)
-        self._unproven = self._pending != [MARK]
+        self._needs_mark = self._pending != [MARK]
         self._quiet = False
         self._pending.clear()
         self._durable = self._state()
-        self._segments[-1].last_index = self._next - 1 if self._next != NOWHERE else NOWHERE
+        self._segments[-1].last_index = self._next - 1 if self._next != NO_INDEX else NO_INDEX
         self._remove_segments()
 
     def _begin_segment(self, last: Segment | None, body: bytes) -> None:
-        """Its start and its first records are one frame: there as a whole or not at all."""
+        """The start record and the first records share one frame, so they are written
+        atomically."""
         segment = Segment(last.number + 1 if last else 1)
         start = start_record(last.end if last else 0, self._last_crc, self._durable)
         self._last_crc = self._append(segment, start + body)
@@ -219,12 +220,12 @@ class Journal:
         self._segments.append(segment)
         self._roll = False
         if last is not None:
-            # Should the new segment ever be missing, the old one tells that it existed.
+            # Record the successor in the old segment, so that its loss would be detected.
             self._append(last, bytes([IS_CONTINUED]))
             self._sync_file(last)
 
     def _append(self, segment: Segment, body: bytes) -> int:
-        frame, crc = framed(segment, body)
+        frame, crc = encode_frame(segment, body)
         self._disk.append(segment.name, frame)
         segment.size += len(frame)
         segment.end = segment.size
@@ -235,15 +236,15 @@ class Journal:
             self._disk.sync(segment.name)
 
     def _remove_segments(self) -> None:
-        """Removals need no sync: a segment that comes back is read again, or lies before a gap."""
+        """Removals need no sync: a segment that reappears is replayed, or lies before a gap."""
         while len(self._segments) > 1 and self._segments[0].last_index < max(self._first, 0):
             self._disk.remove(self._segments.pop(0).name)
 
-    # ---- from the disk ----
+    # ---- recovery ----
 
     def open(self) -> None:
-        """Reads everything, or founds an empty journal. StorageError if anything is missing or
-        damaged that another node may have been told of."""
+        """Replays the journal, or creates an empty one. Raises StorageError if data that may have
+        been acknowledged is missing or damaged."""
         try:
             self._disk.lock()
             self._read()
@@ -253,24 +254,24 @@ class Journal:
     def _read(self) -> None:
         names = [name for name in self._disk.names() if name.startswith(PREFIX)]
         segments = [Segment(int(name.removeprefix(PREFIX))) for name in names]
-        images = {segment.number: self._disk.read(segment.name) for segment in segments}
+        contents = {segment.number: self._disk.read(segment.name) for segment in segments}
         obsolete: list[Segment] = []
-        if segments and frame_at(images, segments[-1], 0) is None:
-            # The power went while it was made: nobody has heard of it, or the former one says so.
-            refuse_if_followed(images, segments[-1], 0)
+        if segments and frame_at(contents, segments[-1], 0) is None:
+            # Torn during creation. If it had been acknowledged, its predecessor would record it.
+            check_torn_tail(contents, segments[-1], 0)
             obsolete.append(segments.pop())
             if not segments and obsolete[0].number > 1:
                 raise damaged(obsolete[0], 0)
         for i in range(len(segments) - 1, 0, -1):
             if segments[i - 1].number + 1 != segments[i].number:
-                # Left over from a compaction. If not, entries are missing, which is seen below.
+                # Left over from a compaction. Otherwise entries are missing: checked below.
                 obsolete += segments[:i]
                 del segments[:i]
                 break
         self._segments = segments
         for i, segment in enumerate(segments):
-            self._replay(images, segment, segments[i + 1] if i + 1 < len(segments) else None)
-        if self._first != NOWHERE and self._next - self._first != len(self._entries):
+            self._replay(contents, segment, segments[i + 1] if i + 1 < len(segments) else None)
+        if self._first != NO_INDEX and self._next - self._first != len(self._entries):
             raise missing(segments[0].number - 1)
         self._durable = self._state()
         for segment in obsolete:
@@ -278,20 +279,20 @@ class Journal:
         if not segments:
             self._begin_segment(None, b"")
         elif self._fsync:
-            # A killed process may have left it in the kernel's memory alone.
+            # A killed process may have left its last write in the page cache only.
             self._disk.sync(segments[-1].name)
             self._disk.sync_names()
 
-    def _replay(self, images: Images, segment: Segment, successor: Segment | None) -> None:
-        size = len(images[segment.number])
-        stop = start_of(images, successor).previous_end if successor else size
+    def _replay(self, contents: Contents, segment: Segment, successor: Segment | None) -> None:
+        size = len(contents[segment.number])
+        stop = start_of(contents, successor).previous_end if successor else size
         offset = 0
         while offset < stop:
-            frame = frame_at(images, segment, offset)
+            frame = frame_at(contents, segment, offset)
             if frame is None:
                 if successor:
                     raise damaged(segment, offset)
-                refuse_if_followed(images, segment, offset)
+                check_torn_tail(contents, segment, offset)
                 self._roll = True
                 break
             self._apply(segment, offset, frame)
@@ -299,7 +300,7 @@ class Journal:
         if successor and offset != stop:
             raise damaged(segment, offset)
         segment.size, segment.end = size, offset
-        segment.last_index = self._next - 1 if self._next != NOWHERE else NOWHERE
+        segment.last_index = self._next - 1 if self._next != NO_INDEX else NO_INDEX
 
     def _apply(self, segment: Segment, offset: int, frame: Frame) -> None:
         body, at = frame.body, 0
@@ -308,16 +309,16 @@ class Journal:
             if kind == IS_ENTRY:
                 _, index, term, length = ENTRY.unpack_from(body, at)
                 at += ENTRY.size + length
-                if index != self._next and self._next != NOWHERE:
+                if index != self._next and self._next != NO_INDEX:
                     raise damaged(segment, offset)
                 self._apply_entry(body[at - length : at], index, term)
             elif kind == IS_VOTE:
                 self._term, self._vote, at = read_vote(body, at)
-            elif kind == IS_CUT_FROM:
-                self._apply_cut_from(AT.unpack_from(body, at)[1])
+            elif kind == IS_TRUNCATE:
+                self._apply_truncate(AT.unpack_from(body, at)[1])
                 at += AT.size
-            elif kind == IS_CUT_TO:
-                self._apply_cut_to(AT.unpack_from(body, at)[1])
+            elif kind == IS_COMPACT:
+                self._apply_compact(AT.unpack_from(body, at)[1])
                 at += AT.size
             elif kind == IS_START and at == offset == 0:
                 at = self._apply_start(segment, body)
@@ -331,10 +332,10 @@ class Journal:
             else:
                 raise unknown_format(segment)
         self._last_crc = frame.crc
-        self._unproven = body != MARK
+        self._needs_mark = body != MARK
 
     def _apply_start(self, segment: Segment, body: bytes) -> int:
-        """The first segment's start is where we begin; any other must fit to what was read."""
+        """The first segment's start record sets the state; later ones must match it."""
         start = read_start(segment, body)
         if segment is self._segments[0]:
             self._term, self._vote, self._first, self._next = start.state
@@ -342,32 +343,32 @@ class Journal:
             raise damaged(segment, 0)
         return start.end
 
-    # ---- what a record means, while it is made and when it is read again ----
+    # ---- applying records, both when writing and during replay ----
 
     def _state(self) -> State:
         return State(self._term, self._vote, self._first, self._next)
 
     def _apply_entry(self, command: bytes, index: int, term: int) -> None:
         self._entries.append((command, index, term))
-        if self._next == NOWHERE:
+        if self._next == NO_INDEX:
             self._first = index
         self._next = index + 1
 
-    def _apply_cut_from(self, index: int) -> None:
-        """While reading, the oldest entries may be missing: positions count from the end."""
+    def _apply_truncate(self, index: int) -> None:
+        """During replay the oldest entries may be missing, so positions count from the end."""
         keep = len(self._entries) - (self._next - index)
         del self._entries[max(keep, 0) :]
         self._next = index
         for segment in self._segments:
             segment.last_index = min(segment.last_index, index - 1)
 
-    def _apply_cut_to(self, index: int) -> None:
+    def _apply_compact(self, index: int) -> None:
         keep = self._next - index
         del self._entries[: max(len(self._entries) - keep, 0)]
         self._first = index
 
     def _apply_reset(self) -> None:
         self._entries.clear()
-        self._first = self._next = NOWHERE
+        self._first = self._next = NO_INDEX
         for segment in self._segments:
-            segment.last_index = NOWHERE
+            segment.last_index = NO_INDEX

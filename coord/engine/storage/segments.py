@@ -1,12 +1,12 @@
-"""The journal's files: what stands in them, and how damage is told from a torn write.
+"""The format of the journal's segment files, and how damage is distinguished from a torn write.
 
-    segment  frames, one a sync; the file only ever grows
+    segment  frames, one per sync; the file is append-only
     frame    magic, length, crc32 of the body, crc32 of (segment, offset, length, crc32 of the body)
     body     records
 
-A frame is good only where it was written: moved to another place or file it is damage. A segment's
-first record says where its predecessor ended and what state it led to, so that a missing or
-shortened file is noticed, and a torn write at a predecessor's end counts for nothing.
+A frame is valid only in the file and at the offset where it was written. A segment's first record
+holds the end offset and the final state of its predecessor. So a missing or truncated file is
+detected, and a torn write at the end of the predecessor is ignored.
 """
 
 import struct
@@ -18,10 +18,10 @@ from coord.errors import StorageError
 
 PREFIX = "journal-"
 FORMAT = 1
-NOWHERE = -1
+NO_INDEX = -1
 """First and next index of a journal that was reset: its next entry may have any index."""
 
-IS_START, IS_ENTRY, IS_CUT_FROM, IS_CUT_TO, IS_RESET, IS_VOTE, IS_MARK, IS_CONTINUED = range(1, 9)
+IS_START, IS_ENTRY, IS_TRUNCATE, IS_COMPACT, IS_RESET, IS_VOTE, IS_MARK, IS_CONTINUED = range(1, 9)
 """The first byte of a record."""
 
 ENTRY = struct.Struct("<BQQI")
@@ -29,18 +29,18 @@ ENTRY = struct.Struct("<BQQI")
 AT = struct.Struct("<BQ")
 """Everything from this index on is dropped, or everything before it."""
 MARK = bytes([IS_MARK])
-"""Says nothing but that the frame before it is durable."""
+"""A record without content, which proves that the frame before it is durable."""
 
 _MAGIC = b"\x89cJ\n"
 _FRAME = struct.Struct("<4sIII")
-_PLACE = struct.Struct("<QQII")
+_POSITION = struct.Struct("<QQII")
 _START = struct.Struct("<BHQIqq")
 _VOTE = struct.Struct("<BQH")
 _NO_VOTE = 0xFFFF
 
 REMEDY = (
-    "If the other nodes are a majority and well, empty this node's data directory and let it join "
-    "as a new one: coordctl node replace NAME. Do not start it with what is left"
+    "If the other nodes are a healthy majority, run `coordctl node replace NAME`, then start "
+    "this node with an empty data directory. Do not start it with the remaining files"
 )
 
 
@@ -49,26 +49,26 @@ class Segment:
     number: int
     size: int = 0
     end: int = 0
-    """Up to here its frames are good; behind it may be a torn write that counts for nothing."""
-    last_index: int = NOWHERE
-    """No entry that is still part of the log stands in this segment beyond this index."""
+    """The end of the valid frames. A torn write may follow, and is ignored."""
+    last_index: int = NO_INDEX
+    """This segment holds no live entry above this index."""
 
     @property
     def name(self) -> str:
         return f"{PREFIX}{self.number:010d}"
 
 
-Images = dict[int, bytes]
-"""Segment number -> all its bytes, while the journal is read."""
+Contents = dict[int, bytes]
+"""The contents of each segment by number, during replay."""
 
 
 class State(NamedTuple):
-    """What a segment must know of those before it."""
+    """The journal's state that carries over from one segment to the next."""
 
     term: int = 0
     vote: str | None = None
-    first: int = NOWHERE
-    next: int = NOWHERE
+    first: int = NO_INDEX
+    next: int = NO_INDEX
 
 
 class Frame(NamedTuple):
@@ -86,16 +86,16 @@ class Start(NamedTuple):
     end: int
 
 
-def framed(segment: Segment, body: bytes) -> tuple[bytes, int]:
+def encode_frame(segment: Segment, body: bytes) -> tuple[bytes, int]:
     """The frame that holds `body` at the end of `segment`, and its crc."""
     body_crc = crc32(body)
-    crc = crc32(_PLACE.pack(segment.number, segment.size, len(body), body_crc))
+    crc = crc32(_POSITION.pack(segment.number, segment.size, len(body), body_crc))
     return _FRAME.pack(_MAGIC, len(body), body_crc, crc) + body, crc
 
 
-def frame_at(images: Images, segment: Segment, offset: int) -> Frame | None:
-    """The frame that begins there, if it is good and was written for this very place."""
-    data = images[segment.number]
+def frame_at(contents: Contents, segment: Segment, offset: int) -> Frame | None:
+    """The frame at `offset`, if it is valid and was written for that position."""
+    data = contents[segment.number]
     header = _header_at(data, segment.number, offset)
     if header is None:
         return None
@@ -105,9 +105,10 @@ def frame_at(images: Images, segment: Segment, offset: int) -> Frame | None:
     return Frame(body, crc, end) if len(body) == length and crc32(body) == body_crc else None
 
 
-def refuse_if_followed(images: Images, segment: Segment, offset: int) -> None:
-    """A later frame was begun only once the one at `offset` was durable: no torn write, then."""
-    data = images[segment.number]
+def check_torn_tail(contents: Contents, segment: Segment, offset: int) -> None:
+    """Raises StorageError if a frame follows the bad one at `offset`. A frame is written only after
+    the previous one is durable, so the bad one is then damaged and not torn."""
+    data = contents[segment.number]
     at = data.find(_MAGIC, offset + 1)
     while at >= 0:
         if _header_at(data, segment.number, at) is not None:
@@ -119,7 +120,7 @@ def _header_at(data: bytes, number: int, offset: int) -> tuple[int, int, int] | 
     if len(data) - offset < _FRAME.size:
         return None
     magic, length, body_crc, crc = _FRAME.unpack_from(data, offset)
-    good = magic == _MAGIC and crc == crc32(_PLACE.pack(number, offset, length, body_crc))
+    good = magic == _MAGIC and crc == crc32(_POSITION.pack(number, offset, length, body_crc))
     return (length, body_crc, crc) if good else None
 
 
@@ -128,8 +129,8 @@ def start_record(previous_end: int, previous_crc: int, state: State) -> bytes:
     return start + vote_record(state.term, state.vote)
 
 
-def start_of(images: Images, segment: Segment) -> Start:
-    frame = frame_at(images, segment, 0)
+def start_of(contents: Contents, segment: Segment) -> Start:
+    frame = frame_at(contents, segment, 0)
     if frame is None:
         raise damaged(segment, 0)
     return read_start(segment, frame.body)
@@ -138,9 +139,9 @@ def start_of(images: Images, segment: Segment) -> Start:
 def read_start(segment: Segment, body: bytes) -> Start:
     if body[:3] != struct.pack("<BH", IS_START, FORMAT):
         raise unknown_format(segment)
-    _, _, previous_end, previous_crc, first, following = _START.unpack_from(body)
+    _, _, previous_end, previous_crc, first, next_index = _START.unpack_from(body)
     term, vote, end = read_vote(body, _START.size)
-    return Start(State(term, vote, first, following), previous_end, previous_crc, end)
+    return Start(State(term, vote, first, next_index), previous_end, previous_crc, end)
 
 
 def vote_record(term: int, vote: str | None) -> bytes:
@@ -159,8 +160,8 @@ def read_vote(body: bytes, at: int) -> tuple[int, str | None, int]:
 
 def damaged(segment: Segment, offset: int) -> StorageError:
     return StorageError(
-        f"the journal is damaged: {segment.name} at byte {offset}, in what others were told of. "
-        f"{REMEDY}",
+        f"the journal is damaged: {segment.name} at byte {offset}, in data that may have been "
+        f"acknowledged. {REMEDY}",
         file=segment.name,
         offset=offset,
     )
@@ -169,7 +170,8 @@ def damaged(segment: Segment, offset: int) -> StorageError:
 def missing(number: int) -> StorageError:
     name = Segment(number).name
     return StorageError(
-        f"the journal is damaged: {name} is missing, or its beginning is. {REMEDY}", file=name
+        f"the journal is damaged: {name} is missing, or its start is unreadable. {REMEDY}",
+        file=name,
     )
 
 

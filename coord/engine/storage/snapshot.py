@@ -1,12 +1,11 @@
-"""The newest snapshot of one node, in one file that is whole or not there.
+"""Stores a node's newest snapshot in one file, which is replaced atomically.
 
     snapshot    magic, format, (index, raft term) of the last entry and of the one before it,
                 lengths, the last entry's command, the payload, the nodes, sha256 of all that
 
-A new one is written beside the old one, made durable, and only then takes its name. Whatever
-happens meanwhile, the old one stays good. A damaged snapshot is never skipped over: the entries it
-stood for are gone from the journal, and a node without them would vote and answer as if they had
-never been.
+A new snapshot is written to a temporary file, synced and then renamed, so the old one survives a
+crash at any point. A damaged snapshot is never skipped: the entries that it covers are gone from
+the journal, and a node without them would vote and reply as if they had never existed.
 """
 
 import struct
@@ -28,14 +27,14 @@ _HEAD = struct.Struct("<4sHQQQQIQ")
 _DIGEST_BYTES = 32
 
 _REMEDY = (
-    "If the other nodes are a majority and well, empty this node's data directory and let it join "
-    "as a new one: coordctl node replace NAME"
+    "If the other nodes are a healthy majority, run `coordctl node replace NAME`, then start "
+    "this node with an empty data directory"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The state after the entry `index`, and what the log needs in order to go on from there."""
+    """The state after entry `index`, and what the log needs to continue from there."""
 
     index: int
     raft_term: int
@@ -45,7 +44,7 @@ class Snapshot:
     """Of the entry at `index` itself."""
     payload: bytes
     nodes: bytes = b""
-    """The command that set the cluster's nodes last; empty: none ever did."""
+    """The command of the latest membership change; empty if there was none."""
 
 
 class SnapshotStore:
@@ -55,7 +54,7 @@ class SnapshotStore:
         self._disk = disk
 
     def load(self) -> Snapshot | None:
-        """None if there never was one. StorageError if it cannot be read exactly as written."""
+        """None if there is none. Raises StorageError if it is unreadable or damaged."""
         try:
             if NAME not in self._disk.names():
                 return None
@@ -65,7 +64,7 @@ class SnapshotStore:
         return _decode(data)
 
     def save(self, snapshot: Snapshot) -> None:
-        """Durable on return. StorageError if the disk fails; the former snapshot is then intact."""
+        """Durable on return. Raises StorageError if the disk fails; the old one stays intact."""
         head = _HEAD.pack(
             _MAGIC,
             _format_of(snapshot),
@@ -90,7 +89,7 @@ class SnapshotStore:
             self._disk.sync_names()
         except OSError as error:
             raise StorageError(
-                f"the snapshot at entry {snapshot.index} cannot be written: {error}. The former "
+                f"the snapshot at entry {snapshot.index} cannot be written: {error}. The previous "
                 "one is intact. Check the disk's health and free space, then start the node again",
                 file=NEW,
             ) from error

@@ -1,0 +1,4 @@
+"""TCP connections between nodes.
+
+Read `peers` (dialing, handshake, keepalive) first; `connection` does the framing.
+"""

@@ -1,9 +1,9 @@
-"""One connection between two nodes: frames in, frames out, and a bound for everything.
+"""`Link`: one connection between two nodes, with length-prefixed frames and bounded buffers.
 
-    frame    length (4 bytes, big-endian), then one Envelope; length 0: "I am here"
+    frame    length (4 bytes, big-endian), then one Envelope; length 0 is a keepalive
 
-A length is judged before a byte of the frame is kept. Until the other side has said who it is, only
-a frame of a Hello's size gets through, so that strangers cost next to nothing.
+The length is checked before the rest of the frame is awaited. Until the handshake is complete only
+frames of a Hello's size are accepted, so unauthenticated clients cost almost no memory.
 """
 
 import asyncio
@@ -17,10 +17,10 @@ from coord.store.v1 import peer_pb2
 FRAME_BYTES = 8 << 20
 """Twice the largest batch of log entries (4 MiB); snapshots travel in smaller chunks."""
 HELLO_BYTES = 4096
-"""Names, digests and a reason fit into this many times over."""
+"""The frame limit during the handshake: many times the size of any hello or refusal."""
 UNSENT_BYTES = 4 * FRAME_BYTES
-"""A peer that is so far behind is better served by a new connection, on which the engine begins
-with what the peer really has."""
+"""The send buffer limit. A peer that is this far behind is better served by a new connection, on
+which the engine resumes from what the peer really has."""
 
 _LENGTH_BYTES = 4
 _TCP_INFO = struct.Struct("148xI")
@@ -28,7 +28,7 @@ _TCP_INFO = struct.Struct("148xI")
 
 
 class Owner(Protocol):
-    """Whoever decides what a frame means. Called in the event loop."""
+    """Interprets a link's frames. Called in the event loop."""
 
     def opened(self, link: "Link") -> None: ...
 
@@ -37,26 +37,26 @@ class Owner(Protocol):
     def lost(self, link: "Link") -> None: ...
 
     def protocol_error(self, link: "Link") -> None:
-        """What came is nothing that a node says."""
+        """The received data is not the peer protocol."""
         ...
 
 
 class Link(asyncio.Protocol):
-    """Carries frames. Who may say what is the owner's business; the fields below are its notes."""
+    """Sends and receives frames. The owner runs the handshake and maintains the public fields."""
 
     def __init__(self, owner: Owner, dialed: NodeName | None = None) -> None:
         self.dialed = dialed
-        """Whom this node called; None: the other side called."""
+        """The node that was dialed; None for an inbound connection."""
         self.peer: NodeName | None = None
-        """Who the other side is, as soon as that is proven."""
+        """The other side's name, once it is authenticated."""
         self.incarnation = b""
         """Of the other side's data directory."""
         self.ready = False
         """Both sides have accepted each other."""
         self.established: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        """True as soon as it is ready, False if it is lost before."""
+        """Resolves to True when the link is ready, or to False if it is lost before that."""
         self.silent_ticks = 0
-        self.spoke = False
+        self.sent_since_tick = False
         """Something was sent since the last tick."""
         self._owner = owner
         self._loop = asyncio.get_running_loop()
@@ -65,11 +65,11 @@ class Link(asyncio.Protocol):
         self._unsent: list[bytes] = []
         self._unsent_bytes = 0
 
-    # ---- out ----
+    # ---- sending ----
 
     def send(self, envelope: peer_pb2.Envelope) -> bool:
-        """Queues a frame; all of one loop iteration leave together. False: the link is gone, or was
-        cut because the peer does not keep up."""
+        """Queues a frame; those of one loop iteration are written together. False: the link is
+        closed, or was just aborted because the peer does not keep up."""
         return self._write(envelope.SerializeToString())
 
     def ping(self) -> None:
@@ -83,7 +83,7 @@ class Link(asyncio.Protocol):
             self._loop.call_soon(self._flush)
         self._unsent += (len(frame).to_bytes(_LENGTH_BYTES, "big"), frame)
         self._unsent_bytes += len(frame) + _LENGTH_BYTES
-        self.spoke = True
+        self.sent_since_tick = True
         if self._unsent_bytes + transport.get_write_buffer_size() > UNSENT_BYTES:
             self.abort()
             return False
@@ -96,7 +96,7 @@ class Link(asyncio.Protocol):
         if transport is not None and data and not transport.is_closing():
             transport.write(data)
 
-    # ---- in ----
+    # ---- receiving ----
 
     def data_received(self, data: bytes) -> None:
         self.silent_ticks = 0
@@ -117,7 +117,7 @@ class Link(asyncio.Protocol):
                 return
         del received[:start]
 
-    # ---- life ----
+    # ---- connection lifecycle ----
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's does not inherit from it.
@@ -137,24 +137,24 @@ class Link(asyncio.Protocol):
 
     @property
     def round_trip_ms(self) -> float:
-        """The shortest of the last minutes, as the kernel saw it: without what either side took to
-        answer. 0 where it does not tell."""
+        """The kernel's minimum round-trip time over the last minutes, which excludes processing
+        time on both sides. 0 if it is not available."""
         connection = self._transport.get_extra_info("socket") if self._transport else None
         if connection is None or not hasattr(socket, "TCP_INFO"):
             return 0.0
         try:
-            told = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-            return float(_TCP_INFO.unpack(told)[0]) / 1000
-        except (OSError, struct.error):  # Gone meanwhile, or an older kernel.
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            return float(_TCP_INFO.unpack(info)[0]) / 1000
+        except (OSError, struct.error):  # Closed meanwhile, or an older kernel.
             return 0.0
 
-    def close_with(self, last_word: peer_pb2.Envelope) -> None:
-        """Ends the link once `last_word` has left. Whoever waits for `settled` sets the limit."""
-        if self.send(last_word) and self._transport is not None:
+    def close_with(self, final: peer_pb2.Envelope) -> None:
+        """Closes the link after sending `final`. The caller must enforce a timeout."""
+        if self.send(final) and self._transport is not None:
             self._flush()
             self._transport.close()
 
     def abort(self) -> None:
-        """Ends the link now; what was not sent is lost."""
+        """Closes the link at once and discards unsent frames."""
         if self._transport is not None:
             self._transport.abort()
