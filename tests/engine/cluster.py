@@ -1,4 +1,4 @@
-"""Whole clusters of engines in one process: virtual clocks, links that misbehave, power cuts."""
+"""Clusters of engines in one process, with virtual clocks, faulty links and power losses."""
 
 import heapq
 from collections.abc import Callable
@@ -21,7 +21,7 @@ SETTINGS = EngineSettings(tail_kept=20, free_bytes_min=0)
 
 
 class NodeClock:
-    """One node's own clock: it began at another moment than everyone else's."""
+    """One node's clock, with its own offset from the cluster's time."""
 
     def __init__(self, cluster: "Cluster", offset_s: float) -> None:
         self.cluster = cluster
@@ -42,43 +42,43 @@ class Link:
 
     delay_s: float = 0.001
     jitter_s: float = 0.0
-    """More than zero: messages overtake each other."""
+    """Above zero, messages can be reordered."""
     cut: bool = False
-    """Messages vanish, and nobody is told."""
+    """Messages are dropped silently."""
     lost: float = 0.0
     doubled: float = 0.0
 
 
 @dataclass
 class Member:
-    """One node: its disk outlives it."""
+    """One node. Its disk survives restarts."""
 
     name: NodeName
     disk: MemoryDisk
     clock: NodeClock
     engine: SyncObjEngine | None = None
-    lives: int = 0
+    starts: int = 0
     applied: int = 0
     applied_term: int = 0
     state: bytes = b""
-    """A chain of digests over everything applied: equal states had equal histories."""
+    """A hash chain over all applied entries: equal states imply equal histories."""
     commands: list[bytes] = field(default_factory=list)
-    """What this life applied itself."""
+    """Commands applied since the last start."""
     waiting: dict[int, bytes] = field(default_factory=dict)
     placed: dict[int, tuple[int, bytes]] = field(default_factory=dict)
     dropped: list[bytes] = field(default_factory=list)
     steps: int = 0
     installs: int = 0
     joins: bool = False
-    """It came later, or in place of another one: only the log tells it who votes."""
-    doomed: bool = False
-    """The power goes between the next step's sync and its messages."""
+    """It joined a running cluster, and learns the configuration from the log."""
+    loses_power: bool = False
+    """It loses power between the next step's sync and sending that step's messages."""
     stalled_until_s: float = 0.0
 
 
 class Cluster:
-    """Steps its nodes whenever something reaches them or their time has come, and checks after each
-    step that no two nodes disagree."""
+    """Steps each node on input or at its deadline, and checks after each step that no two nodes
+    disagree."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class Cluster:
     ) -> None:
         self.now_s = self.turned_s = 0.0
         self.idle_turns = 0
-        self.dice = SimRandomSource(f"cluster {seed}")
+        self.rng = SimRandomSource(f"cluster {seed}")
         self.settings = settings
         self.snapshot_every = snapshot_every
         self.payload_bytes = payload_bytes
@@ -109,12 +109,12 @@ class Cluster:
         """The state after each index, as the first node had it."""
         self.leaders: dict[int, NodeName] = {}
         self.acknowledged: list[bytes] = []
-        self.happened: set[bytes] = set()
+        self.applied_anywhere: set[bytes] = set()
         """Commands that some node applied."""
         for name in names:
             self.start(name)
 
-    # ---- what happens to nodes ----
+    # ---- faults and restarts ----
 
     def start(self, name: NodeName) -> None:
         member = self.members[name]
@@ -123,24 +123,24 @@ class Cluster:
             peers=self.founders,
             joins=member.joins,
             clock=member.clock,
-            rng=self.dice.child(f"{name} {member.lives}"),
+            rng=self.rng.child(f"{name} {member.starts}"),
             disk=member.disk,
             settings=self.settings,
         )
-        image = engine.start()
+        snapshot = engine.start()
         member.engine = engine
-        member.lives += 1
+        member.starts += 1
         member.applied, member.state = 0, b""
         member.commands, member.waiting, member.placed = [], {}, {}
-        if image is not None:
-            self.load(member, image)
+        if snapshot is not None:
+            self.load(member, snapshot)
         for other in self.members:
             if other != name and self.members[other].engine:
                 self.connect(name, other)
                 self.connect(other, name)
 
     def join(self, name: str) -> NodeName:
-        """A new node, or an old one's name with an emptied disk."""
+        """Starts a new node, or an existing name with an empty disk."""
         new = NodeName(name)
         known = self.members.get(new)
         if known is None:
@@ -150,49 +150,49 @@ class Cluster:
         elif known.engine:
             self.stop(new)
         clock = known.clock if known else NodeClock(self, 1000.0 * len(self.members))
-        lives = known.lives if known else 0
-        self.members[new] = Member(new, MemoryDisk(), clock, lives=lives, joins=True)
+        starts = known.starts if known else 0
+        self.members[new] = Member(new, MemoryDisk(), clock, starts=starts, joins=True)
         self.start(new)
         return new
 
     def forget(self, name: NodeName) -> None:
-        """The machine is gone for good."""
+        """Removes the machine permanently."""
         self.stop(name)
-        self.run(0.5)  # What is on its way to it gets lost.
+        self.run(0.5)  # Messages in flight to it are lost.
         del self.members[name]
         self.links = {pair: link for pair, link in self.links.items() if name not in pair}
 
     def connect(self, name: NodeName, other: NodeName) -> None:
-        self.at(self.links[name, other].delay_s, lambda: self.tell(name, "connected", other))
+        self.at(self.links[name, other].delay_s, lambda: self.notify(name, "connected", other))
 
     def reconnect(self) -> None:
         for name, other in self.links:
-            self.tell(name, "disconnected", other)
+            self.notify(name, "disconnected", other)
             self.connect(name, other)
 
-    def tell(self, name: NodeName, what: str, other: NodeName) -> None:
+    def notify(self, name: NodeName, what: str, other: NodeName) -> None:
         engine = self.members[name].engine
         if engine:
             getattr(engine, what)(other)
 
     def stop(self, name: NodeName, *, power: bool = False) -> None:
-        """kill -9; with `power`, what was not synced is gone as well."""
+        """kill -9; with `power`, unsynced writes are lost as well."""
         member = self.members[name]
         member.engine = None
-        member.doomed = False
+        member.loses_power = False
         member.disk.before = None
         if power:
-            member.disk.crash(self.dice)
+            member.disk.crash(self.rng)
         for other in self.members:
             if other != name:
-                self.tell(other, "disconnected", name)
+                self.notify(other, "disconnected", name)
 
     def stall(self, name: NodeName, seconds: float) -> None:
         """The node gets no CPU. Afterwards its timer fires before it reads its messages."""
         self.members[name].stalled_until_s = self.now_s + seconds
 
     def cut(self, *names: str, both: bool = True) -> None:
-        """Between these nodes and all others nothing passes any more."""
+        """Partitions these nodes from all others."""
         for (a, b), link in self.links.items():
             if (a in names and b not in names) or (both and b in names and a not in names):
                 link.cut = True
@@ -208,10 +208,10 @@ class Cluster:
         heapq.heappush(self.events, (self.now_s + delay_s, self.order, event))
 
     def turn(self) -> None:
-        """The next thing that happens anywhere."""
+        """Runs the next event or step."""
         self.idle_turns = self.idle_turns + 1 if self.turned_s == self.now_s else 0
         self.turned_s = self.now_s
-        assert self.idle_turns < 2000, "a node steps again and again, and no time passes"
+        assert self.idle_turns < 2000, "a node keeps stepping while no time passes"
         due_s, name = min(
             (
                 (
@@ -256,8 +256,8 @@ class Cluster:
             if ready.must_sync:
                 engine.sync()
         except PowerLoss:
-            member.doomed = True
-        if member.doomed:
+            member.loses_power = True
+        if member.loses_power:
             self.stop(name, power=True)
             return
         self.use(member, ready)
@@ -275,14 +275,14 @@ class Cluster:
             member.installs += 1
             self.load(member, ready.install)
         for entry in ready.committed:
-            assert entry.index == member.applied + 1, "an entry was left out or came twice"
+            assert entry.index == member.applied + 1, "an entry was skipped or repeated"
             member.applied, member.applied_term = entry.index, entry.raft_term
             member.state = sha256(
                 member.state + b"%d %d " % (entry.index, entry.raft_term) + entry.command
             ).digest()
             self.compare(member)
             if entry.command:
-                self.happened.add(entry.command)
+                self.applied_anywhere.add(entry.command)
                 member.commands.append(entry.command)
             if entry.index in member.placed:
                 raft_term, command = member.placed.pop(entry.index)
@@ -295,27 +295,36 @@ class Cluster:
 
     def compare(self, member: Member) -> None:
         known = self.history.setdefault(member.applied, member.state)
-        assert known == member.state, f"{member.name} has another entry {member.applied}"
+        assert known == member.state, (
+            f"{member.name} has a different entry at index {member.applied}"
+        )
 
     def send(self, name: NodeName, other: NodeName, message: peer_pb2.Raft) -> None:
         self.sent.append((name, other, message))
         link = self.links[name, other]
-        life = self.members[other].lives
+        start_count = self.members[other].starts
         data = message.SerializeToString()
-        copies = 1 + (self.dice.fraction() < link.doubled)
+        copies = 1 + (self.rng.fraction() < link.doubled)
         for _ in range(copies):
-            if link.cut or self.dice.fraction() < link.lost:
+            if link.cut or self.rng.fraction() < link.lost:
                 continue
-            delay_s = link.delay_s + link.jitter_s * self.dice.fraction()
-            self.at(delay_s, lambda: self.deliver(name, other, life, data))
+            delay_s = link.delay_s + link.jitter_s * self.rng.fraction()
+            self.at(delay_s, lambda: self.deliver(name, other, start_count, data))
 
-    def deliver(self, name: NodeName, other: NodeName, life: int, data: bytes) -> None:
+    def deliver(self, name: NodeName, other: NodeName, start_count: int, data: bytes) -> None:
         member = self.members.get(other)
         if member and self.now_s < member.stalled_until_s:
             self.order += 1
             due = (member.stalled_until_s + 1e-6, self.order)
-            heapq.heappush(self.events, (*due, lambda: self.deliver(name, other, life, data)))
-        elif member and member.engine and member.lives == life and not self.links[name, other].cut:
+            heapq.heappush(
+                self.events, (*due, lambda: self.deliver(name, other, start_count, data))
+            )
+        elif (
+            member
+            and member.engine
+            and member.starts == start_count
+            and not self.links[name, other].cut
+        ):
             answer = member.engine.receive(name, peer_pb2.Raft.FromString(data))
             if answer is not None:
                 self.send(other, name, answer)
@@ -332,28 +341,28 @@ class Cluster:
             return
         member.engine.compact(index)
 
-    def load(self, member: Member, image: StateSnapshot) -> None:
-        assert image.index > member.applied
-        member.applied, member.applied_term = image.index, image.raft_term
-        member.state = image.payload[:32]
+    def load(self, member: Member, snapshot: StateSnapshot) -> None:
+        assert snapshot.index > member.applied
+        member.applied, member.applied_term = snapshot.index, snapshot.raft_term
+        member.state = snapshot.payload[:32]
         self.compare(member)
 
-    # ---- who votes ----
+    # ---- membership ----
 
     def roster(self, name: NodeName) -> Roster:
-        """The list of nodes that this node goes by."""
+        """The configuration in effect on this node."""
         engine = self.members[name].engine
         assert engine
         return engine._replicator.membership.roster
 
     def set_nodes(self, name: NodeName, roster: Roster) -> None:
-        """Proposes it there. Raises Conflict, Unavailable."""
+        """Proposes a configuration at this node. Raises Conflict, Unavailable."""
         self.changes += 1
         self.propose(name, encode_command(SetNodes(request_id=f"{self.changes}", roster=roster)))
 
     def change(self, new: Callable[[Roster], Roster], limit_s: float = 10.0) -> None:
-        """Has the list changed by whoever leads, as soon as that may be, and waits until everybody
-        on it who lives goes by it."""
+        """Proposes a change at the leader as soon as that is allowed, and waits until it is in
+        effect on every running node that it names."""
         end_s = self.now_s + limit_s
         while True:
             assert self.now_s < end_s, f"no change within {limit_s} s"
@@ -368,7 +377,7 @@ class Cluster:
         names = [name for name in names if roster.node(name)]
         self.until(lambda: all(self.roster(name) == roster for name in names))
 
-    # ---- what a test asks ----
+    # ---- proposals and queries ----
 
     def propose(self, name: NodeName, command: bytes) -> None:
         engine = self.members[name].engine
@@ -384,7 +393,7 @@ class Cluster:
         return {name: self.status(name) for name in self.members if self.members[name].engine}
 
     def leader(self) -> NodeName | None:
-        """Whom a majority follows."""
+        """The leader that has a quorum, if there is one."""
         for name, status in self.statuses().items():
             if status.role is RaftRole.LEADER and status.quorum and status.noop_index:
                 return name
@@ -397,7 +406,7 @@ class Cluster:
         return leader
 
     def commit(self, *commands: bytes, limit_s: float = 10.0) -> None:
-        """Through whoever leads, and again if that leader falls first."""
+        """Commits the commands, and proposes them again after a leader change."""
         end_s = self.now_s + limit_s
         while missing := set(commands) - set(self.acknowledged):
             leader = self.wait_for_leader(end_s - self.now_s)

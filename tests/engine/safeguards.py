@@ -1,4 +1,4 @@
-"""Proof that a safeguard is needed: its test must fail once it is taken out."""
+"""Shows that a safeguard is needed: its test must fail when the safeguard is removed."""
 
 from collections.abc import Callable
 from typing import Any
@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 
 Change = tuple[Any, str, Any]
-"""(object, attribute, what stands there instead)."""
+"""(object, attribute, replacement)."""
 
 
 def needs(**safeguards: list[Change]) -> Callable[[Callable[[], None]], Callable[..., None]]:
-    """Runs the test as it is, and once more for each safeguard, which is taken out meanwhile."""
+    """Runs the test unchanged, and once with each safeguard removed, where it must fail."""
 
     def decorate(scenario: Callable[[], None]) -> Callable[..., None]:
         @pytest.mark.parametrize("without", [None, *safeguards])
@@ -18,8 +18,8 @@ def needs(**safeguards: list[Change]) -> Callable[[Callable[[], None]], Callable
             if without is None:
                 scenario()
                 return
-            for owner, attribute, instead in safeguards[without]:
-                monkeypatch.setattr(owner, attribute, instead)
+            for owner, attribute, replacement in safeguards[without]:
+                monkeypatch.setattr(owner, attribute, replacement)
             with pytest.raises((Exception, pytest.fail.Exception)) as failure:
                 scenario()
             print(f"without {without}: {failure.value!r:.300}")  # `pytest -s` shows how it failed.
@@ -31,4 +31,4 @@ def needs(**safeguards: list[Change]) -> Callable[[Callable[[], None]], Callable
 
 
 def nothing(*_: Any, **__: Any) -> None:
-    """Instead of a method that does something."""
+    """A no-op replacement for a method."""

@@ -1,5 +1,4 @@
-"""Three replicas with real engines in one process, on one simulated clock: no sockets, no
-threads."""
+"""Three replicas with real engines in one process, on a simulated clock, without sockets."""
 
 import heapq
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ from coord.core.state import Group, GroupSpec, Opening, Outcome, Settings
 from coord.engine.port import StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
+from coord.node.leader import Phase
 from coord.node.replica import Effects, Replica
 from coord.sim.env.disk import MemoryDisk
 from coord.store.v1 import peer_pb2
@@ -24,7 +24,7 @@ from coord.wire.states import encode_state
 PAYMENTS = GroupName("payments")
 
 
-class Dice:
+class LcgRandom:
     """Different for each node, the same in every run."""
 
     def __init__(self, seed: int) -> None:
@@ -70,7 +70,7 @@ class OneNode:
             name=self.name,
             peers=names,
             clock=self.cluster.clock,
-            rng=Dice(names.index(self.name) + 1),
+            rng=LcgRandom(names.index(self.name) + 1),
             disk=self.disk,
             settings=EngineSettings(tail_kept=20),
         )
@@ -88,7 +88,7 @@ class OneNode:
 
     def crash(self) -> None:
         self.alive = False
-        self.disk.crash(Dice(7))
+        self.disk.crash(LcgRandom(7))
         for peer in self.cluster.others(self.name):
             self.cluster.post(peer, lambda replica: replica.disconnected(self.name))
 
@@ -107,9 +107,9 @@ class OneNode:
         for peer, envelope in effects.outbox:
             self.cluster.send(self.name, peer, envelope)
         if effects.snapshot_job is not None:
-            shot = effects.snapshot_job
-            self.engine.save(StateSnapshot(shot.index, shot.raft_term, encode_state(shot.state)))
-            self.replica.snapshot_saved(shot.index)
+            job = effects.snapshot_job
+            self.engine.save(StateSnapshot(job.index, job.raft_term, encode_state(job.state)))
+            self.replica.snapshot_saved(job.index)
 
 
 class Replicas:
@@ -119,12 +119,12 @@ class Replicas:
         self.clock = SharedClock()
         self.names = [NodeName(f"n{number}") for number in range(1, size + 1)]
         self.cut: set[frozenset[str]] = set()
-        self._mail: list[tuple[float, int, Callable[[], None]]] = []
+        self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
         self.nodes = {name: OneNode(self, name) for name in self.names}
         for name in self.names:
             self.connect(name)
-        self._asked = 0
+        self._request_count = 0
 
     def others(self, name: str) -> Iterator[OneNode]:
         return (node for node in getattr(self, "nodes", {}).values() if node.name != name)
@@ -136,25 +136,25 @@ class Replicas:
                 self.nodes[NodeName(name)].replica.connected(peer.name)
 
     def send(self, sender: NodeName, to: NodeName, envelope: object) -> None:
-        def hear(replica: Replica) -> None:
+        def handle(replica: Replica) -> None:
             if frozenset((sender, to)) not in self.cut:
                 answer = replica.receive(sender, envelope)  # type: ignore[arg-type]
                 if answer is not None:
                     self.send(to, sender, answer)
 
-        self.post(self.nodes[to], hear)
+        self.post(self.nodes[to], handle)
 
-    def post(self, node: OneNode, hear: Callable[[Replica], None]) -> None:
-        """Like a connection: in order, and its end comes last."""
+    def post(self, node: OneNode, handle: Callable[[Replica], None]) -> None:
+        """Delivers input in order, like a connection, whose close arrives last."""
         replica = node.replica
 
         def deliver() -> None:
             if node.alive and node.replica is replica:
-                hear(replica)
+                handle(replica)
                 node.due_ms = self.clock.ms
 
         self._count += 1
-        heapq.heappush(self._mail, (self.clock.ms + 1, self._count, deliver))
+        heapq.heappush(self._events, (self.clock.ms + 1, self._count, deliver))
 
     def run(self, for_ms: float) -> None:
         self.until(lambda: False, for_ms, "", strict=False)
@@ -162,35 +162,37 @@ class Replicas:
     def until(
         self, true: Callable[[], bool], within_ms: float = 5000, what: str = "", strict: bool = True
     ) -> None:
-        """Lets time go by until something is true."""
+        """Advances time until the condition holds."""
         end_ms = self.clock.ms + within_ms
         while not true():
             alive = [node for node in self.nodes.values() if node.alive]
-            times = [node.due_ms for node in alive] + [at for at, _, _ in self._mail[:1]]
+            times = [node.due_ms for node in alive] + [at for at, _, _ in self._events[:1]]
             now_ms = min(times, default=end_ms)
             if now_ms > end_ms:
                 self.clock.ms = end_ms
                 assert not strict, f"not within {within_ms} ms: {what}"
                 return
             self.clock.ms = max(self.clock.ms, now_ms)
-            while self._mail and self._mail[0][0] <= self.clock.ms:
-                heapq.heappop(self._mail)[2]()
+            while self._events and self._events[0][0] <= self.clock.ms:
+                heapq.heappop(self._events)[2]()
             for node in alive:
                 if node.alive and node.due_ms <= self.clock.ms:
                     node.step()
                     assert invariants.check(node.replica.state) == []
 
-    # ---- people ----
+    # ---- client operations ----
 
     @property
-    def judges(self) -> list[OneNode]:
-        return [n for n in self.nodes.values() if n.alive and n.replica.leader.phase == 4]
+    def active_leaders(self) -> list[OneNode]:
+        return [
+            n for n in self.nodes.values() if n.alive and n.replica.leader.phase is Phase.ACTIVE
+        ]
 
     def settle(self) -> OneNode:
-        self.until(lambda: len(self.judges) == 1, what="one node judges")
-        return self.judges[0]
+        self.until(lambda: len(self.active_leaders) == 1, what="one leader is active")
+        return self.active_leaders[0]
 
-    def ask(self, node: OneNode, command: Command) -> Outcome:
+    def submit(self, node: OneNode, command: Command) -> Outcome:
         request_id = getattr(command, "request_id")  # noqa: B009
         node.replica.submit(request_id, encode_command(command))
         node.due_ms = self.clock.ms
@@ -207,21 +209,23 @@ class Replicas:
         return outcome
 
     def join(self, node: OneNode, member: str) -> SessionId:
-        self._asked += 1
-        session = SessionId(f"{member} {self._asked}".encode())
+        self._request_count += 1
+        session = SessionId(f"{member} {self._request_count}".encode())
         opening = Opening(id=session, group=PAYMENTS, member=MemberId(member))
-        outcome = self.ask(node, Open(request_id=f"join {self._asked}", opening=opening))
+        outcome = self.submit(node, Open(request_id=f"join {self._request_count}", opening=opening))
         assert not outcome.error, outcome.message
         return session
 
     def create(self, node: OneNode, name: str) -> Outcome:
-        self._asked += 1
-        return self.ask(
+        self._request_count += 1
+        return self.submit(
             node,
-            PutGroup(request_id=f"make {self._asked}", name=GroupName(name), spec=GroupSpec()),
+            PutGroup(
+                request_id=f"make {self._request_count}", name=GroupName(name), spec=GroupSpec()
+            ),
         )
 
-    def beat(
+    def heartbeat(
         self, node: OneNode, session: SessionId, sequence: int, report: Report = NO_REPORT
     ) -> None:
         node.replica.heartbeat(session, sequence, report, ())

@@ -21,7 +21,7 @@ from coord.core.commands import (
     SetPause,
     Transfer,
 )
-from coord.core.planning import requests as wishes
+from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.planning.ranking import DEGRADED, FAILED, Report
 from coord.core.spec import SLOTS_MAX
@@ -66,7 +66,9 @@ class Service:
         return self.state.session_of(self.name, member)
 
     def submit(self, command):
-        return self.replicas.ask(self.leader, replace(command, request_id=str(next(self.numbers))))
+        return self.replicas.submit(
+            self.leader, replace(command, request_id=str(next(self.numbers)))
+        )
 
     def do(self, kind, **fields):
         if kind is not SetHeirs:
@@ -99,14 +101,14 @@ class Service:
         if releases:
             self.do(Transfer, releases=releases)
 
-    def beat(self):
+    def heartbeat(self):
         for member, report in self.reports.items():
             if session := self.session(member):
-                self.replicas.beat(self.leader, session.id, next(self.numbers), report)
+                self.replicas.heartbeat(self.leader, session.id, next(self.numbers), report)
 
     def run(self, duration_ms):
         for _ in range(0, duration_ms, 250):
-            self.beat()
+            self.heartbeat()
             self.replicas.run(250)
             if self.releases and self.name in self.state.groups:
                 self.release(lambda slot: slot.release)
@@ -184,7 +186,7 @@ def zone_drain(s):
 
 def switchover(s, to=""):
     with suppress(Conflict):
-        s.submit(wishes.switchover(s.view, "g", 0, to, actor="ann"))
+        s.submit(requests.switchover(s.view, "g", 0, to, actor="ann"))
 
 
 def named_switchover(s):
@@ -313,7 +315,7 @@ def test_a_lagging_standby_is_promoted_when_it_has_caught_up(replicas, level):
 def test_progress_that_arrives_together_with_the_close_counts(replicas):
     s = pair(replicas)
     s.report("a", progress=5000)
-    s.beat()
+    s.heartbeat()
     vacant_across_restart(s)
     s.run(1000)
     assert s.owners == [""]
@@ -334,7 +336,7 @@ def test_the_last_owner_returns_unless_it_has_lost_its_data(replicas, resume, pr
 def test_after_a_forced_failover_lag_is_measured_against_the_new_primary(replicas):
     s = pair(replicas, "max_lag")
     close(s)
-    s.submit(wishes.failover(s.view, "g", 0, "b", now=False)[0])
+    s.submit(requests.failover(s.view, "g", 0, "b", now=False)[0])
     s.join("c", progress=980)
     s.end("b", Cause.CLOSED)
     assert s.owners == ["c"]
@@ -348,7 +350,7 @@ def test_a_successor_that_falls_behind_at_each_release_causes_few_demotions(repl
         s.report("b", progress=1000)
         s.run(250)
         s.report("b", progress=5)
-        s.beat()
+        s.heartbeat()
         s.release(lambda slot: slot.release)
     assert s.owners == ["a"]
     assert s.state.highest_term - term == 2
@@ -392,7 +394,7 @@ def test_hold_follows_a_timed_out_release_and_the_target_is_kept(replicas):
     s.run(3000)
     assert s.owners == [""]
     with pytest.raises(Conflict, match="--now"):
-        wishes.failover(s.view, "g", 0, "b", now=False)
+        requests.failover(s.view, "g", 0, "b", now=False)
     s.run(1000)
     assert s.owners == ["c"]
 
@@ -415,9 +417,9 @@ def test_a_failover_by_hand_waits_for_the_hold_whatever_the_wall_clock_says(repl
     expiry(s)
     s.run(1500)
     with pytest.raises(Conflict, match="hold"):
-        wishes.failover(replace(s.view, wall_ms=s.view.wall_ms + 60_000), "g", 0, "b", now=False)
+        requests.failover(replace(s.view, wall_ms=s.view.wall_ms + 60_000), "g", 0, "b", now=False)
     s.run(2000)
-    s.submit(wishes.failover(s.view, "g", 0, "b", now=False)[0])
+    s.submit(requests.failover(s.view, "g", 0, "b", now=False)[0])
     assert s.owners == ["b"]
 
 
@@ -470,7 +472,7 @@ def full_pair(replicas):
 
 def forced_failover(s):
     with pytest.raises(Conflict, match="capacity"):
-        wishes.failover(s.view, "g", 0, "b", now=True)
+        requests.failover(s.view, "g", 0, "b", now=True)
 
 
 @pytest.mark.parametrize("path", [*LOSSES, *AUTOMATIC, *ORDERED, forced_failover])
@@ -484,24 +486,24 @@ def test_capacity_holds_on_every_path(replicas, path):
         assert s.group.slots == before
 
 
-def test_concurrent_switchovers_do_not_share_the_last_room(replicas):
+def test_concurrent_switchovers_do_not_exceed_a_members_capacity(replicas):
     s = full_pair(replicas)
     s.join("c", capacity=1)
-    commands = [wishes.switchover(s.view, "g", slot, "c") for slot in (0, 1)]
+    commands = [requests.switchover(s.view, "g", slot, "c") for slot in (0, 1)]
     assert [s.submit(command).error for command in commands] == ["", "Conflict"]
 
 
-def test_concurrent_failovers_do_not_share_the_last_room(replicas):
+def test_concurrent_failovers_do_not_exceed_a_members_capacity(replicas):
     s = full_pair(replicas)
     s.join("c", capacity=1)
-    for command, _ in [wishes.failover(s.view, "g", slot, "c", now=True) for slot in (0, 1)]:
+    for command, _ in [requests.failover(s.view, "g", slot, "c", now=True) for slot in (0, 1)]:
         s.submit(command)
     assert s.owners == ["c", ""]
 
 
 def test_a_forced_member_gets_only_the_slot_that_was_named(replicas):
     s = pair(replicas, "max_lag", slots=3)
-    s.submit(wishes.failover(s.view, "g", 0, "b", now=False)[0])
+    s.submit(requests.failover(s.view, "g", 0, "b", now=False)[0])
     witness(s)
     assert s.owners == ["b", "", ""]
 
@@ -529,7 +531,7 @@ def test_the_largest_group_fails_over_and_is_deleted(monkeypatch):
     s.run(1250)
     assert Counter(s.owners) == {"b": SLOTS_MAX}
     s.join("c")
-    s.submit(wishes.failover(s.view, s.name, 0, "c", now=True)[0])
+    s.submit(requests.failover(s.view, s.name, 0, "c", now=True)[0])
     s.run(250)
     assert Counter(s.owners) == {"c": SLOTS_MAX}
     s.do(DeleteGroup, name=s.name)
@@ -549,7 +551,9 @@ def test_explaining_a_large_group_does_not_plan_every_slot(replicas, monkeypatch
     monkeypatch.setattr(
         "coord.core.planning.assignment.Grant", lambda **g: planned.append(g) or Grant(**g)
     )
-    account = explain(s.view, "g", "lose a")
-    assert account.successor == "c"
-    assert any(line.startswith("450 of its slots would have no owner") for line in account.summary)
+    explanation = explain(s.view, "g", "lose a")
+    assert explanation.successor == "c"
+    assert any(
+        line.startswith("450 of its slots would have no owner") for line in explanation.summary
+    )
     assert len(planned) <= 100

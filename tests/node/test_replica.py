@@ -1,4 +1,4 @@
-"""What three nodes do together, with the real engine, without a socket."""
+"""Three replicas with the real engine, without sockets."""
 
 import pytest
 
@@ -8,9 +8,9 @@ from coord.core.ids import SessionId
 from coord.core.planning.ranking import Report
 from coord.core.state import Cause, GroupSpec
 from coord.errors import ConfigError, TooMuch
-from coord.node import heartbeats as batch
-from coord.node import pending as errands
+from coord.node import heartbeats, pending
 from coord.node import replica as replica_module
+from coord.node.leader import Phase
 
 
 def follower_of(replicas):
@@ -18,14 +18,14 @@ def follower_of(replicas):
     return next(replicas.others(leader.name))
 
 
-def keep_beating(replicas, beats, for_ms, every_ms=300):
-    """Members send heartbeats: `beats` maps each session to the node it is connected to."""
+def send_heartbeats(replicas, members, for_ms, every_ms=300):
+    """Members send heartbeats: `members` maps each session to the node it is connected to."""
     sequence = int(replicas.clock.ms)
     for _ in range(0, for_ms, every_ms):
         sequence += 1
-        for session, node in beats.items():
+        for session, node in members.items():
             if node.alive:
-                replicas.beat(node, session, sequence)
+                replicas.heartbeat(node, session, sequence)
         replicas.run(every_ms)
 
 
@@ -44,7 +44,7 @@ def alive(replicas):
     return [node for node in replicas.nodes.values() if node.alive]
 
 
-def test_a_new_cluster_founds_itself_and_makes_the_configured_groups(replicas):
+def test_a_new_cluster_bootstraps_and_creates_the_configured_groups(replicas):
     replicas.settle()
     state = same_everywhere(replicas)
     assert state.settings.cluster_id == "test"
@@ -54,12 +54,12 @@ def test_a_new_cluster_founds_itself_and_makes_the_configured_groups(replicas):
 def test_a_heartbeat_is_acknowledged_by_the_node_that_got_it_and_only_once_committed(replicas):
     node = follower_of(replicas)
     session = replicas.join(node, "a")
-    replicas.beat(node, session, 7)
+    replicas.heartbeat(node, session, 7)
     assert replicas.acked(node, session) == []
     replicas.until(lambda: replicas.acked(node, session) == [7], within_ms=100, what="the ack")
 
 
-def test_requests_at_any_node_reach_the_leader_and_are_answered_where_they_were_asked(replicas):
+def test_a_request_at_a_follower_is_forwarded_and_answered_there(replicas):
     node = follower_of(replicas)
     assert replicas.create(node, "orders").generation == 1
     assert replicas.create(node, "orders").error == "AlreadyExists"
@@ -71,9 +71,9 @@ def test_a_dead_primary_is_replaced_after_its_lease(replicas):
     second = replicas.join(node, "b")
     replicas.until(lambda: replicas.primary(node) == "a", what="a is primary")
     started_ms = replicas.clock.ms
-    keep_beating(replicas, {second: node}, 900)
+    send_heartbeats(replicas, {second: node}, 900)
     assert replicas.primary(node) == "a"
-    keep_beating(replicas, {second: node}, 300)
+    send_heartbeats(replicas, {second: node}, 300)
     assert replicas.primary(node) == "b"
     assert replicas.clock.ms - started_ms <= 1300
 
@@ -84,21 +84,21 @@ def test_a_failing_leader_moves_no_primary(replicas):
     first, second = replicas.join(node, "a"), replicas.join(node, "b")
     for _ in range(3):
         leader = replicas.settle()
-        keep_beating(replicas, {first: node, second: node}, 600)
+        send_heartbeats(replicas, {first: node, second: node}, 600)
         if leader is node:
             break
         leader.crash()
-        keep_beating(replicas, {first: node, second: node}, 1500, every_ms=100)
+        send_heartbeats(replicas, {first: node, second: node}, 1500, every_ms=100)
         assert replicas.primary(node) == "a"
         leader.start()
         replicas.connect(leader.name)
-        keep_beating(replicas, {first: node, second: node}, 300)
+        send_heartbeats(replicas, {first: node, second: node}, 300)
     assert not [t for t in node.replica.state.history["payments"] if t.cause == Cause.EXPIRED]
 
 
 def test_a_new_leader_commits_heartbeats_before_it_has_caught_up(replicas):
-    """Messages take 1 ms: one for the news, two each for a question, an election, the leader's
-    first entry and the next one, and one for what was committed."""
+    """Messages take 1 ms: one for the disconnect, two each for the pre-vote, the vote, the leader's
+    first entry and the next one, and one for the commit index."""
     leader = replicas.settle()
     nodes = list(replicas.others(leader.name))
     sessions = [replicas.join(node, node.name) for node in nodes]
@@ -106,7 +106,7 @@ def test_a_new_leader_commits_heartbeats_before_it_has_caught_up(replicas):
     leader.crash()
     died_ms = replicas.clock.ms
     for node, session in zip(nodes, sessions, strict=True):
-        replicas.beat(node, session, 1)
+        replicas.heartbeat(node, session, 1)
     for node, session in zip(nodes, sessions, strict=True):
         replicas.until(lambda: replicas.acked(node, session), what="the ack")  # noqa: B023
     replicas.settle()
@@ -117,11 +117,11 @@ def test_primary_and_leader_dying_together_cost_one_lease_not_two(replicas):
     leader = replicas.settle()
     node = next(replicas.others(leader.name))
     first, second = replicas.join(node, "a"), replicas.join(node, "b")
-    keep_beating(replicas, {first: node, second: node}, 600)
+    send_heartbeats(replicas, {first: node, second: node}, 600)
     leader.crash()
     died_ms = replicas.clock.ms
     while replicas.primary(node) != "b":
-        keep_beating(replicas, {second: node}, 100, every_ms=100)
+        send_heartbeats(replicas, {second: node}, 100, every_ms=100)
         assert replicas.clock.ms - died_ms < 1300, "a second lease was waited for"
 
 
@@ -132,15 +132,15 @@ def test_a_minority_grants_nothing_and_acknowledges_nothing(replicas):
     for peer in replicas.others(leader.name):
         replicas.cut.add(frozenset((leader.name, peer.name)))
     acked = len(replicas.acked(leader, session))
-    keep_beating(replicas, {session: leader}, 3000)
+    send_heartbeats(replicas, {session: leader}, 3000)
     assert len(replicas.acked(leader, session)) == acked
-    assert leader.replica.leader.phase == 0, "and it knows that it leads no more"
+    assert leader.replica.leader.phase is Phase.FOLLOWING, "it has stepped down"
 
 
-def test_a_restarted_node_has_what_it_had_and_judges_nobody_at_once(replicas):
+def test_a_restarted_node_keeps_its_state_and_restarts_every_lease(replicas):
     node = follower_of(replicas)
     session = replicas.join(node, "a")
-    keep_beating(replicas, {session: node}, 600)
+    send_heartbeats(replicas, {session: node}, 600)
     applied = node.replica.state.applied
     node.crash()
     replicas.run(100)
@@ -148,7 +148,7 @@ def test_a_restarted_node_has_what_it_had_and_judges_nobody_at_once(replicas):
     replicas.connect(node.name)
     replicas.until(lambda: node.replica.state.applied >= applied, what="it has caught up")
     handle = node.replica.state.handles[session]
-    assert node.replica.leases.left_ms(handle) > 900, "the lease counts anew here"
+    assert node.replica.leases.left_ms(handle) > 900, "the lease restarts on this node"
     same_everywhere(replicas)
 
 
@@ -172,19 +172,19 @@ def test_all_nodes_restart_from_snapshots_and_logs(replicas):
     same_everywhere(replicas)
 
 
-def test_few_large_entries_call_for_a_snapshot_as_many_small_ones_do(replicas, monkeypatch):
+def test_the_size_of_the_log_also_triggers_a_snapshot(replicas, monkeypatch):
     leader = replicas.settle()
     replicas.run(200)
     replicas.create(leader, "small")
     assert "snapshot" not in leader.disk.names()
     monkeypatch.setattr(replica_module, "SNAPSHOT_BYTES", 1000)
     note = Note(request_id="large", outcome="x" * 1000)
-    replicas.ask(leader, note)
+    replicas.submit(leader, note)
     assert "snapshot" in leader.disk.names()
     assert leader.replica.state.applied < leader.replica.snapshot_every
 
 
-def test_a_node_that_missed_much_gets_a_snapshot_and_its_waiters_their_answers(replicas):
+def test_a_node_that_is_far_behind_catches_up_from_a_snapshot(replicas):
     leader = replicas.settle()
     node = next(replicas.others(leader.name))
     session = replicas.join(node, "a")
@@ -213,39 +213,41 @@ def test_a_read_barrier_passes_once_the_leader_has_committed_it(replicas):
     replicas.until(lambda: Passed(passed) in node.events, within_ms=50, what="the barrier passed")
 
 
-def test_the_leader_adds_a_successor_to_a_members_goodbye(replicas):
+def test_the_leader_adds_a_successor_when_a_member_closes_its_session(replicas):
     node = follower_of(replicas)
     first = replicas.join(node, "a")
     replicas.join(node, "b")
     handle = node.replica.state.handles[first]
-    bye = Transfer(request_id="bye", endings=(Ending(handle=handle, cause=Cause.CLOSED),))
-    replicas.ask(node, bye)
+    close = Transfer(request_id="bye", endings=(Ending(handle=handle, cause=Cause.CLOSED),))
+    replicas.submit(node, close)
     assert replicas.primary(node) == "b"
 
 
-def test_a_session_that_no_cluster_knows_is_told_so(replicas):
+def test_a_heartbeat_of_an_unknown_session_is_reported_as_unknown(replicas):
     node = follower_of(replicas)
     seen = []
     finish = node._use
     node._use = lambda effects: (seen.extend(effects.unknown_sessions), finish(effects))
-    replicas.beat(node, SessionId(b"from another life"), 1)
-    replicas.until(lambda: seen == [b"from another life"], what="the stranger is told")
+    replicas.heartbeat(node, SessionId(b"from another life"), 1)
+    replicas.until(
+        lambda: seen == [b"from another life"], what="the session is reported as unknown"
+    )
 
 
-def test_the_leader_hears_reports_wherever_they_are_made(replicas):
+def test_the_leader_gets_reports_from_every_node(replicas):
     leader = replicas.settle()
     node = next(replicas.others(leader.name))
     session = replicas.join(node, "a")
-    ill = Report(health=2, detail="disk full")
-    replicas.beat(node, session, 1, ill)
+    failing = Report(health=2, detail="disk full")
+    replicas.heartbeat(node, session, 1, failing)
     replicas.run(50)
     handle = leader.replica.state.handles[session]
-    assert leader.replica.leader.reports[handle] == ill
+    assert leader.replica.leader.reports[handle] == failing
     leader.crash()
     replicas.run(400)
     new_leader = replicas.settle()
     replicas.run(100)
-    assert new_leader.replica.leader.reports[handle] == ill, "also the next leader, unasked"
+    assert new_leader.replica.leader.reports[handle] == failing, "the next leader gets it too"
 
 
 def test_a_node_of_another_cluster_or_drift_refuses_to_start(replicas):
@@ -266,7 +268,7 @@ def test_a_node_of_another_cluster_or_drift_refuses_to_start(replicas):
         )
         with pytest.raises(ConfigError):
             fresh.start()
-        leader.disk.crash(type("Dice", (), {"fraction": lambda self: 0.5})())
+        leader.disk.crash(type("ConstantRandom", (), {"fraction": lambda self: 0.5})())
 
 
 def make_engine(replicas, node):
@@ -277,7 +279,9 @@ def make_engine(replicas, node):
         name=node.name,
         peers=replicas.names,
         clock=replicas.clock,
-        rng=type("Dice", (), {"fraction": lambda self: 0.5, "token": lambda self, n: bytes(n)})(),
+        rng=type(
+            "ConstantRandom", (), {"fraction": lambda self: 0.5, "token": lambda self, n: bytes(n)}
+        )(),
         disk=node.disk,
         settings=EngineSettings(tail_kept=20),
     )
@@ -285,18 +289,18 @@ def make_engine(replicas, node):
 
 def test_waiting_heartbeats_and_requests_are_bounded(replicas, monkeypatch):
     node = replicas.nodes["n1"]
-    monkeypatch.setattr(batch, "WAITING_MAX", 2)
-    monkeypatch.setattr(errands, "REQUESTS_MAX", 2)
+    monkeypatch.setattr(heartbeats, "WAITING_MAX", 2)
+    monkeypatch.setattr(pending, "REQUESTS_MAX", 2)
     for number in range(2):
-        replicas.beat(node, SessionId(bytes([number])), 1)
+        replicas.heartbeat(node, SessionId(bytes([number])), 1)
         node.replica.submit(f"r{number}", b"")
     with pytest.raises(TooMuch):
-        replicas.beat(node, SessionId(b"x"), 1)
+        replicas.heartbeat(node, SessionId(b"x"), 1)
     with pytest.raises(TooMuch):
         node.replica.submit("r9", b"")
 
 
-def test_a_quiet_cluster_sleeps(replicas):
+def test_an_idle_cluster_takes_few_steps(replicas):
     replicas.settle()
     replicas.run(1000)
     steps = 0
@@ -313,21 +317,21 @@ def test_a_quiet_cluster_sleeps(replicas):
     assert steps < 300, "about twenty appends a second to each follower, and their answers"
 
 
-def test_a_leader_that_was_elected_with_a_full_disk_judges_once_there_is_room(replicas):
+def test_a_leader_elected_with_a_full_disk_becomes_active_once_there_is_space(replicas):
     leader = replicas.settle()
     for node in replicas.nodes.values():
         node.disk.capacity_bytes = 1 << 20
-    replicas.run(1100)  # They look at their disks once a second.
+    replicas.run(1100)  # Nodes check their free space once a second.
     leader.crash()
     replicas.run(1500)
-    assert not replicas.judges
+    assert not replicas.active_leaders
     for node in replicas.nodes.values():
         node.disk.capacity_bytes = 1 << 40
     replicas.settle()
 
 
-def test_nobody_spins_while_nothing_is_due(replicas):
-    """The leader speaks 20 times a second, and hears the answers together."""
+def test_the_leader_does_not_spin_while_nothing_is_due(replicas):
+    """The leader sends 20 heartbeats a second, and reads the replies together."""
     leader = replicas.settle()
     steps = []
     step = leader.step
@@ -338,7 +342,7 @@ def test_nobody_spins_while_nothing_is_due(replicas):
     assert len(steps) <= 55
 
 
-def test_heartbeats_that_come_before_a_restarted_cluster_knows_its_members_count(replicas):
+def test_heartbeats_that_arrive_before_a_restarted_cluster_has_replayed_its_log_count(replicas):
     leader = replicas.settle()
     sessions = {name: replicas.join(leader, f"at {name}") for name in replicas.names}
     replicas.run(300)
@@ -349,30 +353,30 @@ def test_heartbeats_that_come_before_a_restarted_cluster_knows_its_members_count
         replicas.connect(node.name)
     for name, session in sessions.items():
         assert session not in replicas.nodes[name].replica.state.handles
-        replicas.beat(replicas.nodes[name], session, 50)
+        replicas.heartbeat(replicas.nodes[name], session, 50)
     for name, session in sessions.items():
         node = replicas.nodes[name]
         replicas.until(lambda n=node, s=session: replicas.acked(n, s) == [50], 3000, "the ack")
 
 
 def test_the_heartbeats_of_all_nodes_share_one_entry_in_a_window(replicas):
-    """At a lease of 1 s a window is 25 ms, and each node hears somebody in all of them."""
+    """With a lease of 1 s a window is 25 ms, and every node gets a heartbeat in each."""
     leader = replicas.settle()
     sessions = {
         (n, i): replicas.join(leader, f"{i} at {n}") for n in replicas.names for i in (1, 2)
     }
     replicas.run(300)
-    told = len(leader.events)
+    before = len(leader.events)
     for sequence in range(1, 201):
         for (name, number), session in sessions.items():
             if (sequence + number) % 2:
-                replicas.beat(replicas.nodes[name], session, sequence)
+                replicas.heartbeat(replicas.nodes[name], session, sequence)
         replicas.run(5)
-    entries = [event for event in leader.events[told:] if isinstance(event, Renewed)]
+    entries = [event for event in leader.events[before:] if isinstance(event, Renewed)]
     assert 36 <= len(entries) <= 52, "in a second: one for each window, and a few for latecomers"
 
 
-def test_under_a_short_lease_an_idle_node_does_not_take_itself_for_stalled(replicas):
+def test_with_a_short_lease_an_idle_node_detects_no_stall(replicas):
     follower = follower_of(replicas)
     leases = follower.replica.leases
     leases.opened(99, 1, leases.now_ms, 100, 0)
@@ -383,12 +387,12 @@ def test_under_a_short_lease_an_idle_node_does_not_take_itself_for_stalled(repli
     assert leases.now_ms - began_ms > 900
 
 
-def test_a_leader_knows_how_young_members_are_where_there_is_a_start_grace(replicas):
+def test_the_leader_knows_which_members_are_in_their_start_grace(replicas):
     leader = replicas.settle()
     spec = GroupSpec(start_grace_ms=5000)
     change = PutGroup(request_id="grace", name="payments", spec=spec, generation=1)
-    assert not replicas.ask(leader, change).error
+    assert not replicas.submit(leader, change).error
     replicas.join(leader, "a")
     state = leader.replica.state
-    (young,) = leader.replica.leader.view(state).candidates(state.groups["payments"])
-    assert young.in_start_grace
+    (candidate,) = leader.replica.leader.view(state).candidates(state.groups["payments"])
+    assert candidate.in_start_grace

@@ -1,4 +1,4 @@
-"""A node that does not know a session yet lets only the identity that opened it speak for it."""
+"""For a session that a node does not know yet, only the identity that opened it is accepted."""
 
 import asyncio
 from unittest.mock import Mock
@@ -22,7 +22,7 @@ SESSION = b"s" * 16
 def leader(replicas):
     leader = replicas.settle()
     opening = Opening(id=SESSION, group=PAYMENTS, member="a", identity="owner")
-    assert not replicas.ask(leader, Open(request_id="open", opening=opening)).error
+    assert not replicas.submit(leader, Open(request_id="open", opening=opening)).error
     return leader
 
 
@@ -31,21 +31,21 @@ def test_the_leader_checks_the_sender_of_a_forwarded_heartbeat(replicas, leader,
     lagging, now_ms = HeartbeatBuffer(), replicas.clock.ms
     lagging.add_unknown(SESSION, 9, identity)
     leader.replica.leader.add_heartbeats(None, lagging.take(0), leader.replica.state, now_ms)
-    replicas.beat(leader, SESSION, 1, NO_REPORT)
+    replicas.heartbeat(leader, SESSION, 1, NO_REPORT)
     replicas.until(lambda: leader.replica.state.renewed[1][1] > 0, what="a renewal")
     assert replicas.acked(leader, SESSION)[:1] == acked
 
 
 @pytest.mark.parametrize("from_snapshot", [False, True])
-@pytest.mark.parametrize(("identity", "news"), [("owner", "opened"), ("other", "closed")])
-def test_a_stream_gets_news_only_of_its_own_session(leader, identity, news, from_snapshot):
+@pytest.mark.parametrize(("identity", "event"), [("owner", "opened"), ("other", "closed")])
+def test_a_stream_gets_events_only_of_its_own_session(leader, identity, event, from_snapshot):
     state, waiters, stream = leader.replica.state, Waiters(), Mock()
     waiters.attach(type(state)(), SESSION, stream, identity)
     if from_snapshot:
         waiters.on_snapshot(state)
     else:
         waiters.notify(state, [Opened(state.sessions[1])])
-    assert [call[0] for call in stream.method_calls] == [news]
+    assert [call[0] for call in stream.method_calls] == [event]
     assert not waiters.unverified
 
 

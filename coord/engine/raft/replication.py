@@ -112,10 +112,8 @@ class Replicator:
             self._sync_members(before)
 
     def _sync_members(self, before: Roster) -> None:
-        membership, previous_since = (
-            self.membership,
-            {node.name: node.since for node in before.nodes},
-        )
+        membership = self.membership
+        previous_since = {node.name: node.since for node in before.nodes}
         new = [
             node.name
             for node in membership.roster.nodes
@@ -206,18 +204,17 @@ class Replicator:
         self.core.set_connected(peer, connected)
         self.backoff.forget(peer)
         if peer == self.core.leader():
-            (
-                self.elections.on_leader_reconnected
-                if connected
-                else self.elections.on_leader_disconnected
-            )()
+            if connected:
+                self.elections.on_leader_reconnected()
+            else:
+                self.elections.on_leader_disconnected()
         if peer not in self.membership.others:
             return
         progress = self.progress[peer]
         progress.clear_in_flight()
         progress.sending = None
         if self.core.is_leader():
-            # Resume after the match index. If that is unknown, the peer's reply will correct us.
+            # Resume after the match index. If that is unknown, the peer's reply corrects it.
             matched = self.core.match_index(peer)
             self.core.rewind(peer, matched + 1 if matched else self.core.next_index(peer))
 

@@ -1,4 +1,4 @@
-"""Random schedules in which, among everything else that goes wrong, nodes come and go."""
+"""Random fault schedules that include membership changes."""
 
 import pytest
 
@@ -7,19 +7,19 @@ from coord.core.nodes import Node, NodeRole, Roster
 from coord.engine.port import RaftRole
 from coord.errors import Conflict, Unavailable
 from tests.engine.cluster import Cluster
-from tests.engine.test_syncobj_schedules import Trouble
+from tests.engine.raft.test_fault_schedules import FaultInjector
 
 SEEDS = range(12)
 ROUNDS = 80
 
 
-class Operators(Trouble):
-    """They also change the nodes, through whoever believes to lead."""
+class MembershipFaults(FaultInjector):
+    """Adds membership changes, proposed at any node that considers itself the leader."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster)
         self.emptied: NodeName | None = None
-        """Has lost its disk, and does not vote again yet: nobody survives more of these at once."""
+        """The node that lost its disk and is not a voter again yet. Raft tolerates only one."""
         self.changes = 0
         self.kinds += [*[self.add] * 2, self.remove, self.replace, *[self.promote] * 6]
 
@@ -47,20 +47,20 @@ class Operators(Trouble):
                     self.cluster.join(name)
 
     def remove(self) -> None:
-        """What it was told to do is done by its process for a while; nobody stops it."""
+        """The removed node is not stopped: its process keeps running."""
         for leader in self.leaders():
             roster = self.cluster.roster(leader)
-            name = self.dice.one_of([node.name for node in roster.nodes])
+            name = self.rng.one_of([node.name for node in roster.nodes])
             if len(roster.voters) > 2 and self.emptied is None:
                 self.propose_nodes(leader, roster.without_node(name))
 
     def replace(self) -> None:
-        """A disk is emptied, and the node joins at once, whether it is on a list yet or not."""
+        """A disk is emptied, and the node rejoins at once, even before it is added again."""
         leader = self.cluster.leader()
         if leader is None or self.emptied or len(self.cluster.roster(leader).voters) < 3:
             return
         voters = sorted(name for name, _ in self.cluster.roster(leader).voters)
-        self.emptied = self.dice.one_of([name for name in voters if name != leader])
+        self.emptied = self.rng.one_of([name for name in voters if name != leader])
         self.cluster.join(self.emptied)
 
     def promote(self) -> None:
@@ -81,7 +81,7 @@ class Operators(Trouble):
         return self.cluster.members[name].engine._replicator.membership.index
 
     def is_itself(self, node: Node) -> bool:
-        """The one with the new disk votes, not the one that had its name before."""
+        """The voter is the node with the new disk, not its predecessor."""
         member = self.cluster.members[node.name]
         return (
             node.role is NodeRole.VOTER
@@ -92,7 +92,7 @@ class Operators(Trouble):
     def end(self) -> None:
         self.cluster.heal()
         for name, member in self.cluster.members.items():
-            member.disk.before, member.doomed = None, False
+            member.disk.before, member.loses_power = None, False
             if member.engine is None:
                 self.cluster.start(name)
         self.cluster.reconnect()
@@ -110,8 +110,8 @@ class Operators(Trouble):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_nodes_come_and_go_and_nobody_forgets_or_disagrees(seed: int) -> None:
+def test_membership_changes_under_faults_lose_nothing_and_never_diverge(seed: int) -> None:
     cluster = Cluster(3 if seed % 2 else 4, seed=f"nodes {seed}")
-    operators = Operators(cluster)
-    operators.go_on(ROUNDS)
-    operators.end()
+    injector = MembershipFaults(cluster)
+    injector.run(ROUNDS)
+    injector.end()

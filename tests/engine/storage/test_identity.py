@@ -1,4 +1,5 @@
-import random
+"""The identity file: which data directories a node accepts."""
+
 from contextlib import suppress
 
 import pytest
@@ -8,56 +9,48 @@ from coord.engine.storage.identity import Identity, open_identity
 from coord.engine.storage.journal import Journal
 from coord.errors import StorageError
 from coord.sim.env.disk import MemoryDisk, PowerLoss
+from tests.engine.storage.rng import SeededRandom
 
 N1 = NodeName("n1")
-
-
-class Dice:
-    """Repeatable chance."""
-
-    def __init__(self, seed: int = 0) -> None:
-        self._random = random.Random(seed)
-
-    def fraction(self) -> float:
-        return self._random.random()
-
-    def token(self, size: int) -> bytes:
-        return self._random.randbytes(size)
 
 
 def start(
     disk: MemoryDisk, *, node: str = "n1", cluster: str = "c1", first: bool = False
 ) -> Identity:
-    return open_identity(disk, Dice(), cluster_id=cluster, node=NodeName(node), create=first)
+    return open_identity(
+        disk, SeededRandom(0), cluster_id=cluster, node=NodeName(node), create=first
+    )
 
 
 def test_an_empty_directory_is_refused_unless_it_is_the_first_start() -> None:
     disk = MemoryDisk()
     with pytest.raises(StorageError, match="--first-start"):
         start(disk)
-    founded = start(disk, first=True)
-    assert (founded.cluster_id, founded.node, len(founded.incarnation)) == ("c1", "n1", 16)
-    assert start(disk) == founded
-    assert start(disk, first=True) == founded
+    created = start(disk, first=True)
+    assert (created.cluster_id, created.node, len(created.incarnation)) == ("c1", "n1", 16)
+    assert start(disk) == created
+    assert start(disk, first=True) == created
 
 
-def test_the_identity_survives_power_loss_and_no_moment_of_the_first_start_is_a_trap() -> None:
+def test_the_first_start_survives_a_power_loss_at_any_point() -> None:
     for operation in range(12):
         for seed in range(20):
             disk = MemoryDisk()
             disk.cut_power_after(operation)
-            founded = None
+            created = None
             with suppress(PowerLoss):
-                founded = start(disk, first=True)
-            disk.crash(Dice(seed))
-            if founded:
-                assert start(disk) == founded
+                created = start(disk, first=True)
+            disk.crash(SeededRandom(seed))
+            if created:
+                assert start(disk) == created
             else:
                 assert start(disk, first=True).node == N1
 
 
 @pytest.mark.parametrize(("node", "cluster"), [("n2", "c1"), ("n1", "c2")])
-def test_another_nodes_directory_is_refused_saying_what_was_found(node: str, cluster: str) -> None:
+def test_another_nodes_directory_is_refused_and_the_error_names_its_owner(
+    node: str, cluster: str
+) -> None:
     disk = MemoryDisk()
     start(disk, first=True)
     with pytest.raises(
@@ -74,7 +67,7 @@ def test_a_directory_that_lost_its_journal_is_refused() -> None:
         start(disk, first=True)
 
 
-def test_data_without_identity_is_no_first_start() -> None:
+def test_data_without_an_identity_is_not_a_first_start() -> None:
     disk = MemoryDisk()
     start(disk, first=True)
     journal = Journal(disk)
@@ -82,7 +75,7 @@ def test_data_without_identity_is_no_first_start() -> None:
     journal.setCurrentTerm(3, "n2")
     journal.sync()
     disk.remove("identity")
-    with pytest.raises(StorageError, match="no first start"):
+    with pytest.raises(StorageError, match="not a first start"):
         start(disk, first=True)
 
 

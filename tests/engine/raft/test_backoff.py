@@ -25,10 +25,10 @@ def starve(cluster, names, seconds, stall_s=0.4):
     before, end_s = term(cluster), cluster.now_s + seconds
 
     def cycle(name):
-        length_s = stall_s * (0.5 + cluster.dice.fraction() / 2)
+        length_s = stall_s * (0.5 + cluster.rng.fraction() / 2)
         if cluster.now_s + length_s < end_s:
             cluster.stall(name, length_s)
-            cluster.at(length_s + 0.02 + 0.06 * cluster.dice.fraction(), lambda: cycle(name))
+            cluster.at(length_s + 0.02 + 0.06 * cluster.rng.fraction(), lambda: cycle(name))
 
     for name in names:
         cycle(name)

@@ -1,4 +1,4 @@
-"""Who leads: D2, D9, D12, D17 of the engine's chapter, each with its safeguard and without."""
+"""Elections: defects D2, D9 and D17 of docs/raft.md, each with and without its safeguard."""
 
 from coord.core.ids import NodeName
 from coord.engine.port import RaftRole
@@ -9,33 +9,33 @@ from coord.engine.raft.syncobj import SyncObj
 from coord.engine.storage.journal import Journal
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster
-from tests.engine.lone import Lone
 from tests.engine.safeguards import needs, nothing
+from tests.engine.single_engine import SingleEngine
 
 
-def votes(lone: Lone, candidate: str, raft_term: int) -> bool:
+def votes(node: SingleEngine, candidate: str, raft_term: int) -> bool:
     request = peer_pb2.VoteRequest(last_index=9, last_term=4)
-    ready = lone.hear(candidate, raft_term, vote_request=request)
+    ready = node.deliver(candidate, raft_term, vote_request=request)
     return any(message.vote_reply.granted for _, message in ready.outbox)
 
 
 @needs(durable_votes=[(Journal, "setCurrentTerm", nothing)])
 def test_d2_a_node_votes_once_in_a_term_even_over_a_power_cut() -> None:
-    lone = Lone()
-    assert votes(lone, "n2", 5)
-    lone.cut_power()
-    assert not votes(lone, "n3", 5)
+    node = SingleEngine()
+    assert votes(node, "n2", 5)
+    node.cut_power()
+    assert not votes(node, "n3", 5)
 
 
-def stand_at_once(elections: Elections) -> None:
+def campaign_at_once(elections: Elections) -> None:
     core = elections.core
     if not core.is_leader() and elections._clock.engine_s() >= core.election_due_s():
         core.campaign()
 
 
 @needs(
-    asking_first=[(Elections, "before_tick", stand_at_once)],
-    protecting_the_leader=[(Elections, "_has_live_leader", lambda _: False)],
+    pre_vote=[(Elections, "before_tick", campaign_at_once)],
+    stickiness=[(Elections, "_has_live_leader", lambda _: False)],
 )
 def test_d9_a_link_that_breaks_and_heals_changes_no_leader() -> None:
     cluster = Cluster(3)
@@ -50,28 +50,28 @@ def test_d9_a_link_that_breaks_and_heals_changes_no_leader() -> None:
 
 
 @needs(fallback=[(Backoff, "timeout_s", lambda _: 30.0)])
-def test_d9_a_leader_whom_nobody_answers_steps_down_before_anyone_else_can_lead() -> None:
-    lone = Lone()
-    lone.lead()
+def test_d9_a_leader_without_replies_steps_down_before_another_is_elected() -> None:
+    node = SingleEngine()
+    node.become_leader()
     for _ in range(6):
-        lone.step(after_s=0.05)
-    assert lone.engine.status().role is RaftRole.FOLLOWER
+        node.step(after_s=0.05)
+    assert node.engine.status().role is RaftRole.FOLLOWER
 
 
 @needs(answer=[(Replicator, "_is_leader", lambda _, peer, raft_term, sequence: raft_term > 5)])
-def test_d9_an_outdated_leader_is_told_the_newer_term() -> None:
-    lone = Lone()
-    votes(lone, "n2", 5)
-    answer = lone.hear("n3", 3, append=peer_pb2.Append(sequence=7)).outbox[0][1]
+def test_d9_a_stale_leader_is_sent_the_newer_term() -> None:
+    node = SingleEngine()
+    votes(node, "n2", 5)
+    answer = node.deliver("n3", 3, append=peer_pb2.Append(sequence=7)).outbox[0][1]
     assert (answer.raft_term, answer.append_reply.sequence) == (5, 7)
 
 
 @needs(stepping_down=[(SyncObj, "step_down", nothing)])
-def test_d9_a_leader_who_hears_of_a_newer_term_steps_down() -> None:
-    lone = Lone()
-    raft_term = lone.lead()
-    lone.hear("n2", raft_term + 3, append_reply=peer_pb2.AppendReply())
-    status = lone.engine.status()
+def test_d9_a_leader_steps_down_on_a_newer_term() -> None:
+    node = SingleEngine()
+    raft_term = node.become_leader()
+    node.deliver("n2", raft_term + 3, append_reply=peer_pb2.AppendReply())
+    status = node.engine.status()
     assert (status.role, status.raft_term) == (RaftRole.FOLLOWER, raft_term + 3)
 
 
@@ -80,11 +80,11 @@ def count_answers(elections: Elections, peer: NodeName) -> None:
 
 
 @needs(set_of_voters=[(Elections, "_count_vote", count_answers)])
-def test_d17_one_voter_who_answers_twice_elects_nobody() -> None:
-    lone = Lone(size=5)
-    raft_term = lone.stand()
+def test_d17_a_duplicate_vote_counts_once() -> None:
+    node = SingleEngine(size=5)
+    raft_term = node.campaign()
     for _ in range(2):
-        lone.hear("n2", raft_term, vote_reply=peer_pb2.VoteReply(granted=True))
-    assert lone.engine.status().role is RaftRole.CANDIDATE
-    lone.hear("n3", raft_term, vote_reply=peer_pb2.VoteReply(granted=True))
-    assert lone.engine.status().role is RaftRole.LEADER
+        node.deliver("n2", raft_term, vote_reply=peer_pb2.VoteReply(granted=True))
+    assert node.engine.status().role is RaftRole.CANDIDATE
+    node.deliver("n3", raft_term, vote_reply=peer_pb2.VoteReply(granted=True))
+    assert node.engine.status().role is RaftRole.LEADER

@@ -1,4 +1,4 @@
-"""Nodes come and go while the cluster works, and no two majorities ever disagree."""
+"""Membership changes in a running cluster never produce two majorities that disagree."""
 
 from typing import Any
 
@@ -16,18 +16,18 @@ from tests.engine.cluster import Cluster
 from tests.engine.safeguards import needs, nothing
 
 N1, N2, N3, N4, N5 = (NodeName(f"n{i}") for i in range(1, 6))
-OBJECTION = Membership.check_change
+CHECK_CHANGE = Membership.check_change
 
 
 def never(*_: Any, **__: Any) -> None:
-    """Nothing speaks against it."""
+    """A replacement for a check that finds nothing."""
 
 
 def learn(cluster: Cluster, name: NodeName) -> None:
-    """Adds the node, and waits until it has all that the others have."""
+    """Adds the node as a learner, and waits until it has caught up."""
     cluster.change(lambda roster: roster.with_node(Node(name=name)))
     cluster.join(name)
-    cluster.commit(b"news for %s" % name.encode())
+    cluster.commit(b"entry for %s" % name.encode())
     newest = max(member.applied for member in cluster.members.values())
     cluster.until(lambda: cluster.members[name].applied >= newest)
 
@@ -36,7 +36,7 @@ def promote(cluster: Cluster, name: NodeName) -> None:
     cluster.change(lambda roster: roster.with_voter(name, b"incarnation"))
 
 
-def test_a_node_learns_then_votes_and_can_lead() -> None:
+def test_a_learner_is_promoted_and_can_become_leader() -> None:
     cluster = Cluster(3)
     learn(cluster, N4)
     promote(cluster, N4)
@@ -47,7 +47,7 @@ def test_a_node_learns_then_votes_and_can_lead() -> None:
 
 
 @needs(only_voters_count=[(Roster, "voters", property(lambda self: frozenset()))])
-def test_a_cluster_can_become_another_one_node_by_node() -> None:
+def test_every_node_can_be_replaced_one_at_a_time() -> None:
     cluster = Cluster(3)
     for old, new in ((N1, "n6"), (N2, "n7"), (N3, "n8")):
         learn(cluster, NodeName(new))
@@ -61,15 +61,15 @@ def test_a_cluster_can_become_another_one_node_by_node() -> None:
 
 
 def count_everybody(self: Membership) -> None:
-    LOOK(self)
+    REFRESH(self)
     self.voters, self.is_voter = self.others, True
 
 
-LOOK = Membership._refresh
+REFRESH = Membership._refresh
 
 
 @needs(voters_only=[(Membership, "_refresh", count_everybody)])
-def test_a_learner_makes_no_majority() -> None:
+def test_a_learner_does_not_count_towards_a_majority() -> None:
     cluster = Cluster(2)
     learn(cluster, N3)
     leader = cluster.wait_for_leader()
@@ -90,12 +90,12 @@ def test_a_learner_without_the_log_does_not_become_a_voter() -> None:
     cluster.change(lambda roster: roster.with_node(Node(name=N4)))
     cluster.run(1.0)
     leader = cluster.wait_for_leader()
-    with pytest.raises(Unavailable, match="still learns"):
+    with pytest.raises(Unavailable, match="catching up"):
         cluster.set_nodes(leader, cluster.roster(leader).with_voter(N4, b"i"))
 
 
 @needs(one_at_a_time=[(Membership, "check_change", never)])
-def test_two_voters_never_go_at_once_nor_one_before_the_other_is_gone_for_sure() -> None:
+def test_voters_are_removed_one_at_a_time() -> None:
     cluster = Cluster(5)
     leader = cluster.wait_for_leader()
     cluster.run(0.5)
@@ -108,20 +108,20 @@ def test_two_voters_never_go_at_once_nor_one_before_the_other_is_gone_for_sure()
     cluster.cut(leader)
     cluster.set_nodes(leader, one)
     cluster.step(leader)
-    with pytest.raises(Unavailable, match="under way"):
+    with pytest.raises(Unavailable, match="in progress"):
         cluster.set_nodes(leader, one.without_node(second))
 
 
-def forget_the_own_term(self: Membership, roster: Roster, **facts: Any) -> CoordError | None:
-    """Nor does it wait until it knows what the others have."""
+def skip_noop_rule(self: Membership, roster: Roster, **facts: Any) -> CoordError | None:
+    """Ignores the no-op rule, and the peers' match indexes as well."""
     matches = dict.fromkeys(facts["matches"], facts["committed"])
-    return OBJECTION(self, roster, **(facts | {"noop_index": 0, "matches": matches}))
+    return CHECK_CHANGE(self, roster, **(facts | {"noop_index": 0, "matches": matches}))
 
 
-@needs(own_term_first=[(Membership, "check_change", forget_the_own_term)])
+@needs(own_term_first=[(Membership, "check_change", skip_noop_rule)])
 def test_a_new_leader_changes_nothing_before_an_entry_of_its_own_is_committed() -> None:
-    """Two changes that do not know of each other: n5 votes, says the first leader; the first leader
-    is gone, says the second. Three of five and two of three need not meet."""
+    """Two concurrent changes: the first leader promotes n5, and the second removes the first. Three
+    of five and two of three need not overlap."""
     cluster = Cluster(4)
     learn(cluster, N5)
     first = cluster.wait_for_leader()
@@ -149,7 +149,7 @@ def test_a_new_leader_changes_nothing_before_an_entry_of_its_own_is_committed() 
 
 
 @needs(identity=[(Membership, "accepts_reply", lambda *_: True)])
-def test_an_emptied_disk_does_not_vote_in_the_name_of_the_old_one() -> None:
+def test_a_node_with_an_emptied_disk_does_not_vote_as_its_predecessor() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
     emptied, late = (name for name in (N1, N2, N3) if name != leader)
@@ -167,15 +167,15 @@ def test_an_emptied_disk_does_not_vote_in_the_name_of_the_old_one() -> None:
     cluster.commit(b"the end")
     cluster.until(lambda: cluster.members[emptied].applied >= cluster.members[leader].applied)
     promote(cluster, emptied)
-    assert b"known to two" in cluster.happened
+    assert b"known to two" in cluster.applied_anywhere
 
 
-@needs(handing_over=[(Membership, "check_change", never)])
-def test_a_leader_goes_only_after_it_has_handed_over() -> None:
+@needs(transfer_first=[(Membership, "check_change", never)])
+def test_a_leader_must_transfer_leadership_before_it_is_removed() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
     cluster.commit(b"a")
-    with pytest.raises(Conflict, match="hand leadership"):
+    with pytest.raises(Conflict, match="transfer leadership"):
         cluster.set_nodes(leader, cluster.roster(leader).without_node(leader))
     assert cluster.members[leader].engine.transfer_leadership()
     cluster.until(lambda: cluster.leader() not in (leader, None))
@@ -185,7 +185,7 @@ def test_a_leader_goes_only_after_it_has_handed_over() -> None:
 
 
 @needs(keeping_a_majority=[(Membership, "check_change", never)])
-def test_nobody_goes_if_the_rest_had_no_majority() -> None:
+def test_a_removal_that_would_lose_the_majority_is_refused() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
     dead, alive = (name for name in (N1, N2, N3) if name != leader)
@@ -198,17 +198,17 @@ def test_nobody_goes_if_the_rest_had_no_majority() -> None:
     cluster.commit(b"b")
 
 
-def stand_at_once(self: Elections) -> None:
+def campaign_at_once(self: Elections) -> None:
     self._should_campaign = True
 
 
 @needs(
-    asking_first=[
-        (Elections, "_start_pre_vote", stand_at_once),
+    pre_vote=[
+        (Elections, "_start_pre_vote", campaign_at_once),
         (Elections, "_has_live_leader", never),
     ]
 )
-def test_a_removed_node_that_goes_on_running_disturbs_nobody() -> None:
+def test_a_removed_node_that_keeps_running_causes_no_election() -> None:
     cluster = Cluster(4)
     cluster.commit(b"a")
     leader = cluster.wait_for_leader()
@@ -221,8 +221,8 @@ def test_a_removed_node_that_goes_on_running_disturbs_nobody() -> None:
     assert cluster.wait_for_leader() != removed
 
 
-def test_the_next_leader_goes_on_where_a_change_was_left() -> None:
-    """The node was added, and the leader died before it could let it vote."""
+def test_the_next_leader_continues_an_unfinished_change() -> None:
+    """The leader dies after adding a learner and before promoting it."""
     cluster = Cluster(3)
     learn(cluster, N4)
     cluster.stop(cluster.wait_for_leader(), power=True)
@@ -236,7 +236,7 @@ def test_the_next_leader_goes_on_where_a_change_was_left() -> None:
     log=[(Membership, "on_append", lambda self, entries: False)],
     snapshot=[(Membership, "command_at", lambda self, index: b"")],
 )
-def test_after_a_restart_the_log_says_who_votes_whatever_the_file_says() -> None:
+def test_after_a_restart_the_configuration_comes_from_the_log() -> None:
     settings = EngineSettings(tail_kept=2, free_bytes_min=0)
     cluster = Cluster(3, settings=settings, snapshot_every=5)
     learn(cluster, N4)
@@ -257,17 +257,17 @@ def test_after_a_restart_the_log_says_who_votes_whatever_the_file_says() -> None
 
 def keep_all(self: Membership, entries: Any) -> bool:
     before = self._configurations
-    changed = WRITTEN(self, entries)
+    changed = ON_APPEND(self, entries)
     self._configurations = max(before, self._configurations, key=lambda lists: lists[-1][2].epoch)
     self._refresh()
     return changed
 
 
-WRITTEN = Membership.on_append
+ON_APPEND = Membership.on_append
 
 
 @needs(rollback=[(Membership, "on_append", keep_all)])
-def test_a_list_that_was_cut_off_again_counts_no_more() -> None:
+def test_a_truncated_configuration_is_rolled_back() -> None:
     cluster = Cluster(5)
     cluster.commit(b"a")
     leader = cluster.wait_for_leader()
@@ -284,7 +284,7 @@ def test_a_list_that_was_cut_off_again_counts_no_more() -> None:
     assert cluster.roster(leader).epoch == 0
 
 
-def test_an_observer_has_everything_and_never_votes() -> None:
+def test_an_observer_replicates_and_never_votes() -> None:
     cluster = Cluster(3)
     observer = Node(name=N4, role=NodeRole.OBSERVER)
     cluster.change(lambda roster: roster.with_node(observer))
@@ -297,9 +297,9 @@ def test_an_observer_has_everything_and_never_votes() -> None:
     assert cluster.status(N4).role is RaftRole.FOLLOWER
 
 
-@needs(believing_resets=[(SyncObj, "reset_match_index", nothing)])
-def test_a_learner_that_is_taken_for_its_predecessor_gets_the_log_all_the_same() -> None:
-    """An answer of the node that had the name before came after the new list was written."""
+@needs(match_reset=[(SyncObj, "reset_match_index", nothing)])
+def test_a_learner_gets_the_log_despite_an_ack_from_its_predecessor() -> None:
+    """An ack from the earlier node of that name arrives after the new configuration is appended."""
     cluster = Cluster(3)
     cluster.commit(*(b"%d" % i for i in range(5)))
     leader = cluster.wait_for_leader()

@@ -1,5 +1,5 @@
-"""What PySyncObj must not do in a node: D1, D7, D8, D10, D11, D13, D19, D21 to D23 of the engine's
-chapter, each with its safeguard and without."""
+"""Disabled library features: defects D1, D7, D8, D10, D11, D19 and D21 to D23 of docs/raft.md, each
+with and without its safeguard."""
 
 import os
 import pickle
@@ -20,8 +20,8 @@ from coord.engine.storage.journal import Journal
 from coord.errors import BrokenInvariant, StorageError, TooMuch
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster
-from tests.engine.lone import Lone
 from tests.engine.safeguards import needs, nothing
+from tests.engine.single_engine import SingleEngine
 
 STOCK = library.SyncObj
 
@@ -33,33 +33,33 @@ def forbidden(*_: Any, **__: Any) -> None:
 def test_only_the_tested_library_is_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(syncobj, "DIGEST", "another")
     with pytest.raises(BrokenInvariant, match=r"pip install .*pysyncobj==0\.3\.17"):
-        Lone()
+        SingleEngine()
 
 
-def go_on(self: Any, kind: object, error: object, trace: object) -> None:
+def ignore_error(self: Any, kind: object, error: object, trace: object) -> None:
     stepper.current.clock = None
 
 
-@needs(memory_of_failure=[(stepper._EngineContext, "__exit__", go_on)])
+@needs(permanent_failure=[(stepper._EngineContext, "__exit__", ignore_error)])
 def test_d1_after_the_disk_failed_once_the_engine_does_nothing_more() -> None:
-    lone = Lone(size=1)
-    lone.step()
-    lone.engine.propose(b"a")
-    lone.disk.failing = {"sync"}
+    node = SingleEngine(size=1)
+    node.step()
+    node.engine.propose(b"a")
+    node.disk.failing = {"sync"}
     with pytest.raises(StorageError):
-        lone.step()
-    lone.disk.failing = set()
+        node.step()
+    node.disk.failing = set()
     with pytest.raises(BrokenInvariant, match="has stopped"):
-        lone.engine.step()
+        node.engine.step()
 
 
 @needs(watermark=[(Stepper, "_check_free_space", nothing)])
 def test_d1_a_nearly_full_disk_takes_no_proposals() -> None:
-    lone = Lone(size=1, free_bytes_min=1 << 20)
-    lone.disk.capacity_bytes = 1 << 19
-    lone.step()
+    node = SingleEngine(size=1, free_bytes_min=1 << 20)
+    node.disk.capacity_bytes = 1 << 19
+    node.step()
     with pytest.raises(TooMuch, match="free on this node's disk"):
-        lone.engine.propose(b"a")
+        node.engine.propose(b"a")
 
 
 @needs(batches_above_commands=[(syncobj, "BATCH_BYTES", 1 << 16)])
@@ -68,29 +68,29 @@ def test_d7_the_largest_command_travels_in_one_piece() -> None:
     cluster.commit(bytes(cluster.settings.max_command_bytes))
 
 
-@needs(stopping=[(stepper._EngineContext, "__exit__", go_on)])
+@needs(stopping=[(stepper._EngineContext, "__exit__", ignore_error)])
 def test_d8_a_step_that_failed_halfway_is_never_continued() -> None:
-    lone = Lone(size=1)
-    lone.step()
-    lone.engine.propose(b"a")
-    lone.disk.free_bytes = forbidden
+    node = SingleEngine(size=1)
+    node.step()
+    node.engine.propose(b"a")
+    node.disk.free_bytes = forbidden
     with pytest.raises(AssertionError):
-        lone.step(after_s=2.0)
-    del lone.disk.free_bytes
+        node.step(after_s=2.0)
+    del node.disk.free_bytes
     with pytest.raises(BrokenInvariant, match="has stopped"):
-        lone.step()
+        node.step()
 
 
-def hear_anyone(self: Stepper, peer: NodeName, message: peer_pb2.Raft) -> None:
+def accept_any_sender(self: Stepper, peer: NodeName, message: peer_pb2.Raft) -> None:
     self._inbox.append((peer, message))
 
 
-@needs(members_only=[(Stepper, "receive", hear_anyone)])
-def test_d10_strangers_are_not_heard() -> None:
-    lone = Lone()
+@needs(members_only=[(Stepper, "receive", accept_any_sender)])
+def test_d10_messages_from_unknown_nodes_are_ignored() -> None:
+    node = SingleEngine()
     request = peer_pb2.VoteRequest(last_index=9, last_term=4)
-    assert not lone.hear("stranger", 5, vote_request=request).outbox
-    assert lone.engine.status().raft_term == 0
+    assert not node.deliver("unknown", 5, vote_request=request).outbox
+    assert node.engine.status().raft_term == 0
 
 
 @needs(
@@ -164,30 +164,30 @@ ADVANCE = Replicator.advance
         (SyncObj, "_checkCommandsToApply", STOCK._checkCommandsToApply),
     ]
 )
-def test_d19_a_follower_says_at_once_that_a_proposal_went_nowhere() -> None:
-    lone = Lone()
-    lone.follow("n2", 1, (1, 0), 1)
-    number = lone.engine.propose(b"a")
-    assert lone.step().dropped == [number]
+def test_d19_a_follower_drops_a_proposal_at_once() -> None:
+    node = SingleEngine()
+    node.append("n2", 1, (1, 0), 1)
+    number = node.engine.propose(b"a")
+    assert node.step().dropped == [number]
 
 
 class Busy:
     """The library's serializer while it writes a snapshot."""
 
     poll = cancelTransmisstion = nothing  # noqa: N815
-    asked = 0
+    calls = 0
 
     def getTransmissionData(self, _: Node) -> None:  # noqa: N802
-        self.asked += 1
-        assert self.asked < 1000, "the leader sends empty messages without end"
+        self.calls += 1
+        assert self.calls < 1000, "the leader sends empty messages without end"
 
 
 def lose_snapshots(self: Replicator, peer: NodeName, message: dict[str, Any]) -> None:
     if "serialized" not in message:
-        SENT(self, peer, message)
+        ON_CORE_MESSAGE(self, peer, message)
 
 
-SENT = Replicator.on_core_message
+ON_CORE_MESSAGE = Replicator.on_core_message
 
 
 @needs(
@@ -230,7 +230,7 @@ def test_d23_the_library_sees_no_clock_but_the_engines() -> None:
         exercise()
 
 
-def test_the_journal_is_the_librarys_only_memory() -> None:
-    """Whatever else may be called `Journal`: nothing of the library's own is ever opened."""
-    lone = Lone()
-    assert isinstance(lone.engine._replicator.core._SyncObj__raftLog, Journal)
+def test_the_library_stores_its_log_in_our_journal() -> None:
+    """The library's own journal classes are never used."""
+    node = SingleEngine()
+    assert isinstance(node.engine._replicator.core._SyncObj__raftLog, Journal)

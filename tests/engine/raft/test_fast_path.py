@@ -1,10 +1,10 @@
-"""Heartbeats that change nothing are answered at once; whatever else is said waits for a step."""
+"""Heartbeats that change nothing are answered at once; all other messages wait for a step."""
 
 from coord.core.ids import NodeName
 from coord.engine.port import RaftRole
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster
-from tests.engine.lone import Lone
+from tests.engine.single_engine import SingleEngine
 
 LEADER = NodeName("n2")
 
@@ -14,38 +14,38 @@ def heartbeat(index: int, *, commit: int = 0) -> peer_pb2.Raft:
     return peer_pb2.Raft(raft_term=1, append=append)
 
 
-def follower() -> Lone:
+def follower() -> SingleEngine:
     """Has entries up to 3 of term 1, of which none is known to be committed."""
-    lone = Lone()
-    lone.follow(LEADER, 1, (1, 0), 1, 1)
-    return lone
+    node = SingleEngine()
+    node.append(LEADER, 1, (1, 0), 1, 1)
+    return node
 
 
-def test_a_heartbeat_without_news_is_answered_without_a_step() -> None:
-    lone = follower()
-    answer = lone.engine.receive(LEADER, heartbeat(3))
+def test_an_idle_heartbeat_is_answered_without_a_step() -> None:
+    node = follower()
+    answer = node.engine.receive(LEADER, heartbeat(3))
     assert answer is not None
     reply = answer.append_reply
     assert (reply.success, reply.next_index, reply.sequence) == (True, 4, 9)
-    assert not lone.engine.has_input
+    assert not node.engine.has_input
 
 
-def test_news_wait_for_a_step() -> None:
-    lone = follower()
-    assert lone.engine.receive(LEADER, heartbeat(3, commit=3)) is None
-    assert lone.engine.has_input
-    assert lone.engine.receive(LEADER, heartbeat(3)) is None, "nothing overtakes what is noted"
+def test_a_new_commit_index_waits_for_a_step() -> None:
+    node = follower()
+    assert node.engine.receive(LEADER, heartbeat(3, commit=3)) is None
+    assert node.engine.has_input
+    assert node.engine.receive(LEADER, heartbeat(3)) is None, "nothing overtakes queued input"
 
 
 def test_nothing_is_answered_before_the_log_is_on_disk() -> None:
-    lone = follower()
+    node = follower()
     append = heartbeat(3)
     append.append.entries.add(index=4, raft_term=1, command=b"\0entry")
-    lone.engine.receive(LEADER, append)
-    assert lone.engine.step().must_sync
-    assert lone.engine.receive(LEADER, heartbeat(4)) is None
-    lone.engine.sync()
-    assert lone.engine.receive(LEADER, heartbeat(4)) is None, "the one before comes first"
+    node.engine.receive(LEADER, append)
+    assert node.engine.step().must_sync
+    assert node.engine.receive(LEADER, heartbeat(4)) is None
+    node.engine.sync()
+    assert node.engine.receive(LEADER, heartbeat(4)) is None, "the queued heartbeat comes first"
 
 
 def test_an_idle_cluster_takes_steps_only_to_send_heartbeats() -> None:

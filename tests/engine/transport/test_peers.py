@@ -1,4 +1,4 @@
-"""Who gets a link, who does not, and when it ends."""
+"""Which connections become links, and when links end."""
 
 import asyncio
 import logging
@@ -21,16 +21,16 @@ from coord.engine.transport.connection import Link
 from coord.engine.transport.peers import INBOUND_MAX, split_address
 from coord.errors import ConfigError
 from coord.store.v1.peer_pb2 import Envelope, Hello
-from tests.engine.linked import (
+from tests.engine.transport.nodes import (
     N1,
     N2,
     N3,
     Node,
-    book,
-    call_in,
+    address_table,
+    connect_raw,
     framed,
-    hung_up,
     pair,
+    read_until_closed,
     refusal_in,
     running,
     until,
@@ -39,44 +39,44 @@ from tests.engine.linked import (
 
 @pytest.fixture(autouse=True)
 def _short_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A second of silence takes less."""
+    """Shortens the keepalive timeout."""
     monkeypatch.setattr(peers, "TICK_S", 0.05)
 
 
 @pytest.fixture(autouse=True)
-def _nothing_went_wrong_unseen(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+def _no_asyncio_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     yield
     assert [record for record in caplog.get_records("call") if record.name == "asyncio"] == []
 
 
-# ---- members ----
+# ---- cluster nodes ----
 
 
 async def test_every_pair_is_linked() -> None:
-    addresses = book(N1, N2, N3)
+    addresses = address_table(N1, N2, N3)
     nodes = [Node(name, addresses) for name in addresses]
     async with running(*nodes):
         await until(lambda: all(len(node.links.connected) == 2 for node in nodes))
 
 
-async def test_simultaneous_calls_settle_on_one_link() -> None:
+async def test_simultaneous_dials_settle_on_one_link() -> None:
     def greet(one: Node, two: Node) -> None:
-        one.say(N2, "hello")
-        two.say(N1, "hello")
+        one.send(N2, "hello")
+        two.send(N1, "hello")
 
     for _ in range(5):
-        one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2))
+        one, two = Node(N1, address_table(N1, N2)), Node(N2, address_table(N1, N2))
         async with running(one, two):
             one.addresses[N2], two.addresses[N1] = two.links.address, one.links.address
-            await until(lambda a=one, b=two: (a.heard and b.heard) or greet(a, b))
-            # The node with the lower name called, and that call won, whoever was first.
+            await until(lambda a=one, b=two: (a.received and b.received) or greet(a, b))
+            # The link dialed by the lower name wins, whichever came first.
             assert one.events == ["+n2"]
             assert two.events[-1] == "+n1"
 
 
 @pytest.mark.parametrize("reachable", [N1, N2])
 async def test_one_reachable_side_is_enough(reachable: NodeName) -> None:
-    one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2))
+    one, two = Node(N1, address_table(N1, N2)), Node(N2, address_table(N1, N2))
     async with running(one, two):
         called, caller = (one, two) if reachable == N1 else (two, one)
         caller.addresses[reachable] = called.links.address
@@ -87,34 +87,34 @@ async def test_a_restarted_peer_is_linked_again() -> None:
     async with pair() as (one, two):
         await two.links.close()
         await until(lambda: one.events == ["+n2", "-n2"])
-        assert not one.say(N2, "nobody there")
-        again = Node(N2, book(N1, N2))
+        assert not one.send(N2, "nobody there")
+        again = Node(N2, address_table(N1, N2))
         async with running(again):
             one.addresses[N2] = again.links.address
             await until(lambda: one.events == ["+n2", "-n2", "+n2"])
 
 
-async def test_a_name_that_nobody_knows_is_told_once_and_looked_up_until_somebody_does(
+async def test_an_unresolvable_host_is_logged_once_and_retried(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    asked: list[str] = []
+    lookups: list[str] = []
     known: set[str] = set()
     real = socket.getaddrinfo
 
-    def look_up(host: str, *more: Any, **options: Any) -> Any:
+    def resolve(host: str, *more: Any, **options: Any) -> Any:
         if host != "n2.site":
             return real(host, *more, **options)
-        asked.append(host)
+        lookups.append(host)
         if host not in known:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return real("127.0.0.1", *more, **options)
 
-    monkeypatch.setattr(socket, "getaddrinfo", look_up)
-    one, two, three = (Node(name, book(N1, N2, N3)) for name in (N1, N2, N3))
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    one, two, three = (Node(name, address_table(N1, N2, N3)) for name in (N1, N2, N3))
     async with running(one, two, three):
         port = two.links.address.rpartition(":")[2]
         one.addresses[N2], one.addresses[N3] = f"n2.site:{port}", three.links.address
-        await until(lambda: one.linked(N3) and len(asked) >= 3)
+        await until(lambda: one.linked(N3) and len(lookups) >= 3)
         reasons = [reason for reason in _reasons(caplog) if "n2.site" in reason]
         assert reasons == [f"n2.site:{port}: [Errno -2] Name or service not known"]
         known.add("n2.site")
@@ -122,7 +122,7 @@ async def test_a_name_that_nobody_knows_is_told_once_and_looked_up_until_somebod
 
 
 class Relay:
-    """A cable between two nodes that may go dead without anyone being told."""
+    """A TCP relay between two nodes that can stop forwarding silently."""
 
     def __init__(self, to: str) -> None:
         self.alive = asyncio.Event()
@@ -158,8 +158,8 @@ class Relay:
             writer.close()
 
 
-async def test_a_dead_cable_is_noticed_at_both_ends_and_a_new_link_made() -> None:
-    one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2))
+async def test_a_silent_link_is_closed_at_both_ends_and_replaced() -> None:
+    one, two = Node(N1, address_table(N1, N2)), Node(N2, address_table(N1, N2))
     async with running(one, two), Relay(two.links.address) as relay:
         one.addresses[N2] = relay.address
         await until(lambda: one.linked(N2) and two.linked(N1))
@@ -175,17 +175,17 @@ async def test_an_idle_link_stays() -> None:
         assert (one.events, two.events) == (["+n2"], ["+n1"])
 
 
-async def test_nobody_is_judged_for_a_stall_of_ones_own() -> None:
+async def test_a_stall_of_this_process_closes_no_link() -> None:
     async with pair() as (one, two):
         time.sleep(2 * peers.SILENT_TICKS * peers.TICK_S)  # noqa: ASYNC251 - that is the stall.
-        one.say(N2, "still here")
-        await until(lambda: two.heard)
+        one.send(N2, "still here")
+        await until(lambda: two.received)
         assert (one.events, two.events) == (["+n2"], ["+n1"])
 
 
-async def test_an_address_in_use_is_told_with_the_remedy() -> None:
+async def test_an_address_in_use_is_reported_with_the_remedy() -> None:
     async with pair() as (one, _two):
-        late = Node(N3, book(N1, N3))
+        late = Node(N3, address_table(N1, N3))
         late.links.address = one.links.address
         with pytest.raises(ConfigError, match=r"n3 cannot listen .* another `peer` address"):
             await late.links.start()
@@ -193,49 +193,51 @@ async def test_an_address_in_use_is_told_with_the_remedy() -> None:
 
 
 @pytest.mark.parametrize(
-    "scene",
+    "scenario",
     [
         test_every_pair_is_linked,
-        test_simultaneous_calls_settle_on_one_link,
+        test_simultaneous_dials_settle_on_one_link,
         test_a_restarted_peer_is_linked_again,
-        test_a_dead_cable_is_noticed_at_both_ends_and_a_new_link_made,
+        test_a_silent_link_is_closed_at_both_ends_and_replaced,
     ],
 )
-def test_it_is_the_same_in_uvloop(scene: Callable[[], Coroutine[None, None, None]]) -> None:
-    uvloop.run(scene())
+def test_it_is_the_same_in_uvloop(scenario: Callable[[], Coroutine[None, None, None]]) -> None:
+    uvloop.run(scenario())
 
 
-# ---- those who do not belong here ----
+# ---- refused connections ----
 
 
-async def test_a_member_gets_in_past_any_number_of_silent_strangers(
+async def test_a_node_connects_despite_many_idle_connections(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(peers, "HELLO_TIMEOUT_S", 60.0)
-    one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2))
+    one, two = Node(N1, address_table(N1, N2)), Node(N2, address_table(N1, N2))
     async with running(one, two):
-        strangers = [await call_in(two) for _ in range(INBOUND_MAX + 10)]
+        idle = [await connect_raw(two) for _ in range(INBOUND_MAX + 10)]
         one.addresses[N2] = two.links.address
         await until(lambda: one.linked(N2) and two.linked(N1))
-        for reader, _ in strangers[:10]:  # The first ones had to make room.
-            assert await hung_up(reader) == b""
-        for _, writer in strangers:
+        for reader, _ in idle[:10]:  # The oldest ones were evicted.
+            assert await read_until_closed(reader) == b""
+        for _, writer in idle:
             writer.close()
 
 
-async def test_a_silent_stranger_is_hung_up_on_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_idle_connection_is_closed_after_the_hello_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async with pair() as (_one, two):
         monkeypatch.setattr(peers, "HELLO_TIMEOUT_S", 0.05)
-        reader, writer = await call_in(two)
-        assert await hung_up(reader) == b""
+        reader, writer = await connect_raw(two)
+        assert await read_until_closed(reader) == b""
         writer.close()
 
 
-async def test_a_link_that_was_given_up_is_not_taken_up_by_a_late_frame() -> None:
-    node = Node(N1, book(N1, N3))
+async def test_a_late_frame_does_not_establish_a_timed_out_link() -> None:
+    node = Node(N1, address_table(N1, N3))
     link = Link(node.links)
     link.peer = N3
-    link.established.cancel()  # The greeting took too long, or this node is closing.
+    link.established.cancel()  # The handshake timed out, or this node is closing.
     node.links.received(link, b"")
     assert (node.events, link.ready) == ([], False)
 
@@ -244,37 +246,39 @@ async def test_a_link_that_was_given_up_is_not_taken_up_by_a_late_frame() -> Non
     ("hello", "reason"),
     [
         (Hello(cluster_id="c2", node="n3", to="n1", config_digest=b"same"), "another cluster"),
-        (Hello(cluster_id="c1", node="n9", to="n1", config_digest=b"same"), "no peer of your name"),
-        (Hello(cluster_id="c1", node="n1", to="n1", config_digest=b"same"), "no peer of your name"),
+        (Hello(cluster_id="c1", node="n9", to="n1", config_digest=b"same"), "has no peer named"),
+        (Hello(cluster_id="c1", node="n1", to="n1", config_digest=b"same"), "has no peer named"),
         (Hello(cluster_id="c1", node="n3", to="n2", config_digest=b"same"), "third node's address"),
         (Hello(cluster_id="c1", node="n3", to="n1", config_digest=b"old"), "configurations"),
     ],
     ids=["other cluster", "unknown name", "own name", "wrong address", "other configuration"],
 )
-async def test_whoever_does_not_belong_here_is_told_why(hello: Hello, reason: str) -> None:
-    node = Node(N1, book(N1, N3))
+async def test_a_refused_node_is_sent_the_reason(hello: Hello, reason: str) -> None:
+    node = Node(N1, address_table(N1, N3))
     async with running(node):
-        reader, writer = await call_in(node)
+        reader, writer = await connect_raw(node)
         writer.write(framed(Envelope(hello=hello)))
-        assert reason in refusal_in(await hung_up(reader))
+        assert reason in refusal_in(await read_until_closed(reader))
         writer.close()
         assert node.events == []
 
 
-async def test_another_program_on_the_port_is_hung_up_on_and_told_once(
+async def test_another_protocol_on_the_port_is_disconnected_and_logged_once(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    node = Node(N1, book(N1, N2))
+    node = Node(N1, address_table(N1, N2))
     async with running(node):
         for _ in range(3):
-            reader, writer = await call_in(node)
+            reader, writer = await connect_raw(node)
             writer.write(b"GET / HTTP/1.1\r\n\r\n")
-            assert await hung_up(reader) == b""
+            assert await read_until_closed(reader) == b""
             writer.close()
-    assert [record.msg for record in caplog.records].count("no node speaks here") == 1
+    assert [record.msg for record in caplog.records].count(
+        "closed a connection that does not use the peer protocol"
+    ) == 1
 
 
-async def test_a_refused_peer_tells_the_reason_once_however_often_it_calls(
+async def test_a_refused_peer_logs_the_reason_once_however_often_it_dials(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     calls: list[bytes] = []
@@ -283,21 +287,21 @@ async def test_a_refused_peer_tells_the_reason_once_however_often_it_calls(
         calls.append(hello.incarnation)
         return "n1 has lost its disk"
 
-    one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2), on_hello=refuse)
+    one, two = Node(N1, address_table(N1, N2)), Node(N2, address_table(N1, N2), on_hello=refuse)
     with caplog.at_level(logging.INFO, "coord.peers"):
         async with running(one, two):
             one.addresses[N2] = two.links.address
             await until(lambda: len(calls) >= 4)
     assert (one.events, two.events, set(calls)) == ([], [], {b"n1"})
-    told = [vars(record) for record in caplog.records if record.msg == "refused by node"]
-    assert [(line["peer"], line["reason"]) for line in told] == [("n2", "n1 has lost its disk")]
+    logged = [vars(record) for record in caplog.records if record.msg == "refused by node"]
+    assert [(line["peer"], line["reason"]) for line in logged] == [("n2", "n1 has lost its disk")]
 
 
 # ---- certificates ----
 
 
 def contexts(folder: Path, name: str) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """For being called and for calling, as the node `name`."""
+    """The server and client TLS contexts of the node `name`."""
     files = issue(folder, name)
     called, calling = (
         ssl.create_default_context(purpose, cafile=str(folder / "ca.crt"))
@@ -309,15 +313,15 @@ def contexts(folder: Path, name: str) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     return called, calling
 
 
-async def test_with_certificates_members_are_linked_and_others_get_nowhere(tmp_path: Path) -> None:
+async def test_with_tls_only_nodes_with_their_own_certificate_are_linked(tmp_path: Path) -> None:
     create_authority(tmp_path)
-    one = Node(N1, book(N1, N2, N3), tls=contexts(tmp_path, "n1"))
-    two = Node(N2, book(N1, N2, N3), tls=contexts(tmp_path, "n2"))
+    one = Node(N1, address_table(N1, N2, N3), tls=contexts(tmp_path, "n1"))
+    two = Node(N2, address_table(N1, N2, N3), tls=contexts(tmp_path, "n2"))
     async with running(one, two):
         one.addresses[N2] = two.links.address
         await until(lambda: one.linked(N2) and two.linked(N1))
-        one.say(N2, "secret", bytes(2 << 20))
-        await until(lambda: two.heard == [(N1, "secret")])
+        one.send(N2, "secret", bytes(2 << 20))
+        await until(lambda: two.received == [(N1, "secret")])
 
         hello = framed(
             Envelope(hello=Hello(cluster_id="c1", node="n1", to="n2", config_digest=b"same"))
@@ -325,30 +329,30 @@ async def test_with_certificates_members_are_linked_and_others_get_nowhere(tmp_p
         nameless = ssl.create_default_context(cafile=str(tmp_path / "ca.crt"))
         for tls in (None, nameless):
             with suppress(OSError):
-                reader, writer = await call_in(two, tls)
+                reader, writer = await connect_raw(two, tls)
                 writer.write(hello)
-                assert b"same" not in await hung_up(reader)
+                assert b"same" not in await read_until_closed(reader)
                 writer.close()
-        # Another node's certificate, and a client's that calls itself n1.
+        # Another node's certificate, and a client certificate named n1.
         clients = shutil.copytree(
             tmp_path, tmp_path / "clients", ignore=lambda *_: ["n1.crt", "n1.key"]
         )
         named_like_n1 = ssl.create_default_context(cafile=str(tmp_path / "ca.crt"))
         named_like_n1.load_cert_chain(*issue(clients, "n1", kind="client"))
         for tls in (contexts(tmp_path, "n3")[1], named_like_n1):
-            reader, writer = await call_in(two, tls)
+            reader, writer = await connect_raw(two, tls)
             writer.write(hello)
-            assert "does not name you as n1" in refusal_in(await hung_up(reader))
+            assert "not valid for node n1" in refusal_in(await read_until_closed(reader))
             writer.close()
         assert (one.events, two.events) == (["+n2"], ["+n1"])
 
 
-async def test_a_caller_is_not_fooled_by_another_node_at_the_address(
+async def test_the_dialer_rejects_another_nodes_certificate(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     create_authority(tmp_path)
-    one = Node(N1, book(N1, N2), tls=contexts(tmp_path, "n1"))
-    impostor = Node(N2, book(N1, N2), tls=contexts(tmp_path, "n3"))
+    one = Node(N1, address_table(N1, N2), tls=contexts(tmp_path, "n1"))
+    impostor = Node(N2, address_table(N1, N2), tls=contexts(tmp_path, "n3"))
     async with running(one, impostor):
         one.addresses[N2] = impostor.links.address
         await until(lambda: "certificate is not valid for 'n2'" in str(_reasons(caplog)))

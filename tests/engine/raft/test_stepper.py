@@ -1,4 +1,4 @@
-"""The engine as its node sees it."""
+"""The engine, through the interface that the node uses."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from coord.engine.settings import EngineSettings
 from coord.errors import BrokenInvariant, ConfigError, StorageError, TooMuch
 from coord.store.v1.peer_pb2 import AppendReply
 from tests.engine.cluster import Cluster
-from tests.engine.lone import Lone
+from tests.engine.single_engine import SingleEngine
 
 N2 = NodeName("n2")
 
@@ -35,20 +35,20 @@ def test_what_was_acknowledged_survives_a_power_cut_of_all() -> None:
     assert [member.commands for member in cluster.members.values()] == [[b"a", b"b", b"c"]] * 3
 
 
-def test_a_single_node_leads_itself_from_its_first_step() -> None:
-    lone = Lone(size=1)
-    assert [entry.index for entry in lone.step().committed] == [1, 2]
-    number = lone.engine.propose(b"a")
-    ready = lone.step()
+def test_a_single_node_is_leader_from_its_first_step() -> None:
+    node = SingleEngine(size=1)
+    assert [entry.index for entry in node.step().committed] == [1, 2]
+    number = node.engine.propose(b"a")
+    ready = node.step()
     assert ready.placed == [(number, 3, 1)]
     assert [(entry.index, entry.command) for entry in ready.committed] == [(3, b"a")]
 
 
 def test_a_command_is_sent_in_its_step_and_committed_with_the_first_answer() -> None:
-    lone = Lone()
-    raft_term = lone.lead()
-    number = lone.engine.propose(b"a")
-    ready = lone.step()
+    node = SingleEngine()
+    raft_term = node.become_leader()
+    number = node.engine.propose(b"a")
+    ready = node.step()
     assert ready.placed == [(number, 3, raft_term)]
     assert ready.appended == [(3, raft_term)]
     assert {(to, message.append.entries[-1].index) for to, message in ready.outbox} == {
@@ -56,7 +56,7 @@ def test_a_command_is_sent_in_its_step_and_committed_with_the_first_answer() -> 
         ("n3", 3),
     }
     answer = AppendReply(success=True, next_index=4, sequence=ready.outbox[0][1].append.sequence)
-    ready = lone.hear("n2", raft_term, append_reply=answer)
+    ready = node.deliver("n2", raft_term, append_reply=answer)
     assert [entry.index for entry in ready.committed] == [2, 3]
     assert {message.append.commit_index for _, message in ready.outbox} == {3}
 
@@ -71,22 +71,22 @@ def test_an_idle_cluster_steps_only_for_heartbeats() -> None:
     assert steps <= 10 * 20 * 5 + 10  # A heartbeat: the leader, two followers, two answers.
 
 
-def test_what_was_not_made_durable_cannot_be_stepped_over() -> None:
-    lone = Lone(size=1)
-    lone.engine.step()
-    with pytest.raises(BrokenInvariant, match="made durable"):
-        lone.engine.step()
+def test_a_step_before_the_previous_sync_is_refused() -> None:
+    node = SingleEngine(size=1)
+    node.engine.step()
+    with pytest.raises(BrokenInvariant, match="before sync"):
+        node.engine.step()
 
 
 def test_proposals_are_bounded_in_size_and_number(monkeypatch: pytest.MonkeyPatch) -> None:
-    lone = Lone(size=1, max_command_bytes=100)
+    node = SingleEngine(size=1, max_command_bytes=100)
     with pytest.raises(TooMuch, match="above the limit of 100"):
-        lone.engine.propose(bytes(101))
+        node.engine.propose(bytes(101))
     monkeypatch.setattr(stepper, "PROPOSALS_MAX", 2)
-    lone.engine.propose(b"a")
-    lone.engine.propose(b"b")
-    with pytest.raises(TooMuch, match="wait already"):
-        lone.engine.propose(b"c")
+    node.engine.propose(b"a")
+    node.engine.propose(b"b")
+    with pytest.raises(TooMuch, match="already queued"):
+        node.engine.propose(b"c")
 
 
 def test_election_timeouts_shorter_than_three_heartbeats_are_refused() -> None:
@@ -94,10 +94,10 @@ def test_election_timeouts_shorter_than_three_heartbeats_are_refused() -> None:
         EngineSettings(election_min_ms=100)
 
 
-# ---- handing over ----
+# ---- leadership transfer ----
 
 
-def test_leadership_is_handed_over_within_a_few_round_trips_even_under_load() -> None:
+def test_leadership_is_transferred_within_a_few_round_trips_under_load() -> None:
     cluster = Cluster(3)
     old = cluster.wait_for_leader()
     cluster.run(0.2)
@@ -110,7 +110,7 @@ def test_leadership_is_handed_over_within_a_few_round_trips_even_under_load() ->
     assert len(cluster.leaders) == 2
 
 
-def test_a_leader_whose_disk_is_nearly_full_hands_over() -> None:
+def test_a_leader_whose_disk_is_nearly_full_transfers_leadership() -> None:
     cluster = Cluster(3, settings=EngineSettings(tail_kept=20, free_bytes_min=1 << 20))
     leader = cluster.wait_for_leader()
     cluster.commit(b"with room")
@@ -121,7 +121,7 @@ def test_a_leader_whose_disk_is_nearly_full_hands_over() -> None:
     cluster.commit(b"under another leader")
 
 
-def test_leadership_stays_where_nobody_can_take_it() -> None:
+def test_a_transfer_is_refused_if_no_peer_can_take_over() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
     cluster.run(0.2)
@@ -133,19 +133,19 @@ def test_leadership_stays_where_nobody_can_take_it() -> None:
     assert cluster.members[leader].engine.transfer_leadership()
 
 
-def test_a_leader_whose_successor_fails_leads_on() -> None:
-    lone = Lone()
-    raft_term = lone.lead()
-    lone.hear("n2", raft_term, append_reply=AppendReply(success=True, next_index=3, sequence=1))
-    assert lone.engine.transfer_leadership(N2)
-    lone.engine.propose(b"a")
-    assert lone.step().dropped
+def test_a_leader_continues_after_a_failed_transfer() -> None:
+    node = SingleEngine()
+    raft_term = node.become_leader()
+    node.deliver("n2", raft_term, append_reply=AppendReply(success=True, next_index=3, sequence=1))
+    assert node.engine.transfer_leadership(N2)
+    node.engine.propose(b"a")
+    assert node.step().dropped
     for sequence in range(2, 8):
         answer = AppendReply(success=True, next_index=3, sequence=sequence)
-        lone.hear("n2", raft_term, append_reply=answer)
-        lone.step(after_s=0.05)
-    lone.engine.propose(b"b")
-    assert lone.step().placed
+        node.deliver("n2", raft_term, append_reply=answer)
+        node.step(after_s=0.05)
+    node.engine.propose(b"b")
+    assert node.step().placed
 
 
 # ---- snapshots ----
@@ -178,71 +178,71 @@ def test_after_a_restart_only_what_follows_the_snapshot_is_applied() -> None:
     cluster.until(lambda: cluster.members[name].commands == [b"b"])
 
 
-def test_behind_a_snapshot_the_log_keeps_so_many_entries_and_no_more_than_so_many_bytes() -> None:
+def test_the_tail_kept_before_a_snapshot_is_limited_by_count_and_size() -> None:
     for tail_bytes, kept in ((1 << 20, 20), (500, 5), (0, 1)):
-        lone = Lone(size=1, tail_kept=20, tail_bytes=tail_bytes)
-        lone.step()
+        node = SingleEngine(size=1, tail_kept=20, tail_bytes=tail_bytes)
+        node.step()
         for _ in range(60):
-            lone.engine.propose(bytes(125))
-            lone.step()
-        lone.engine.save(StateSnapshot(LogIndex(50), 1, b"state"))
-        lone.engine.compact(LogIndex(50))
-        lone.step()
-        assert lone.engine.status().first_index == 50 - kept
+            node.engine.propose(bytes(125))
+            node.step()
+        node.engine.save(StateSnapshot(LogIndex(50), 1, b"state"))
+        node.engine.compact(LogIndex(50))
+        node.step()
+        assert node.engine.status().first_index == 50 - kept
 
 
-def test_a_long_log_is_cut_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_log_is_compacted_over_several_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stepper, "COMPACT_PER_STEP", 20)
-    lone = Lone(size=1, tail_kept=5)
-    lone.step()
+    node = SingleEngine(size=1, tail_kept=5)
+    node.step()
     for _ in range(60):
-        lone.engine.propose(b"x")
-        lone.step()
-    lone.engine.save(StateSnapshot(LogIndex(50), 1, b"state"))
-    lone.engine.compact(LogIndex(50))
+        node.engine.propose(b"x")
+        node.step()
+    node.engine.save(StateSnapshot(LogIndex(50), 1, b"state"))
+    node.engine.compact(LogIndex(50))
     firsts = []
     for _ in range(4):
-        lone.step()
-        firsts.append(lone.engine.status().first_index)
+        node.step()
+        firsts.append(node.engine.status().first_index)
     assert firsts == [21, 41, 45, 45]
 
 
 def test_an_older_snapshot_never_replaces_a_newer_one() -> None:
-    lone = Lone(size=1)
-    lone.step()
+    node = SingleEngine(size=1)
+    node.step()
     for command in (b"a", b"b"):
-        lone.engine.propose(command)
-        lone.step()
-    lone.engine.save(StateSnapshot(LogIndex(4), 1, b"newer"))
-    lone.engine.save(StateSnapshot(LogIndex(3), 1, b"older"))
-    lone.start()
-    assert lone.engine.status().commit_index == 4
+        node.engine.propose(command)
+        node.step()
+    node.engine.save(StateSnapshot(LogIndex(4), 1, b"newer"))
+    node.engine.save(StateSnapshot(LogIndex(3), 1, b"older"))
+    node.start()
+    assert node.engine.status().commit_index == 4
 
 
 def test_a_node_whose_snapshot_is_damaged_does_not_start() -> None:
-    lone = Lone(size=1)
-    lone.step()
-    lone.engine.save(StateSnapshot(LogIndex(2), 1, b"state"))
-    lone.disk.flip("snapshot", 60)
+    node = SingleEngine(size=1)
+    node.step()
+    node.engine.save(StateSnapshot(LogIndex(2), 1, b"state"))
+    node.disk.flip("snapshot", 60)
     with pytest.raises(StorageError, match="damaged"):
-        lone.start()
+        node.start()
 
 
 # ---- a slow follower ----
 
 
 def test_a_follower_that_does_not_answer_is_not_flooded() -> None:
-    lone = Lone()
-    raft_term = lone.lead()
+    node = SingleEngine()
+    raft_term = node.become_leader()
     sent = 0
     for i in range(60):
-        lone.engine.propose(bytes(1 << 20))
-        lone.hear("n2", raft_term, append_reply=AppendReply(sequence=i))
+        node.engine.propose(bytes(1 << 20))
+        node.deliver("n2", raft_term, append_reply=AppendReply(sequence=i))
         sent += sum(
             len(entry.command)
-            for to, message in lone.step().outbox
+            for to, message in node.step().outbox
             if to == "n3"
             for entry in message.append.entries
         )
-    assert lone.engine.status().role is RaftRole.LEADER
+    assert node.engine.status().role is RaftRole.LEADER
     assert sent <= IN_FLIGHT_BYTES + 4 * (1 << 20)

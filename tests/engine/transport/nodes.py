@@ -1,4 +1,4 @@
-"""Nodes with nothing but links, on real sockets of the loopback."""
+"""Nodes that consist only of `PeerLinks`, on real loopback sockets."""
 
 import asyncio
 import ssl
@@ -10,17 +10,17 @@ from coord.engine.transport.peers import HelloCheck, PeerLinks, split_address
 from coord.store.v1.peer_pb2 import Call, Envelope, Hello, Talk
 
 N1, N2, N3 = (NodeName(f"n{i}") for i in (1, 2, 3))
-NOWHERE = "127.0.0.1:1"
+UNREACHABLE = "127.0.0.1:1"
 
 
 async def until(condition: Callable[[], object]) -> None:
     async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 - what is waited for knows no events.
+        while not condition():  # noqa: ASYNC110 - there is no event to wait for.
             await asyncio.sleep(0.002)
 
 
-class InStep:
-    """Chance that leaves nothing to chance: all nodes retry in the same rhythm."""
+class ConstantRandom:
+    """A constant random source: all nodes retry at the same times."""
 
     def fraction(self) -> float:
         return 0.5
@@ -42,7 +42,7 @@ class Node:
     ) -> None:
         self.name = name
         self.addresses = addresses
-        self.heard: list[tuple[NodeName, str]] = []
+        self.received: list[tuple[NodeName, str]] = []
         self.events: list[str] = []
         self.removed: list[str] = []
         self.links = PeerLinks(
@@ -50,8 +50,10 @@ class Node:
             addresses=addresses,
             listen="127.0.0.1:0",
             hello=Hello(cluster_id="c1", incarnation=name.encode(), config_digest=b"same"),
-            rng=InStep(),
-            on_message=lambda peer, envelope: self.heard.append((peer, envelope.talk.call.method)),
+            rng=ConstantRandom(),
+            on_message=lambda peer, envelope: self.received.append(
+                (peer, envelope.talk.call.method)
+            ),
             on_connected=lambda peer: self.events.append(f"+{peer}"),
             on_disconnected=lambda peer: self.events.append(f"-{peer}"),
             on_hello=on_hello,
@@ -59,25 +61,25 @@ class Node:
             tls=tls,
         )
 
-    def say(self, peer: NodeName, word: str, padding: bytes = b"") -> bool:
-        return self.links.send(peer, message(word, padding))
+    def send(self, peer: NodeName, text: str, padding: bytes = b"") -> bool:
+        return self.links.send(peer, message(text, padding))
 
     def linked(self, *peers: NodeName) -> bool:
         return self.links.connected.keys() == set(peers)
 
 
-def message(word: str, padding: bytes = b"") -> Envelope:
-    return Envelope(talk=Talk(call=Call(method=word, request=padding)))
+def message(text: str, padding: bytes = b"") -> Envelope:
+    return Envelope(talk=Talk(call=Call(method=text, request=padding)))
 
 
-def book(*names: NodeName) -> dict[NodeName, str]:
-    """Addresses that are not known yet."""
-    return dict.fromkeys(names, NOWHERE)
+def address_table(*names: NodeName) -> dict[NodeName, str]:
+    """An address table in which no node is reachable yet."""
+    return dict.fromkeys(names, UNREACHABLE)
 
 
 @asynccontextmanager
 async def running(*nodes: Node) -> AsyncIterator[None]:
-    """Starts them, and writes each one's address into the book that it was given."""
+    """Starts the nodes, and enters each one's address in its own address table."""
     try:
         for node in nodes:
             await node.links.start()
@@ -91,15 +93,15 @@ async def running(*nodes: Node) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def pair() -> AsyncIterator[tuple[Node, Node]]:
-    """n1 and n2 with a link, for which n1 called: n2 does not know n1's address."""
-    one, two = Node(N1, book(N1, N2)), Node(N2, book(N1, N2))
+    """n1 and n2 with a link that n1 dialed: n2 does not know n1's address."""
+    one, two = Node(N1, address_table(N1, N2)), Node(N2, address_table(N1, N2))
     async with running(one, two):
         one.addresses[N2] = two.links.address
         await until(lambda: one.linked(N2) and two.linked(N1))
         yield one, two
 
 
-async def call_in(
+async def connect_raw(
     node: Node, tls: ssl.SSLContext | None = None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """A bare connection to a node's port."""
@@ -109,8 +111,8 @@ async def call_in(
     )
 
 
-async def hung_up(reader: asyncio.StreamReader) -> bytes:
-    """What the node still said before it closed the connection."""
+async def read_until_closed(reader: asyncio.StreamReader) -> bytes:
+    """Waits until the node closes the connection, and returns what it sent."""
     with suppress(ConnectionError, ssl.SSLError):
         async with asyncio.timeout(20):
             return await reader.read()

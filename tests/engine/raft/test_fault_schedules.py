@@ -1,4 +1,4 @@
-"""Random schedules of everything that can go wrong; the cluster checks itself after every step."""
+"""Random fault schedules. The cluster checks its invariants after every step."""
 
 from collections.abc import Callable
 
@@ -13,7 +13,7 @@ ROUNDS = 60
 
 
 def power_until(count: int) -> Callable[[str, str], None]:
-    """For so many operations of a disk; then it fails."""
+    """A disk hook that cuts the power after `count` operations."""
     left = iter(range(count))
 
     def before(operation: str, file: str) -> None:
@@ -23,12 +23,12 @@ def power_until(count: int) -> Callable[[str, str], None]:
     return before
 
 
-class Trouble:
-    """Does something to a cluster, again and again; what and when is decided by the seed."""
+class FaultInjector:
+    """Injects faults into a cluster. The seed decides which and when."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.dice = cluster.dice.child("trouble")
+        self.rng = cluster.rng.child("trouble")
         self.proposed = 0
         self.kinds = [
             *[self.propose] * 3,
@@ -39,53 +39,53 @@ class Trouble:
             *[self.snapshot, self.hand_over],
         ]
 
-    def go_on(self, rounds: int) -> None:
+    def run(self, rounds: int) -> None:
         for _ in range(rounds):
-            self.dice.one_of(self.kinds)()
-            self.cluster.run(self.dice.one_of([0.001, 0.01, 0.05, 0.2]))
+            self.rng.one_of(self.kinds)()
+            self.cluster.run(self.rng.one_of([0.001, 0.01, 0.05, 0.2]))
 
     def end(self) -> None:
-        """Everything works again: then all must agree, and on all that was acknowledged."""
+        """Repairs all faults; then all nodes must agree and hold every acknowledged command."""
         self.cluster.heal()
         for name, member in self.cluster.members.items():
-            member.disk.before, member.doomed = None, False
+            member.disk.before, member.loses_power = None, False
             if member.engine is None:
                 self.cluster.start(name)
         self.cluster.reconnect()
         self.cluster.commit(b"the end")
         members = self.cluster.members.values()
         self.cluster.until(lambda: len({member.applied for member in members}) == 1)
-        lost = set(self.cluster.acknowledged) - self.cluster.happened
+        lost = set(self.cluster.acknowledged) - self.cluster.applied_anywhere
         assert not lost
 
     def some(self, alive: bool = True) -> list[NodeName]:
         names = [n for n, m in self.cluster.members.items() if (m.engine is not None) == alive]
-        return [self.dice.one_of(names)] if names else []
+        return [self.rng.one_of(names)] if names else []
 
     def wait(self) -> None:
-        self.cluster.run(self.dice.between(0.1, 1.0))
+        self.cluster.run(self.rng.between(0.1, 1.0))
 
     def propose(self) -> None:
         leader = self.cluster.leader()
         for name in [leader] if leader else self.some():
-            for _ in range(self.dice.one_of([1, 3, 30])):
+            for _ in range(self.rng.one_of([1, 3, 30])):
                 self.proposed += 1
-                self.cluster.propose(name, b"%d " % self.proposed * self.dice.one_of([1, 100]))
+                self.cluster.propose(name, b"%d " % self.proposed * self.rng.one_of([1, 100]))
 
     def links(self) -> None:
         for link in self.cluster.links.values():
-            link.delay_s = self.dice.one_of([0.0001, 0.001, 0.02])
-            link.jitter_s = self.dice.one_of([0, 0, 0.001, 0.1])
-            link.lost = self.dice.one_of([0, 0, 0.1])
-            link.doubled = self.dice.one_of([0, 0, 0.2])
+            link.delay_s = self.rng.one_of([0.0001, 0.001, 0.02])
+            link.jitter_s = self.rng.one_of([0, 0, 0.001, 0.1])
+            link.lost = self.rng.one_of([0, 0, 0.1])
+            link.doubled = self.rng.one_of([0, 0, 0.2])
 
     def split(self) -> None:
         for name in self.some():
-            self.cluster.cut(name, both=self.dice.happens(0.5))
+            self.cluster.cut(name, both=self.rng.happens(0.5))
 
     def flap(self) -> None:
-        a, b = self.dice.one_of(sorted(self.cluster.links))
-        self.cluster.tell(a, "disconnected", b)
+        a, b = self.rng.one_of(sorted(self.cluster.links))
+        self.cluster.notify(a, "disconnected", b)
         self.cluster.connect(a, b)
 
     def kill(self) -> None:
@@ -98,11 +98,11 @@ class Trouble:
 
     def cut_power_while_writing(self) -> None:
         for name in self.some():
-            self.cluster.members[name].disk.before = power_until(self.dice.integer(0, 5))
+            self.cluster.members[name].disk.before = power_until(self.rng.integer(0, 5))
 
     def cut_power_once_written(self) -> None:
         for name in self.some():
-            self.cluster.members[name].doomed = True
+            self.cluster.members[name].loses_power = True
 
     def revive(self) -> None:
         for name in self.some(alive=False):
@@ -119,8 +119,8 @@ class Trouble:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_no_schedule_makes_nodes_disagree_or_forget(seed: int) -> None:
+def test_no_fault_schedule_loses_a_command_or_makes_nodes_diverge(seed: int) -> None:
     cluster = Cluster(3 if seed % 3 else 5, seed=seed)
-    trouble = Trouble(cluster)
-    trouble.go_on(ROUNDS)
-    trouble.end()
+    injector = FaultInjector(cluster)
+    injector.run(ROUNDS)
+    injector.end()

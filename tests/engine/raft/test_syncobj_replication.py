@@ -1,5 +1,5 @@
-"""One log on all nodes: D3 to D6, D12 to D15, D18 and D20 of the engine's chapter, each with its
-safeguard and without."""
+"""Replication: defects D3 to D6, D12 to D15, D18 and D20 of docs/raft.md, each with and without its
+safeguard."""
 
 import copy
 from dataclasses import replace
@@ -23,20 +23,20 @@ from coord.engine.storage.snapshot import Snapshot
 from coord.errors import StorageError
 from coord.store.v1 import peer_pb2
 from tests.engine.cluster import Cluster
-from tests.engine.lone import Lone
 from tests.engine.safeguards import needs, nothing
+from tests.engine.single_engine import SingleEngine
 
 SNAPSHOT = Snapshot(10, 3, 9, 3, b"\0ten", b"state after ten")
 
 
 def chunk(snapshot: Snapshot = SNAPSHOT, **changes: Any) -> peer_pb2.SnapshotChunk:
-    """All of it in one message."""
+    """The whole snapshot in one chunk."""
     message = SnapshotSender(OutgoingSnapshot.of(snapshot)).chunk(1)
     message.MergeFrom(peer_pb2.SnapshotChunk(**changes))
     return message
 
 
-def test_a_snapshot_is_sent_whole_wherever_the_follower_goes_on() -> None:
+def test_a_snapshot_transfer_resumes_at_any_offset() -> None:
     payload = bytes(range(256)) * (5 * transfer.CHUNK_BYTES // 512)
     sending = SnapshotSender(OutgoingSnapshot.of(replace(SNAPSHOT, payload=payload)))
     received = b""
@@ -48,9 +48,9 @@ def test_a_snapshot_is_sent_whole_wherever_the_follower_goes_on() -> None:
 
 
 @needs(digest=[(transfer, "is_intact", lambda payload, digest: True)])
-def test_d3_a_damaged_snapshot_is_neither_taken_over_nor_acknowledged() -> None:
-    lone = Lone()
-    ready = lone.hear("n2", 3, snapshot_chunk=chunk(data=b"state after tem"))
+def test_d3_a_damaged_snapshot_is_neither_installed_nor_acknowledged() -> None:
+    node = SingleEngine()
+    ready = node.deliver("n2", 3, snapshot_chunk=chunk(data=b"state after tem"))
     assert ready.install is None
     assert not ready.outbox[-1][1].append_reply.success
 
@@ -62,7 +62,7 @@ def reset_if_different(journal: Journal, snapshot: Snapshot | None) -> None:
 
 
 @needs(reconciling=[(stepper, "reconcile", reset_if_different)])
-def test_d4_entries_behind_the_snapshot_survive_a_crash_before_the_log_is_cut() -> None:
+def test_d4_entries_after_the_snapshot_survive_a_crash_before_compaction() -> None:
     cluster = Cluster(1)
     cluster.commit(b"a")
     member = cluster.members[NodeName("n1")]
@@ -73,8 +73,8 @@ def test_d4_entries_behind_the_snapshot_survive_a_crash_before_the_log_is_cut() 
     cluster.until(lambda: member.commands == [b"b"])
 
 
-def admit_as_it_comes(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMatch:
-    """What the library would have been shown."""
+def match_unchecked(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMatch:
+    """Passes the append to the library unchanged."""
     previous = validation.entry_at(log, append.previous_index)
     assert previous
     entries = [(entry.command, entry.index, entry.raft_term) for entry in append.entries]
@@ -82,22 +82,22 @@ def admit_as_it_comes(log: Log, commit_index: int, append: peer_pb2.Append) -> L
     return LogMatch(previous, entries, append.commit_index, end)
 
 
-@needs(gate=[(validation, "match_append", admit_as_it_comes)])
-def test_d5_a_repeated_append_takes_nothing_back() -> None:
-    lone = Lone()
-    lone.follow("n2", 1, (1, 0), 1, 1)
-    assert lone.follow("n2", 1, (3, 1), 1, 1).next_index == 6
-    lone.follow("n2", 1, (1, 0), 1, 1)
-    assert lone.engine.status().last_index == 5
+@needs(log_matching=[(validation, "match_append", match_unchecked)])
+def test_d5_a_repeated_append_truncates_nothing() -> None:
+    node = SingleEngine()
+    node.append("n2", 1, (1, 0), 1, 1)
+    assert node.append("n2", 1, (3, 1), 1, 1).next_index == 6
+    node.append("n2", 1, (1, 0), 1, 1)
+    assert node.engine.status().last_index == 5
 
 
-@needs(gate=[(validation, "match_append", admit_as_it_comes)])
+@needs(log_matching=[(validation, "match_append", match_unchecked)])
 def test_d5_only_what_was_proven_equal_is_acknowledged_and_committed() -> None:
-    lone = Lone()
-    lone.follow("n2", 1, (1, 0), 1, 1, 1)
-    answer = lone.follow("n3", 2, (2, 1), commit=4)
+    node = SingleEngine()
+    node.append("n2", 1, (1, 0), 1, 1, 1)
+    answer = node.append("n3", 2, (2, 1), commit=4)
     assert answer.next_index == 3
-    assert lone.engine.status().commit_index == 2
+    assert node.engine.status().commit_index == 2
 
 
 def acknowledge_as_the_library_does(core: SyncObj, peer: NodeName, index: int) -> None:
@@ -105,8 +105,8 @@ def acknowledge_as_the_library_does(core: SyncObj, peer: NodeName, index: int) -
     core._SyncObj__onMessageReceived(core.peers[peer], message)
 
 
-@needs(keeping_the_pace=[(SyncObj, "handle_ack", acknowledge_as_the_library_does)])
-def test_d5_entries_on_their_way_are_not_sent_again() -> None:
+@needs(pipelining=[(SyncObj, "handle_ack", acknowledge_as_the_library_does)])
+def test_d5_entries_in_flight_are_not_resent() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
     cluster.run(0.2)
@@ -130,20 +130,20 @@ def ignore_terms(
 ON_APPEND_REPLY = Replicator._on_append_reply
 
 
-@needs(terms_of_answers=[(Replicator, "_on_append_reply", ignore_terms)])
+@needs(reply_terms=[(Replicator, "_on_append_reply", ignore_terms)])
 def test_d6_an_answer_from_an_earlier_leadership_commits_nothing() -> None:
-    lone = Lone()
-    earlier = lone.lead()
-    lone.engine.propose(b"a")
-    lone.step()
-    lone.run(0.3)  # Nobody answers: it steps down.
-    lone.lead()
+    node = SingleEngine()
+    earlier = node.become_leader()
+    node.engine.propose(b"a")
+    node.step()
+    node.run(0.3)  # Nobody answers: it steps down.
+    node.become_leader()
     late = peer_pb2.AppendReply(success=True, next_index=5, sequence=2)
-    lone.hear("n2", earlier, append_reply=late)
-    assert lone.engine.status().commit_index == 1
+    node.deliver("n2", earlier, append_reply=late)
+    assert node.engine.status().commit_index == 1
 
 
-@needs(memory=[(validation, "check_rollback", nothing)])
+@needs(rollback_check=[(validation, "check_rollback", nothing)])
 def test_d12_a_disk_that_was_rolled_back_stops_its_node() -> None:
     cluster = Cluster(3)
     leader = cluster.wait_for_leader()
@@ -158,9 +158,9 @@ def test_d12_a_disk_that_was_rolled_back_stops_its_node() -> None:
         cluster.run(1.0)
 
 
-@needs(memory=[(validation, "check_rollback", nothing)])
-def test_d12_a_snapshot_does_not_heal_a_disk_that_was_rolled_back() -> None:
-    """The leader's log begins behind what the node has, so that no entries are sent to it."""
+@needs(rollback_check=[(validation, "check_rollback", nothing)])
+def test_d12_a_snapshot_does_not_hide_a_disk_that_was_rolled_back() -> None:
+    """The leader has compacted its log, so it sends the node a snapshot instead of entries."""
     cluster = Cluster(3, settings=EngineSettings(tail_kept=2, free_bytes_min=0))
     leader = cluster.wait_for_leader()
     member = next(member for member in cluster.members.values() if member.name != leader)
@@ -199,45 +199,45 @@ def test_d13_a_node_that_missed_little_needs_no_snapshot() -> None:
     assert cluster.members[late].installs == 0
 
 
-def believe_the_leaders_commit(
-    self: SyncObj, leader: NodeName, raft_term: int, fitting: LogMatch | None
+def trust_leader_commit(
+    self: SyncObj, leader: NodeName, raft_term: int, match: LogMatch | None
 ) -> None:
-    if fitting is not None:
-        FOLLOW(self, leader, raft_term, fitting)
+    if match is not None:
+        HANDLE_APPEND(self, leader, raft_term, match)
     else:
         message = {"type": "append_entries", "term": raft_term, "commit_index": 10}
         self._SyncObj__onMessageReceived(self.peers[leader], message)
 
 
-FOLLOW = SyncObj.handle_append
+HANDLE_APPEND = SyncObj.handle_append
 
 
-@needs(own_commit=[(SyncObj, "handle_append", believe_the_leaders_commit)])
-def test_d14_while_a_snapshot_arrives_own_entries_are_not_taken_for_committed() -> None:
-    lone = Lone()
-    lone.follow("n2", 1, (1, 0), 1, 1)
+@needs(own_commit=[(SyncObj, "handle_append", trust_leader_commit)])
+def test_d14_a_snapshot_chunk_commits_no_local_entries() -> None:
+    node = SingleEngine()
+    node.append("n2", 1, (1, 0), 1, 1)
     part = chunk(total_bytes=1000)
-    assert [entry.index for entry in lone.hear("n3", 3, snapshot_chunk=part).committed] == []
-    assert lone.engine.status().commit_index == 1
+    assert [entry.index for entry in node.deliver("n3", 3, snapshot_chunk=part).committed] == []
+    assert node.engine.status().commit_index == 1
 
 
-@needs(news_only=[(validation, "needs_snapshot", lambda *_: True)])
-def test_d15_a_late_snapshot_takes_nothing_back() -> None:
-    lone = Lone()
-    assert lone.hear("n2", 3, snapshot_chunk=chunk()).install
-    lone.follow("n2", 3, (10, 3), 3, 3, commit=12)
-    ready = lone.hear("n2", 3, snapshot_chunk=chunk())
+@needs(newer_only=[(validation, "needs_snapshot", lambda *_: True)])
+def test_d15_a_late_snapshot_rolls_nothing_back() -> None:
+    node = SingleEngine()
+    assert node.deliver("n2", 3, snapshot_chunk=chunk()).install
+    node.append("n2", 3, (10, 3), 3, 3, commit=12)
+    ready = node.deliver("n2", 3, snapshot_chunk=chunk())
     assert ready.install is None
     assert ready.outbox[-1][1].append_reply.next_index == 11
-    assert lone.engine.status().last_index == 12
+    assert node.engine.status().last_index == 12
 
 
 @needs(volatile_commit=[(Journal, "getRaftCommitIndex", lambda _: 3)])
 def test_d18_after_a_restart_a_node_commits_nothing_alone() -> None:
-    lone = Lone()
-    lone.follow("n2", 1, (1, 0), 1, 1)
-    lone.cut_power()
-    assert [entry.index for entry in lone.step().committed] == [1]
+    node = SingleEngine()
+    node.append("n2", 1, (1, 0), 1, 1)
+    node.cut_power()
+    assert [entry.index for entry in node.step().committed] == [1]
 
 
 def one_back(log: Log, index: int, raft_term: int) -> validation.LogEntry:
@@ -254,7 +254,7 @@ def always(self: Progress, sequence: int) -> bool:
     skipping_terms=[(validation, "last_possible_match", one_back)],
     one_repair_at_a_time=[(Progress, "may_rewind", always)],
 )
-def test_d20_a_long_wrong_tail_is_repaired_in_a_few_round_trips() -> None:
+def test_d20_a_long_divergent_tail_is_repaired_in_a_few_round_trips() -> None:
     cluster = Cluster(3)
     old = cluster.wait_for_leader()
     cluster.run(0.2)

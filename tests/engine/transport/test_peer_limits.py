@@ -1,4 +1,4 @@
-"""What connections to the peer port can cost a node."""
+"""Resource limits of the peer port."""
 
 import asyncio
 import os
@@ -12,9 +12,19 @@ from coord.core.ids import NodeName
 from coord.engine.transport import peers
 from coord.engine.transport.peers import split_address
 from coord.store.v1.peer_pb2 import Append, Envelope, Hello, Raft, Refusal
-from tests.engine.linked import N1, N2, Node, book, call_in, framed, hung_up, running, until
-from tests.engine.lone import Lone
-from tests.engine.test_peers import contexts
+from tests.engine.single_engine import SingleEngine
+from tests.engine.transport.nodes import (
+    N1,
+    N2,
+    Node,
+    address_table,
+    connect_raw,
+    framed,
+    read_until_closed,
+    running,
+    until,
+)
+from tests.engine.transport.test_peers import contexts
 
 RESERVED_DESCRIPTORS = 128
 
@@ -34,7 +44,9 @@ def descriptors():
 def test_unfinished_handshakes_cost_no_link_and_few_descriptors(run, sent, tmp_path, caplog):
     async def scenario():
         create_authority(tmp_path)
-        one, two = (Node(name, book(N1, N2), tls=contexts(tmp_path, name)) for name in (N1, N2))
+        one, two = (
+            Node(name, address_table(N1, N2), tls=contexts(tmp_path, name)) for name in (N1, N2)
+        )
         async with running(one, two):
             before, clients = descriptors(), []
             for number in range(400):
@@ -49,8 +61,8 @@ def test_unfinished_handshakes_cost_no_link_and_few_descriptors(run, sent, tmp_p
                 client.send(sent)
                 await asyncio.sleep(0.001)
                 assert descriptors() - before - len(clients) <= 70
-            one.say(N2, "still linked")
-            await until(lambda: two.heard)
+            one.send(N2, "still linked")
+            await until(lambda: two.received)
             assert two.events == ["+n1"]
             for client in clients:
                 client.close()
@@ -59,12 +71,12 @@ def test_unfinished_handshakes_cost_no_link_and_few_descriptors(run, sent, tmp_p
     assert [record.msg for record in caplog.records if record.msg != "cannot reach node"] == []
 
 
-async def test_links_with_nodes_of_a_newer_list_are_bounded():
-    node = Node(N1, book(N1))
+async def test_links_with_nodes_of_a_newer_configuration_are_bounded():
+    node = Node(N1, address_table(N1))
     async with running(node):
         before, writers = descriptors(), []
         for number in range(150):
-            reader, writer = await call_in(node)
+            reader, writer = await connect_raw(node)
             writers.append(writer)
             hello = Hello(cluster_id="c1", node=f"new{number}", to="n1", epoch=2)
             writer.write(framed(Envelope(hello=hello)) + bytes(4))
@@ -77,31 +89,31 @@ async def test_links_with_nodes_of_a_newer_list_are_bounded():
 
 
 async def test_a_refusal_before_the_hello_does_not_remove_the_node():
-    node = Node(N1, book(N1, N2))
+    node = Node(N1, address_table(N1, N2))
     async with running(node):
-        reader, writer = await call_in(node)
+        reader, writer = await connect_raw(node)
         writer.write(framed(Envelope(refusal=Refusal(reason="go", removed=True))))
-        assert await hung_up(reader) == b""
+        assert await read_until_closed(reader) == b""
         writer.close()
     assert node.removed == []
 
 
 async def test_refusals_are_logged_at_a_limited_rate_but_not_silenced_for_good(caplog):
-    node = Node(N1, book(N1))
+    node = Node(N1, address_table(N1))
     async with running(node):
         for number in range(100):
-            reader, writer = await call_in(node)
+            reader, writer = await connect_raw(node)
             writer.write(framed(Envelope(hello=Hello(cluster_id="c1", node=f"x{number}"))))
-            await hung_up(reader)
+            await read_until_closed(reader)
             writer.close()
     assert peers.WARNINGS_MAX < len(caplog.records) < peers.WARNINGS_MAX + 10
 
 
 def test_messages_that_wait_for_a_step_are_bounded_by_size():
-    lone = Lone()
+    node = SingleEngine()
     append = Append(previous_index=9, previous_term=1)
     append.entries.add(index=10, raft_term=1, command=bytes(1 << 20))
     for _ in range(2):
         for _ in range(100):
-            lone.engine.receive(NodeName("n2"), Raft(raft_term=1, append=append))
-        assert 60 <= len(lone.step().outbox) <= 64
+            node.engine.receive(NodeName("n2"), Raft(raft_term=1, append=append))
+        assert 60 <= len(node.step().outbox) <= 64

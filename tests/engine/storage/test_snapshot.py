@@ -1,4 +1,5 @@
-import random
+"""The snapshot file under power loss, damage and disk errors."""
+
 from dataclasses import replace
 
 import pytest
@@ -6,22 +7,10 @@ import pytest
 from coord.engine.storage.snapshot import NAME, Snapshot, SnapshotStore
 from coord.errors import StorageError
 from coord.sim.env.disk import MemoryDisk, PowerLoss
+from tests.engine.storage.rng import SeededRandom
 
 FIRST = Snapshot(7, 2, 6, 1, b"the seventh command", b"state " * 300)
 SECOND = replace(FIRST, index=9, previous_index=8, payload=b"newer " * 400)
-
-
-class Dice:
-    """Repeatable chance."""
-
-    def __init__(self, seed: int) -> None:
-        self._random = random.Random(seed)
-
-    def fraction(self) -> float:
-        return self._random.random()
-
-    def token(self, size: int) -> bytes:
-        return self._random.randbytes(size)
 
 
 def test_a_new_directory_has_no_snapshot() -> None:
@@ -32,7 +21,7 @@ def test_a_saved_snapshot_comes_back_as_it_was_even_after_power_loss() -> None:
     for seed in range(20):
         disk = MemoryDisk()
         SnapshotStore(disk).save(FIRST)
-        disk.crash(Dice(seed))
+        disk.crash(SeededRandom(seed))
         assert SnapshotStore(disk).load() == FIRST
 
 
@@ -55,11 +44,11 @@ def test_power_loss_at_any_moment_of_a_save_leaves_the_old_or_the_new_one() -> N
                 saved = True
             except PowerLoss:
                 saved = False
-            disk.crash(Dice(seed))
+            disk.crash(SeededRandom(seed))
             found = SnapshotStore(disk).load()
             assert found == SECOND if saved else found in (FIRST, SECOND)
             seen.add(found)
-            SnapshotStore(disk).save(SECOND)  # Nothing that was left behind is in the way.
+            SnapshotStore(disk).save(SECOND)  # Leftover files do not get in the way.
             assert SnapshotStore(disk).load() == SECOND
     assert seen == {FIRST, SECOND}
 
@@ -85,15 +74,15 @@ def test_a_shortened_snapshot_is_refused(size: int) -> None:
         SnapshotStore(disk).load()
 
 
-def test_a_full_disk_is_told_and_the_former_snapshot_stays() -> None:
+def test_a_full_disk_is_reported_and_the_previous_snapshot_stays() -> None:
     disk = MemoryDisk(capacity_bytes=3000)
     SnapshotStore(disk).save(FIRST)
-    with pytest.raises(StorageError, match=r"No space left.*former one is intact"):
+    with pytest.raises(StorageError, match=r"No space left.*previous one is intact"):
         SnapshotStore(disk).save(SECOND)
     assert SnapshotStore(disk).load() == FIRST
 
 
-def test_an_unreadable_disk_is_no_empty_disk() -> None:
+def test_an_unreadable_disk_is_not_treated_as_empty() -> None:
     disk = MemoryDisk()
     SnapshotStore(disk).save(FIRST)
     disk.failing.add("read")
@@ -101,7 +90,7 @@ def test_an_unreadable_disk_is_no_empty_disk() -> None:
         SnapshotStore(disk).load()
 
 
-def test_a_list_of_nodes_comes_back_and_without_one_an_older_coord_can_read_it() -> None:
+def test_the_configuration_is_stored_and_without_one_the_format_stays_1() -> None:
     disk = MemoryDisk()
     SnapshotStore(disk).save(replace(FIRST, nodes=b"a list"))
     assert SnapshotStore(disk).load() == replace(FIRST, nodes=b"a list")

@@ -1,4 +1,4 @@
-"""One real engine, n1. The test speaks for all its peers."""
+"""One real engine, n1. The test sends the messages of all its peers."""
 
 from typing import Any
 
@@ -11,8 +11,8 @@ from coord.sim.env.rng import SimRandomSource
 from coord.store.v1 import peer_pb2
 
 
-class Lone:
-    """Also the engine's clock."""
+class SingleEngine:
+    """Drives the engine, and also serves as its clock."""
 
     def __init__(self, size: int = 3, **settings: Any) -> None:
         self.now_s = 100.0
@@ -55,24 +55,24 @@ class Lone:
         ready.outbox = ready.early + ready.outbox
         return ready
 
-    def hear(self, peer: str, raft_term: int, **kind: Any) -> Ready:
-        """A message of a peer, and the step in which it is read."""
+    def deliver(self, peer: str, raft_term: int, **kind: Any) -> Ready:
+        """Delivers a peer's message and runs the step that handles it."""
         answer = self.engine.receive(NodeName(peer), peer_pb2.Raft(raft_term=raft_term, **kind))
         ready = self.step()
         if answer is not None:
             ready.outbox.insert(0, (NodeName(peer), answer))
         return ready
 
-    def follow(
+    def append(
         self, leader: str, raft_term: int, previous: tuple[int, int], *entries: int, commit: int = 0
     ) -> peer_pb2.AppendReply:
-        """An append: `previous` is (index, term), each entry only its term. Returns the answer."""
+        """Delivers an append and returns the reply. `previous`: (index, term); `entries`: terms."""
         append = peer_pb2.Append(
             previous_index=previous[0], previous_term=previous[1], commit_index=commit
         )
         for i, term in enumerate(entries):
             append.entries.add(index=previous[0] + 1 + i, raft_term=term, command=b"\0entry")
-        ready = self.hear(leader, raft_term, append=append)
+        ready = self.deliver(leader, raft_term, append=append)
         return ready.outbox[-1][1].append_reply
 
     def run(self, seconds: float) -> None:
@@ -87,18 +87,18 @@ class Lone:
                 return ready
         raise AssertionError("the election timeout did not expire")
 
-    def stand(self) -> int:
-        """Lets its patience end and the others agree: it asks for votes in the term returned."""
-        asked = self.time_out().outbox[0][1]
-        agreed = peer_pb2.VoteReply(pre=True, granted=True, sequence=asked.vote_request.sequence)
+    def campaign(self) -> int:
+        """Runs the election timeout and a successful pre-vote. Returns the candidate's term."""
+        request = self.time_out().outbox[0][1]
+        grant = peer_pb2.VoteReply(pre=True, granted=True, sequence=request.vote_request.sequence)
         for peer in self.peers:
-            self.hear(peer, 0, vote_reply=agreed)
+            self.deliver(peer, 0, vote_reply=grant)
         return self.engine.status().raft_term
 
-    def lead(self) -> int:
-        """Has it elected; returns its term."""
-        raft_term = self.stand()
+    def become_leader(self) -> int:
+        """Makes the engine the leader and returns its term."""
+        raft_term = self.campaign()
         for peer in self.peers:
-            self.hear(peer, raft_term, vote_reply=peer_pb2.VoteReply(granted=True))
+            self.deliver(peer, raft_term, vote_reply=peer_pb2.VoteReply(granted=True))
         assert self.engine.status().role is RaftRole.LEADER
         return raft_term

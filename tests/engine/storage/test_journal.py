@@ -1,4 +1,5 @@
-import random
+"""The journal under power loss, damage and disk errors."""
+
 from contextlib import suppress
 
 import pytest
@@ -7,21 +8,9 @@ from coord.engine.storage import journal as journal_module
 from coord.engine.storage.journal import Entry, Journal
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.env.disk import MemoryDisk, PowerLoss
+from tests.engine.storage.rng import SeededRandom
 
 Content = tuple[list[Entry], int, str | None]
-
-
-class Dice:
-    """Repeatable chance."""
-
-    def __init__(self, seed: int) -> None:
-        self._random = random.Random(seed)
-
-    def fraction(self) -> float:
-        return self._random.random()
-
-    def token(self, size: int) -> bytes:
-        return self._random.randbytes(size)
 
 
 @pytest.fixture
@@ -48,7 +37,7 @@ def filled(disk: MemoryDisk, *, syncs: int = 5) -> Journal:
     return journal
 
 
-def test_what_was_synced_comes_back_and_what_was_not_does_not() -> None:
+def test_only_synced_changes_survive() -> None:
     disk = MemoryDisk()
     journal = filled(disk, syncs=3)
     journal.add(b"never synced", 4, 3)
@@ -85,7 +74,7 @@ def test_truncation_compaction_and_reset_are_kept_too() -> None:
     assert content(opened(disk)) == ([(b"from a snapshot", 90, 4)], 3, "n2")
 
 
-def test_a_vote_for_nobody_is_told_from_a_vote() -> None:
+def test_no_vote_and_an_empty_vote_are_distinct() -> None:
     disk = MemoryDisk()
     journal = opened(disk)
     for vote in ("n1", None, ""):
@@ -94,7 +83,7 @@ def test_a_vote_for_nobody_is_told_from_a_vote() -> None:
         assert opened(disk).getVotedForNodeId() == vote
 
 
-def test_the_commit_index_is_never_believed() -> None:
+def test_the_commit_index_is_not_stored() -> None:
     journal = filled(MemoryDisk())
     journal.setRaftCommitIndex(5)
     assert journal.getRaftCommitIndex() == 1
@@ -147,34 +136,34 @@ def test_entries_replaced_after_a_truncation_do_not_hold_back_old_segments() -> 
 
 @pytest.mark.usefixtures("small_segments")
 def test_power_loss_between_any_two_disk_operations_loses_nothing_synced() -> None:
-    fates = set()
+    outcomes = set()
     for seed in range(250):
-        rng, disk = Dice(seed), MemoryDisk()
+        rng, disk = SeededRandom(seed), MemoryDisk()
         journal = opened(disk)
         synced = content(journal)
-        for _life in range(4):
+        for _restart in range(4):
             disk.cut_power_after(int(rng.fraction() * 50))
-            asked = synced
+            attempted = synced
             with suppress(PowerLoss):
                 while True:
                     _change(journal, rng)
-                    asked = content(journal)
+                    attempted = content(journal)
                     journal.sync()
-                    synced = asked
+                    synced = attempted
             if rng.fraction() < 0.7:
                 disk.crash(rng)
             else:
-                disk.close()  # The process was killed, and what it wrote stands in memory alone.
+                disk.close()  # The process was killed; its writes are in the page cache only.
             journal = opened(disk)
-            found = content(journal)
-            assert found in (synced, asked), f"seed {seed}"
-            fates.add((found == synced, found == asked))
-            synced = found
-    assert {(True, False), (False, True)} <= fates
+            recovered = content(journal)
+            assert recovered in (synced, attempted), f"seed {seed}"
+            outcomes.add((recovered == synced, recovered == attempted))
+            synced = recovered
+    assert {(True, False), (False, True)} <= outcomes
 
 
-def _change(journal: Journal, rng: Dice) -> None:
-    """Something that an engine may do in one step."""
+def _change(journal: Journal, rng: SeededRandom) -> None:
+    """Applies random changes, as an engine might in one step."""
     for _ in range(1 + int(rng.fraction() * 4)):
         what = rng.fraction()
         position = int(rng.fraction() * (len(journal) + 1))
@@ -201,7 +190,7 @@ def test_a_flipped_bit_anywhere_is_refused_or_hits_only_the_mark_at_the_end() ->
     journal.sync()
     expected = content(journal)
     proven = journal.size_bytes
-    _rest(journal)
+    _go_idle(journal)
     assert journal.size_bytes > proven
     name = disk.names()[0]
     for offset in range(disk.size(name)):
@@ -216,10 +205,10 @@ def test_a_flipped_bit_anywhere_is_refused_or_hits_only_the_mark_at_the_end() ->
 
 
 @pytest.mark.usefixtures("small_segments")
-def test_a_flipped_bit_in_any_of_many_segments_is_never_believed() -> None:
+def test_a_flipped_bit_in_any_segment_is_never_replayed() -> None:
     disk = MemoryDisk()
     journal = filled(disk, syncs=25)
-    _rest(journal)
+    _go_idle(journal)
     expected = content(journal)
     refused = 0
     for name in disk.names():
@@ -233,23 +222,23 @@ def test_a_flipped_bit_in_any_of_many_segments_is_never_believed() -> None:
     assert refused > 0.8 * journal.size_bytes
 
 
-def test_a_rest_costs_one_more_sync_and_no_others() -> None:
+def test_going_idle_costs_exactly_one_more_sync() -> None:
     journal = filled(MemoryDisk())
-    _rest(journal)
+    _go_idle(journal)
     assert not journal.dirty
     size = journal.size_bytes
-    _rest(journal)
+    _go_idle(journal)
     assert journal.size_bytes == size
 
 
-def _rest(journal: Journal) -> None:
+def _go_idle(journal: Journal) -> None:
     """Two seconds without anything to write."""
     for _ in range(2):
         journal.onOneSecondTimer()
         journal.sync()
 
 
-def test_a_torn_last_write_is_left_out_and_the_journal_goes_on() -> None:
+def test_a_torn_last_write_is_dropped_and_the_journal_continues() -> None:
     disk = MemoryDisk()
     journal = filled(disk, syncs=3)
     [name] = disk.names()
@@ -278,20 +267,20 @@ def test_any_missing_segment_is_refused_by_name() -> None:
 
 @pytest.mark.usefixtures("small_segments")
 def test_segments_of_another_node_are_refused() -> None:
-    mine, other = MemoryDisk(), MemoryDisk()
-    filled(mine, syncs=30)
+    local, other = MemoryDisk(), MemoryDisk()
+    filled(local, syncs=30)
     journal = opened(other)
     for index in range(1, 31):
         journal.add(b"command %d" % index, index, 4)
         journal.sync()
-    name = mine.names()[3]
-    mine.truncate(name, 0)
-    mine.append(name, other.read(name))
+    name = local.names()[3]
+    local.truncate(name, 0)
+    local.append(name, other.read(name))
     with pytest.raises(StorageError, match="damaged"):
-        opened(mine)
+        opened(local)
 
 
-def test_after_the_first_error_of_the_disk_the_journal_is_done_for_ever() -> None:
+def test_the_first_disk_error_is_permanent() -> None:
     for operation in ("append", "sync"):
         disk = MemoryDisk()
         journal = filled(disk)
@@ -299,7 +288,7 @@ def test_after_the_first_error_of_the_disk_the_journal_is_done_for_ever() -> Non
         journal.add(b"", 6, 3)
         with pytest.raises(StorageError, match=r"cannot be written.*Input/output error"):
             journal.sync()
-        disk.failing.clear()  # Even if the disk seems well again.
+        disk.failing.clear()  # Even if the disk seems to work again.
         with pytest.raises(StorageError):
             journal.sync()
         with pytest.raises(StorageError):
@@ -308,7 +297,7 @@ def test_after_the_first_error_of_the_disk_the_journal_is_done_for_ever() -> Non
             journal.setCurrentTerm(9, None)
 
 
-def test_a_full_disk_is_told_and_loses_nothing_synced() -> None:
+def test_a_full_disk_is_reported_and_loses_nothing_synced() -> None:
     disk = MemoryDisk()
     journal = filled(disk)
     expected = content(journal)
