@@ -22,7 +22,7 @@ from coord.engine.transport.connection import HELLO_BYTES, Link
 from coord.errors import ConfigError
 from coord.server.serve import start_server
 from coord.store.v1 import peer_pb2
-from tests.engine.linked import N1, N2, Node, book
+from tests.engine.transport.nodes import N1, N2, Node, address_table
 from tests.server.one_node import OneNode, RandomSource
 
 SAMPLE = (Path(__file__).parent.parent / "cluster.toml").read_text()
@@ -123,7 +123,7 @@ def test_bytes_before_a_handshake_are_not_delivered_and_are_bounded(
     said: list[bytes], part: int
 ) -> None:
     async def say() -> None:
-        node = Node(N1, book(N1, N2))
+        node = Node(N1, address_table(N1, N2))
         link, wire = Link(node.links), Wire()
         link.connection_made(wire)
         stream = b"".join(said)

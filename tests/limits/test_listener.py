@@ -9,8 +9,8 @@ import ssl
 import pytest
 
 from coord.limits.listener import Listener
-from tests.engine.linked import hung_up, until
-from tests.engine.test_peers import contexts, create_authority
+from tests.engine.transport.nodes import read_until_closed, until
+from tests.engine.transport.test_peers import contexts, create_authority
 
 
 @pytest.fixture(params=["asyncio", "uvloop"])
@@ -95,12 +95,12 @@ def test_a_new_connection_is_refused_only_while_all_are_in_use(run, tls):
         first = await connect(listener, tls[1])
         assert await echoes(first)
         refused = await connect(listener)
-        assert await hung_up(refused[0]) == b""
+        assert await read_until_closed(refused[0]) == b""
         assert listener.refused == 1
         assert await echoes(first, b"done")
         second = await connect(listener, tls[1])
         assert await echoes(second)
-        assert await hung_up(first[0]) == b""
+        assert await read_until_closed(first[0]) == b""
         await listener.close()
         for _, writer in (first, refused, second):
             writer.close()
