@@ -1,25 +1,17 @@
-"""One node's HTTP port, for people, balancers and Prometheus; and its DNS port, for everybody else.
+"""A node's HTTP port (dashboard, JSON API, health probes, metrics) and its DNS port.
 
-The problem: when something is wrong, people look here first, from a phone, at whichever node still
-answers, and that node may be the one that is cut off. A page that shows old roles as if they were
-true is worse than no page.
+The node that answers may be partitioned from the rest, and stale roles presented as current are
+worse than none. `freshness` therefore measures how current the node's state is (quorum, time
+without one, log entries behind). Probes return 503 and DNS returns SERVFAIL from a stale node, and
+the dashboard says so in its headline. DNS records have a TTL of 0, so none outlives a failover.
 
-The rule: every answer says how much this node knows. `standing` measures that from the coordinator
-(majority, for how long without one, how far behind); probes answer 503 by it, the page says it in
-its first line. Nobody can change anything here but operators who have signed in (`signing`), and no
-viewer can cost the node its work: one task makes one picture for all of them, and rests longer the
-longer a picture took.
+The JSON API calls the same AdminService methods as `coordctl`, through a callable that the daemon
+passes in, so the two cannot diverge. Only signed-in operators (`sessions`) can change anything.
+Viewers cannot starve the node: one task builds the dashboard state for all of them, and waits
+longer between updates the longer an update takes.
 
-The JSON is not made here. Each read runs the same API method as `coordctl`, through a callable that
-the daemon hands in, so the two cannot drift apart.
+The dashboard (`static/`) uses plain ES modules. It needs no build step, no third-party code and no
+network access beyond the node, and works under a strict content security policy.
 
-Why no front-end framework: the page is a few modules that a browser reads as they are. They can be
-served with a strict content policy, and need no build, no third party, and no network beyond the
-node.
-
-DNS (`names`) gives the same hints as the probes, by the same rules, to clients that can be given a
-name and nothing more. Such answers live long in other people's caches, and that is the one thing
-that must not happen here: they may not be kept, and a node without a majority gives none.
-
-Read `app` for the whole port, `live` for how the page stays fresh, `metrics` for all metrics.
+Start with `app` (routes and middleware), then `events` (live updates) and `metrics`.
 """

@@ -19,7 +19,7 @@ from coord.limits.scheduler import LoopShare
 from coord.ports import Clock
 from coord.web.errors import error_response
 from coord.web.probes import is_probe
-from coord.web.sending import Sender
+from coord.web.sender import Sender
 
 log = logging.getLogger(__name__)
 

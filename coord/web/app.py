@@ -1,4 +1,4 @@
-"""The port itself: opens it and puts the pages together."""
+"""The HTTP server: opens the port and assembles routes and middleware."""
 
 import ssl
 from functools import partial
@@ -13,22 +13,22 @@ from coord.node.port import Coordinator
 from coord.system import SystemClock
 from coord.web import assets
 from coord.web.admission import Admission
-from coord.web.auth import Admit, Knows, signed_in
+from coord.web.auth import Authenticate, Authorize, auth_middleware
 from coord.web.errors import error_middleware
-from coord.web.events import Live
+from coord.web.events import EventStream
+from coord.web.json_api import Call, JsonApi, call_in_task
 from coord.web.metrics import Metrics
 from coord.web.probes import Probes
-from coord.web.reads import Call, Reads, call_in_task
-from coord.web.sessions import Signing
+from coord.web.sessions import OperatorSessions
 
-REQUEST_MAX: Final = 4096
-"""Bytes of a request's body: an operator's wish has a few hundred."""
-GOODBYE_S: Final = 2.0
-"""How long answers under way may take when the node stops."""
+BODY_BYTES_MAX: Final = 4096
+"""Maximum size of a request body in bytes. An operator's request has a few hundred."""
+SHUTDOWN_TIMEOUT_S: Final = 2.0
+"""How long requests in progress may take to finish when the node stops."""
 
 HEADERS: Final = {
-    # Nothing from anywhere else, no inline script or style, not inside another page: a label that
-    # somebody filled with HTML stays text even if the page had a mistake.
+    # No external resources, inline scripts or styles, or framing. HTML in a member's label then
+    # cannot execute even if the dashboard fails to escape it.
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; "
     "img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; "
     "frame-ancestors 'none'",
@@ -40,14 +40,14 @@ HEADERS: Final = {
 
 
 class HttpServer:
-    """The open port. `port` is the real one where the address asked for 0."""
+    """The running server. `port` is the actual port, also if the address specified 0."""
 
     def __init__(
-        self, runner: web.AppRunner, server: BoundedPort, live: Live, metrics: Metrics
+        self, runner: web.AppRunner, server: BoundedPort, events: EventStream, metrics: Metrics
     ) -> None:
         self._runner = runner
         self._server = server
-        self._live = live
+        self._events = events
         self.metrics = metrics
         self.port: int = server.number
 
@@ -56,9 +56,9 @@ class HttpServer:
         return list(self._runner.app.router.routes())
 
     async def close(self) -> None:
-        """Takes no more requests, lets viewers go, and returns when all connections are shut."""
+        """Stop accepting requests, end the event streams, and wait for all connections to close."""
         self._server.stop_accepting()
-        self._live.close()
+        self._events.close()
         self.metrics.close()
         await self._runner.cleanup()
         await self._server.close()
@@ -70,48 +70,52 @@ async def start_http(
     address: str,
     call: Call,
     tls: ssl.SSLContext | None = None,
-    knows: Knows | None = None,
-    signing: Signing | None = None,
-    admit: Admit | None = None,
+    authenticate: Authenticate | None = None,
+    sessions: OperatorSessions | None = None,
+    authorize: Authorize | None = None,
     connections_max: int = HTTP_MAX,
 ) -> HttpServer:
-    """Serves the node's pages on `address` ("host:port"; port 0: any free one).
+    """Serve the node's HTTP endpoints on `address` ("host:port"; port 0 picks a free one).
 
-    `call` runs methods of AdminService, as this node's gRPC port would. `knows` raises unless a
-    token or certificate is of somebody who may look; None: everybody may. Probes are for all.
-    `signing`: how operators sign in to act; None: the pages are read only. `admit` applies the
-    rpcs' role table and rate limit to the caller that `knows` returns. Raises ConfigError if the
-    port cannot be opened.
+    `call` runs an AdminService method as this node's gRPC port would. `authenticate` returns the
+    caller for a token or certificate, and raises unless that caller has read access; None allows
+    everyone. Probes never need credentials. `authorize` applies the RPC role table and rate limit
+    to that caller. `sessions` lets operators sign in and make changes; None makes the port read-
+    only.
+
+    Raises ConfigError if the port cannot be opened.
     """
-    host, port = _parted(address)
+    host, port = _parse_address(address)
     clock, call = SystemClock(), partial(call_in_task, call)
     admission = Admission(clock, connections_max)
-    live = Live(coordinator, call, admission, connections_max)
+    events = EventStream(coordinator, call, admission, connections_max)
     metrics = Metrics(coordinator, clock.engine_s)
-    login = [signed_in(knows, admit)] if knows else []
+    auth = [auth_middleware(authenticate, authorize)] if authenticate else []
     app = web.Application(
-        middlewares=[admission.admit, error_middleware(), *login],
-        client_max_size=REQUEST_MAX,
+        middlewares=[admission.admit, error_middleware(), *auth],
+        client_max_size=BODY_BYTES_MAX,
     )
     app.on_response_prepare.append(_add_headers)
     app.add_routes(
         [
             *assets.routes(),
             *Probes(coordinator).routes(),
-            *Reads(call).routes(),
-            *(signing.routes() if signing else []),
-            web.get("/events", live.serve, allow_head=False),
+            *JsonApi(call).routes(),
+            *(sessions.routes() if sessions else []),
+            web.get("/events", events.serve, allow_head=False),
             web.get("/metrics", metrics.serve),
         ]
     )
-    runner = web.AppRunner(app, shutdown_timeout=GOODBYE_S, **admission.guards.server_options())
+    runner = web.AppRunner(
+        app, shutdown_timeout=SHUTDOWN_TIMEOUT_S, **admission.guards.server_options()
+    )
     await runner.setup()
     assert runner.server is not None
     factory = admission.guards.factory(runner.server)
     try:
         server = await open_port(host, port, factory, clock=clock, limit=connections_max, tls=tls)
     except OSError as error:
-        live.close()
+        events.close()
         metrics.close()
         await runner.cleanup()
         raise ConfigError(
@@ -119,10 +123,10 @@ async def start_http(
             f"If another program has the port, stop it, or give node {coordinator.name} another "
             f"`http` address"
         ) from error
-    return HttpServer(runner, server, live, metrics)
+    return HttpServer(runner, server, events, metrics)
 
 
-def _parted(address: str) -> tuple[str, int]:
+def _parse_address(address: str) -> tuple[str, int]:
     host, _, port = address.rpartition(":")
     if not host or not port.isdecimal():
         raise ConfigError(f"`http` must be an address like 127.0.0.1:7201, not {address!r}")

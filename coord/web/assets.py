@@ -1,4 +1,4 @@
-"""The dashboard's files: read once, served as they are."""
+"""The dashboard's static files, read once at startup and served unmodified."""
 
 from hashlib import sha256
 from importlib.resources import files
@@ -16,23 +16,27 @@ TYPES: Final = {
 
 def routes() -> list[web.RouteDef]:
     return [
-        _route("/" if file.name == "index.html" else f"/{file.name}", file.read_bytes(), kind)
+        _route(
+            "/" if file.name == "index.html" else f"/{file.name}", file.read_bytes(), content_type
+        )
         for file in (files("coord.web") / "static").iterdir()
-        for suffix, kind in TYPES.items()
+        for suffix, content_type in TYPES.items()
         if file.name.endswith(suffix)
     ]
 
 
-def _route(path: str, content: bytes, kind: str) -> web.RouteDef:
+def _route(path: str, content: bytes, content_type: str) -> web.RouteDef:
     tag = sha256(content).hexdigest()[:16]
 
     async def serve(request: web.Request) -> web.Response:
-        # "no-cache" lets a browser keep the file but ask each time: after an upgrade of the node
-        # nobody looks at it through last year's page.
+        # "no-cache" lets the browser store the file but revalidate it on every use, so that it gets
+        # the new dashboard after an upgrade.
         headers = {"ETag": f'"{tag}"', "Cache-Control": "no-cache"}
-        if any(known.value == tag for known in request.if_none_match or ()):
+        if any(etag.value == tag for etag in request.if_none_match or ()):
             return web.Response(status=304, headers=headers)
-        response = web.Response(body=content, content_type=kind, charset="utf-8", headers=headers)
+        response = web.Response(
+            body=content, content_type=content_type, charset="utf-8", headers=headers
+        )
         response.enable_compression()
         return response
 

@@ -1,8 +1,8 @@
-"""Pages for those whom the node knows only, where the configuration asks for it.
+"""Authentication of HTTP requests, if the configuration requires it.
 
-Programs send a token as `Authorization: Bearer TOKEN`, which Prometheus can. Browsers ask their
-user for name and password by themselves: the password is the token, the name does not matter. Where
-the node asks for certificates, a browser that has one shows it, and nothing is typed.
+Programs such as Prometheus send `Authorization: Bearer TOKEN`. Browsers use Basic authentication
+with the token as the password; the user name is ignored. If the node requests client certificates,
+a browser can present one instead.
 """
 
 import base64
@@ -19,40 +19,41 @@ PAGE_RPC: Final = "/coord.api.v1.AdminService/GetStatus"
 
 Certificate = Mapping[str, Any]
 """As `ssl.SSLSocket.getpeercert` describes it."""
-Knows = Callable[[str, Certificate | None], object]
-"""Takes a token (or "") and a certificate; raises Unauthenticated, PermissionDenied."""
-Admit = Callable[[str, Any], None]
+Authenticate = Callable[[str, Certificate | None], object]
+"""Returns the caller for a token (or "") and certificate. Raises Unauthenticated or
+PermissionDenied."""
+Authorize = Callable[[str, Any], None]
 """Takes an rpc's full name and a caller; raises PermissionDenied, TooMuch."""
 
 
-def signed_in(knows: Knows, admit: Admit | None = None) -> Any:
-    """A middleware."""
+def auth_middleware(authenticate: Authenticate, authorize: Authorize | None = None) -> Any:
+    """Return a middleware that authenticates and rate-limits every request except probes."""
 
     @web.middleware
-    async def ask(
+    async def middleware(
         request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
         if not is_probe(request.path):
-            caller = knows(token_in(request), certificate_of(request))
-            if admit is not None:
-                admit(PAGE_RPC, caller)
+            caller = authenticate(get_token(request), get_certificate(request))
+            if authorize is not None:
+                authorize(PAGE_RPC, caller)
         return await handler(request)
 
-    return ask
+    return middleware
 
 
-def certificate_of(request: web.Request) -> Certificate | None:
-    """What the browser showed, and the node's authority has signed."""
+def get_certificate(request: web.Request) -> Certificate | None:
+    """Return the client certificate, which TLS has verified against the cluster's CA."""
     transport = request.transport
     return transport.get_extra_info("peercert") if transport is not None else None
 
 
-def token_in(request: web.Request) -> str:
-    """The one that came along; "" for none, or for something else."""
-    kind, _, secret = request.headers.get("Authorization", "").partition(" ")
-    if kind.lower() == "bearer":
+def get_token(request: web.Request) -> str:
+    """Return the token in the Authorization header, or "" if it is missing or malformed."""
+    scheme, _, secret = request.headers.get("Authorization", "").partition(" ")
+    if scheme.lower() == "bearer":
         return secret.strip() if is_utf8(secret) else ""
-    if kind.lower() != "basic":
+    if scheme.lower() != "basic":
         return ""
     try:
         return base64.b64decode(secret, validate=True).decode().partition(":")[2]

@@ -1,8 +1,8 @@
-"""What the dashboard is told: the cluster as JSON, and what is new since the last time.
+"""The cluster state for the dashboard, encoded as full and incremental server-sent events.
 
-Groups hardly ever change while their leases run down all the time. So the leases are told apart
-from the groups, and a group is turned into JSON only when something else about it is new: a cluster
-of hundreds of groups costs a few milliseconds a second to watch.
+Groups rarely change, but their leases change all the time. Leases are therefore sent separately,
+and a group is converted to JSON only when something else in it has changed. Watching a cluster with
+hundreds of groups then costs a few milliseconds per second.
 """
 
 import asyncio
@@ -12,101 +12,101 @@ from typing import Any, Final
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.node.port import Coordinator
 from coord.web.encoding import encode_json
-from coord.web.freshness import standing_of
+from coord.web.freshness import measure_freshness
 from coord.wire.json import to_json_dict
 
 SLICE_MEMBERS: Final = 100
 """Members examined (about a millisecond) before the event loop may run other work."""
 SLICE_BYTES: Final = 4096
 """The same for serialized groups. Converting them to JSON takes about 3 ms."""
-SLOTS_TOLD: Final = 64
-"""Of a group with more slots, only those without an owner or on the move are told."""
+SLOTS_MAX: Final = 64
+"""For a group with more slots, only vacant and moving slots are sent."""
 
 
-class Picture:
+class DashboardState:
     def __init__(self) -> None:
         self.version = 0
-        """Grows with each `publish`. 0: there is nothing to see yet."""
-        self.change = b""
-        """What is new in this version, as an event."""
-        self._everything = b""
-        self._head: dict[str, Any] = {}
+        """Incremented by every update; 0 before the first."""
+        self.delta = b""
+        """The event with this version's changes."""
+        self._snapshot = b""
+        self._summary: dict[str, Any] = {}
         self._groups: dict[str, tuple[bytes, str]] = {}
-        """Name -> (the message as compared, the same as JSON)."""
+        """Group name -> (serialized message for comparison, JSON)."""
         self._transitions = "[]"
 
     @property
-    def everything(self) -> bytes:
-        """The same for those who have not seen the last version."""
-        if not self._everything:
-            groups = [told for _, told in self._groups.values()]
-            self._everything = self._event(groups, [], self._transitions, complete=True)
-        return self._everything
+    def snapshot(self) -> bytes:
+        """The event with the full state, for a viewer that missed the previous version."""
+        if not self._snapshot:
+            groups = [encoded for _, encoded in self._groups.values()]
+            self._snapshot = self._encode_event(groups, [], self._transitions, complete=True)
+        return self._snapshot
 
-    async def draw(
+    async def update(
         self,
         coordinator: Coordinator,
         status: admin_pb2.GetStatusResponse,
         transitions: admin_pb2.ListTransitionsResponse | None,
     ) -> None:
-        """Takes `status` apart. `transitions`: None if there is no new one."""
+        """Publish a new version. Modifies `status`. `transitions` is None if unchanged."""
         leases: dict[str, dict[str, list[int | None]]] = {}
         groups: dict[str, tuple[bytes, str]] = {}
         changed: list[str] = []
         sliced_bytes = 0
         for group in status.groups:
-            leases[group.name] = await _take_leases(group)
-            _shorten(group)
-            compared = group.SerializeToString(deterministic=True)
-            known = self._groups.get(group.name)
-            if known is None or known[0] != compared:
-                known = (compared, (await encode_json(group)).decode())
-                changed.append(known[1])
-            groups[group.name] = known
-            sliced_bytes += len(compared)
+            leases[group.name] = await _extract_leases(group)
+            _trim_slots(group)
+            serialized = group.SerializeToString(deterministic=True)
+            cached = self._groups.get(group.name)
+            if cached is None or cached[0] != serialized:
+                cached = (serialized, (await encode_json(group)).decode())
+                changed.append(cached[1])
+            groups[group.name] = cached
+            sliced_bytes += len(serialized)
             if sliced_bytes >= SLICE_BYTES:
                 sliced_bytes = 0
                 await asyncio.sleep(0)
-        moved = "" if transitions is None else await _encode_transitions(transitions)
+        encoded_transitions = "" if transitions is None else await _encode_transitions(transitions)
         del status.groups[:]
-        gone = [name for name in self._groups if name not in groups]
+        deleted = [name for name in self._groups if name not in groups]
         self._groups = groups
-        self._head = {**to_json_dict(status), "leases": leases}
-        self._transitions = moved or self._transitions
-        self._publish(coordinator, changed, gone, moved)
+        self._summary = {**to_json_dict(status), "leases": leases}
+        self._transitions = encoded_transitions or self._transitions
+        self._publish(coordinator, changed, deleted, encoded_transitions)
 
-    def cloud(self, coordinator: Coordinator, trouble: str) -> None:
-        """There is nothing new to tell but that, and why."""
-        self._publish(coordinator, [], [], "", trouble)
+    def publish_error(self, coordinator: Coordinator, error: str) -> None:
+        """Publish a version that keeps the previous data and reports why the update failed."""
+        self._publish(coordinator, [], [], "", error)
 
     def _publish(
         self,
         coordinator: Coordinator,
         changed: list[str],
-        gone: list[str],
+        deleted: list[str],
         transitions: str,
-        trouble: str = "",
+        error: str = "",
     ) -> None:
-        standing = standing_of(coordinator)
-        self._head |= {
+        freshness = measure_freshness(coordinator)
+        self._summary |= {
             "node": coordinator.name,
-            "quorum": standing.quorum,
-            "cut_off_ms": standing.cut_off_ms,
-            "behind": standing.behind,
-            "draining": standing.draining,
-            "trouble": trouble,
+            "quorum": freshness.quorum,
+            "cut_off_ms": freshness.cut_off_ms,
+            "behind": freshness.behind,
+            "draining": freshness.draining,
+            "trouble": error,
         }
-        self.change = self._event(changed, gone, transitions, complete=False)
-        self._everything = b""
+        self.delta = self._encode_event(changed, deleted, transitions, complete=False)
+        self._snapshot = b""
         self.version += 1
 
-    def _event(
-        self, groups: list[str], gone: list[str], transitions: str, *, complete: bool
+    def _encode_event(
+        self, groups: list[str], deleted: list[str], transitions: str, *, complete: bool
     ) -> bytes:
-        """Joined from JSON that is at hand: a group is converted once, for all viewers."""
-        head = json.dumps({**self._head, "complete": complete, "gone": gone})
+        """Join JSON fragments, so that each group is encoded only once for all viewers."""
+        summary = json.dumps({**self._summary, "complete": complete, "gone": deleted})
         rest = f', "transitions": {transitions}' if transitions else ""
-        data = f'{head[:-1]}, "groups": [{", ".join(groups)}]{rest}}}'
+        data = f'{summary[:-1]}, "groups": [{", ".join(groups)}]{rest}}}'
         return f"event: status\ndata: {data}\n\n".encode()
 
 
@@ -118,8 +118,8 @@ async def _encode_transitions(response: admin_pb2.ListTransitionsResponse) -> st
     return f"[{', '.join(encoded)}]"
 
 
-async def _take_leases(group: types_pb2.Group) -> dict[str, list[int | None]]:
-    """Takes out of a group what changes with every heartbeat, so that the rest can be compared."""
+async def _extract_leases(group: types_pb2.Group) -> dict[str, list[int | None]]:
+    """Remove and return the fields that change with every heartbeat, so the rest is comparable."""
     leases: dict[str, list[int | None]] = {}
     for number, member in enumerate(group.members, 1):
         if number % SLICE_MEMBERS == 0:
@@ -143,8 +143,8 @@ async def _take_leases(group: types_pb2.Group) -> dict[str, list[int | None]]:
     return leases
 
 
-def _shorten(group: types_pb2.Group) -> None:
-    if len(group.slots) > SLOTS_TOLD:
-        telling = [slot for slot in group.slots if not slot.owner or slot.moving_to]
+def _trim_slots(group: types_pb2.Group) -> None:
+    if len(group.slots) > SLOTS_MAX:
+        notable = [slot for slot in group.slots if not slot.owner or slot.moving_to]
         del group.slots[:]
-        group.slots.extend(telling[:SLOTS_TOLD])
+        group.slots.extend(notable[:SLOTS_MAX])

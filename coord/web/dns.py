@@ -1,4 +1,4 @@
-"""The node's DNS port, UDP and TCP. What it says stands in `names`."""
+"""The node's DNS server, over UDP and TCP. `dns_records` builds the responses."""
 
 import asyncio
 import logging
@@ -14,16 +14,16 @@ from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare
 from coord.node.port import Coordinator
 from coord.system import SystemClock
-from coord.web.dns_records import QUERY_BYTES_MAX, Names
+from coord.web.dns_records import QUERY_BYTES_MAX, DnsResponder
 
 log = logging.getLogger(__name__)
 
 SHARE: Final = 0.1
-"""Of the event loop. An answer takes about 0.4 ms, so this allows 250 per second."""
+"""Share of the event loop. A response takes about 0.4 ms, so this allows 250 per second."""
 IDLE_S: Final = 5.0
-"""For one question and its answer over TCP; resolvers ask and leave."""
+"""Time limit for one query and response over TCP; resolvers do not keep connections open."""
 UNREAD_BYTES_MAX: Final = 16_384
-"""Pipelined questions on one connection. More abort it."""
+"""Limit for pipelined queries on one connection. Exceeding it aborts the connection."""
 
 
 class _StreamProtocol(asyncio.StreamReaderProtocol):
@@ -41,13 +41,13 @@ class _StreamProtocol(asyncio.StreamReaderProtocol):
 
 
 class DnsServer:
-    """The open ports. They differ only where the address asked for port 0."""
+    """The UDP and TCP listeners. Their ports differ only if the address specified port 0."""
 
     udp_port: int
     tcp_port: int
 
-    def __init__(self, names: Names) -> None:
-        self._names = names
+    def __init__(self, responder: DnsResponder) -> None:
+        self._responder = responder
         self._clock = SystemClock()
         self._share = LoopShare(self._clock, SHARE)
         self._log = RateLimitedLog(log)
@@ -63,7 +63,7 @@ class DnsServer:
         self._udp = await _bind_udp(host, port)
         self.tcp_port = self._tcp.number
         self.udp_port = self._udp.getsockname()[1]
-        self._keep(asyncio.create_task(self._serve_udp(self._udp)))
+        self._track(asyncio.create_task(self._serve_udp(self._udp)))
 
     def close(self) -> None:
         for task in self._tasks:
@@ -77,13 +77,13 @@ class DnsServer:
             self._udp.close()
             self._udp = None
 
-    def _keep(self, task: asyncio.Task[None]) -> None:
+    def _track(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def _answer(self, packet: bytes, *, over_tcp: bool = False) -> bytes | None:
         try:
-            return self._names.answer(packet, over_tcp=over_tcp)
+            return self._responder.answer(packet, over_tcp=over_tcp)
         except Exception:
             self._log.exception("unexpected exception while answering a DNS query")
             return None
@@ -93,7 +93,7 @@ class DnsServer:
 
     async def _answer_datagrams(self, sock: socket.socket) -> None:
         """Reads only while the share has time, so the kernel drops a flood at no cost to the event
-        loop. Resolvers ask again, or another node."""
+        loop. Resolvers retry here or on another node."""
         while True:
             with suppress(OSError):  # Includes a full send buffer: the answer is dropped.
                 try:
@@ -110,7 +110,7 @@ class DnsServer:
             # `drain` then waits until the kernel has the whole answer, so an abort loses none.
             writer.transport.set_write_buffer_limits(0)
             self._connections.add(connection)
-            self._keep(asyncio.create_task(self._serve_tcp(protocol, reader, writer)))
+            self._track(asyncio.create_task(self._serve_tcp(protocol, reader, writer)))
 
         protocol = _StreamProtocol(asyncio.StreamReader(), start)
         protocol.connection = connection
@@ -134,7 +134,7 @@ class DnsServer:
     async def _exchange(
         self, protocol: _StreamProtocol, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> bool:
-        """One question and its answer; False: this was no question."""
+        """Serve one query. Return False if the input was not a valid query."""
         size = int.from_bytes(await reader.readexactly(2), "big")
         if size > QUERY_BYTES_MAX:
             return False
@@ -151,8 +151,8 @@ class DnsServer:
 async def _bind_udp(host: str, port: int) -> socket.socket:
     """Binds the first of the host's addresses that works. Raises OSError."""
     failure = OSError(f"{host} has no address")
-    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-    for family, kind, _, _, address in found:
+    addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+    for family, kind, _, _, address in addresses:
         try:
             with ExitStack() as opened:
                 sock = opened.enter_context(socket.socket(family, kind))
@@ -181,12 +181,12 @@ async def _wait_until_readable(sock: socket.socket) -> None:
 async def start_dns(
     coordinator: Coordinator, address: str, *, connections_max: int = DNS_MAX
 ) -> DnsServer:
-    """Answers on `address` ("host:port"; port 0: any free ones).
+    """Serve DNS on `address` ("host:port"; port 0 picks free ones).
 
-    Raises ConfigError if they cannot be opened.
+    Raises ConfigError if a port cannot be opened.
     """
     host, _, port = address.rpartition(":")
-    server = DnsServer(Names(coordinator))
+    server = DnsServer(DnsResponder(coordinator))
     try:
         await server.open(host.strip("[]"), int(port), connections_max)
     except OSError as error:

@@ -23,7 +23,7 @@ STATUS: Final = {
     "UNAVAILABLE": 503,
     "DEADLINE_EXCEEDED": 504,
 }
-"""gRPC's codes, which every CoordError has, as HTTP's; any other is 500."""
+"""HTTP status for each CoordError's gRPC code. Any other code maps to 500."""
 RETRY_AFTER_S: Final = 1
 
 
@@ -32,7 +32,7 @@ def error_middleware() -> Middleware:
     limited = RateLimitedLog(log)
 
     @web.middleware
-    async def answer_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             if not is_utf8(request.raw_path):
                 raise InvalidArgument("the URL is not valid UTF-8")
@@ -40,24 +40,25 @@ def error_middleware() -> Middleware:
         except CoordError as error:
             return error_response(request, error)
         except web.HTTPNotFound:
-            known = "/, /v1/status, /metrics, /healthz, /readyz, /primary/GROUP/MEMBER"
-            return web.Response(status=404, text=f"nothing here; there is {known}\n")
+            paths = "/, /v1/status, /metrics, /healthz, /readyz, /primary/GROUP/MEMBER"
+            return web.Response(status=404, text=f"not found; available paths: {paths}\n")
         except web.HTTPException as error:
             return web.Response(status=error.status, body=error.body, headers=error.headers)
         except Exception:
             limited.exception(
-                "an HTTP request failed unforeseen", extra={"path": request.path[:200]}
+                "unexpected exception in an HTTP handler", extra={"path": request.path[:200]}
             )
-            return web.Response(status=500, text="this node made a mistake; its log has more\n")
+            return web.Response(status=500, text="internal error; see this node's log\n")
 
-    return answer_errors
+    return middleware
 
 
 def error_response(request: web.Request, error: CoordError) -> web.Response:
     """JSON with the error's parts under /v1/, otherwise its message as text."""
     status, text = STATUS.get(error.code, 500), f"{error.message}\n"
     if status == 401 and request.method == "GET":
-        # A browser asks for it, and then sends it along with everything, events too.
+        # The browser prompts once, then sends the credentials with every request, including
+        # /events.
         challenge = {"WWW-Authenticate": 'Basic realm="coord: any name, token as password"'}
         return web.Response(status=status, text=text, headers=challenge)
     headers = {"Retry-After": str(RETRY_AFTER_S)} if status == 429 else {}

@@ -1,13 +1,13 @@
-"""`/events`: the cluster as server-sent events, for the dashboard and for `curl -N`.
+"""`/events`: the cluster state as server-sent events, for the dashboard and for `curl -N`.
 
     event: status
     data: {"complete": true, "groups": [...], "gone": [], "leases": {...}, "nodes": [...], ...}
 
-The first message has everything; the next ones only the groups that changed (and in `gone` the
-names of deleted ones), but always the rest of GetStatus, what this node's word is worth, and
-`leases`: {group: {member: [lease left in ms, silent for ms, progress]}}. `transitions` come when
-there is a new one. Nothing is queued for a slow viewer: it gets everything as it is by then,
-`complete` again.
+The first event is `complete`. Later ones contain only the groups that changed, and the names of
+deleted groups in `gone`. Every event has the rest of GetStatus, this node's freshness (`quorum`,
+`cut_off_ms`, `behind`, `draining`), the reason for a failed update (`trouble`), and `leases`:
+{group: {member: [lease left in ms, silent for ms, progress]}}. `transitions` is included when there
+is a new one. Nothing is queued for a slow viewer: it gets a new `complete` event instead.
 """
 
 import asyncio
@@ -23,33 +23,33 @@ from coord.errors import CoordError, TooMuch, Unavailable
 from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
 from coord.web.admission import Admission
-from coord.web.dashboard_state import Picture
-from coord.web.reads import Call
+from coord.web.dashboard_state import DashboardState
+from coord.web.json_api import Call
 
 log = logging.getLogger("coord.web.live")
 
 VIEWERS_MAX: Final = 64
-"""Whole control rooms; each viewer holds one connection and up to one message. Viewers never
-get more than a quarter of the port's connections."""
-REST_S: Final = 0.25
-"""Between two pictures at least: four a second look alive, more nobody can read."""
+"""Each viewer holds one connection and at most one event. Viewers are also limited to a quarter of
+the port's connections."""
+PAUSE_MIN_S: Final = 0.25
+"""Minimum time between updates. Four per second look live, and more are unreadable."""
 PERIOD_S: Final = 1.0
-"""A new picture at least this often, for the leases' sake."""
-REST_PER_WORK: Final = 10
-"""A picture that took 50 ms (hundreds of groups) is followed by a rest of half a second: watching
-must not cost the node its heartbeats."""
-REST_MAX_S: Final = 2.0
+"""Update at least this often, to keep the leases current."""
+PAUSE_PER_WORK: Final = 10
+"""An update that took 50 ms (hundreds of groups) is followed by a pause of 500 ms, so that viewers
+do not delay heartbeats."""
+PAUSE_MAX_S: Final = 2.0
 TIMEOUT_S: Final = 3.0
-"""For the node's own API; a page that waits longer for an answer should say so."""
-SILENCE_S: Final = 5.0
-"""Proxies cut connections on which nothing comes."""
-STUCK_S: Final = 30.0
+"""For calls to the node's own API. After this the dashboard reports an error."""
+KEEPALIVE_S: Final = 5.0
+"""Proxies close idle connections."""
+WRITE_TIMEOUT_S: Final = 30.0
 """A viewer that takes longer to read one message is disconnected."""
-TRANSITIONS_TOLD: Final = 60
+TRANSITIONS_MAX: Final = 60
 
 
-class Live:
-    """One picture for all viewers, drawn only while somebody looks."""
+class EventStream:
+    """Serves `/events` from one shared state, which is updated only while there are viewers."""
 
     def __init__(
         self, coordinator: Coordinator, call: Call, admission: Admission, connections_max: int
@@ -61,120 +61,120 @@ class Live:
         self._log = RateLimitedLog(log)
         self._viewers_max = min(VIEWERS_MAX, max(1, connections_max // 4))
         self._viewers = 0
-        self._drawing: asyncio.Task[None] | None = None
-        self._picture = Picture()
+        self._updater: asyncio.Task[None] | None = None
+        self._state = DashboardState()
         self._published = asyncio.Event()
-        """Set when this version of the picture is out of date; each version has its own."""
-        self._stirred = asyncio.Event()
-        self._moved = True
-        """There may be transitions that the picture does not have."""
+        """Set when the next version is published; each version has its own event."""
+        self._changed = asyncio.Event()
+        self._transitions_stale = True
+        """There may be transitions that the state does not have yet."""
         self._closed = False
-        self._unsubscribe = coordinator.subscribe(self._notice)
+        self._unsubscribe = coordinator.subscribe(self._handle_events)
 
     async def serve(self, request: web.Request) -> web.StreamResponse:
         if self._closed:
             raise Unavailable(f"{self._coordinator.name} is about to stop")
         if self._viewers >= self._viewers_max:
-            raise TooMuch(f"{self._viewers} viewers are watching this node; ask another one")
+            raise TooMuch(f"{self._viewers} viewers are watching this node; use another node")
         response = web.StreamResponse(headers={"X-Accel-Buffering": "no"})
         response.content_type = "text/event-stream"
-        self._enter()
+        self._add_viewer()
         try:
             await response.prepare(request)
-            await self._show(request, response)
+            await self._stream(request, response)
         except (ConnectionError, TimeoutError):
             self._sender.abort(request)  # The viewer left, or stopped reading.
         finally:
-            self._leave()
+            self._remove_viewer()
         return response
 
     def close(self) -> None:
-        """Lets all viewers go."""
+        """End all streams."""
         self._closed = True
         self._unsubscribe()
         self._published.set()
 
-    def _enter(self) -> None:
+    def _add_viewer(self) -> None:
         self._viewers += 1
-        if self._drawing is None:
-            # What an earlier viewer saw is old by now.
-            self._picture, self._moved = Picture(), True
-            self._drawing = asyncio.create_task(self._draw_within_share())
+        if self._updater is None:
+            # State left over from earlier viewers is stale.
+            self._state, self._transitions_stale = DashboardState(), True
+            self._updater = asyncio.create_task(self._update_within_share())
 
-    def _leave(self) -> None:
+    def _remove_viewer(self) -> None:
         self._viewers -= 1
-        if not self._viewers and self._drawing is not None:
-            self._drawing.cancel()
-            self._drawing = None
+        if not self._viewers and self._updater is not None:
+            self._updater.cancel()
+            self._updater = None
 
-    async def _show(self, request: web.Request, response: web.StreamResponse) -> None:
-        seen = 0
+    async def _stream(self, request: web.Request, response: web.StreamResponse) -> None:
+        sent_version = 0
         while not self._closed:
-            picture = self._picture
-            if picture.version == seen:
-                message = await _silence(self._published)
+            state = self._state
+            if state.version == sent_version:
+                message = await _wait_or_keepalive(self._published)
             else:
-                follows = seen and picture.version == seen + 1
-                message = picture.change if follows else picture.everything
-                seen = picture.version
+                consecutive = sent_version and state.version == sent_version + 1
+                message = state.delta if consecutive else state.snapshot
+                sent_version = state.version
             if message:
-                async with asyncio.timeout(STUCK_S):
+                async with asyncio.timeout(WRITE_TIMEOUT_S):
                     await self._sender.write(request, response, message)
 
-    def _notice(self, events: Sequence[Event]) -> None:
+    def _handle_events(self, events: Sequence[Event]) -> None:
         for event in events:
             if isinstance(event, Moved | TakenOver):
-                self._moved = True
+                self._transitions_stale = True
             if not isinstance(event, Renewed | Answered | Passed):
-                self._stirred.set()
+                self._changed.set()
 
-    async def _draw_within_share(self) -> None:
-        await self._share.run("dashboard", self._draw(), wait_s=None)
+    async def _update_within_share(self) -> None:
+        await self._share.run("dashboard", self._update_loop(), wait_s=None)
 
-    async def _draw(self) -> None:
+    async def _update_loop(self) -> None:
         now_s = asyncio.get_running_loop().time
         while True:
-            self._stirred.clear()
-            begun_s = now_s()
-            trouble = await self._try_to_draw()
-            if trouble:
-                self._picture.cloud(self._coordinator, trouble)
+            self._changed.clear()
+            started_s = now_s()
+            problem = await self._try_update()
+            if problem:
+                self._state.publish_error(self._coordinator, problem)
             published, self._published = self._published, asyncio.Event()
             published.set()
-            work_s = 0.0 if trouble else now_s() - begun_s
-            await asyncio.sleep(min(max(REST_S, work_s * REST_PER_WORK), REST_MAX_S))
-            await _settled(self._stirred, PERIOD_S - REST_S)
+            work_s = 0.0 if problem else now_s() - started_s
+            await asyncio.sleep(min(max(PAUSE_MIN_S, work_s * PAUSE_PER_WORK), PAUSE_MAX_S))
+            await _wait_for(self._changed, PERIOD_S - PAUSE_MIN_S)
 
-    async def _try_to_draw(self) -> str:
-        """Returns why it was not possible; empty: it was."""
+    async def _try_update(self) -> str:
+        """Return an error message, or "" on success."""
         name = self._coordinator.name
-        moved, self._moved = self._moved, False
+        transitions_stale, self._transitions_stale = self._transitions_stale, False
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 status = await self._call("GetStatus", b"")
-                transitions = await self._newest_transitions() if moved else None
-            await self._picture.draw(
+                transitions = await self._fetch_transitions() if transitions_stale else None
+            await self._state.update(
                 self._coordinator, admin_pb2.GetStatusResponse.FromString(status), transitions
             )
         except TimeoutError:
-            trouble = f"{name} gave no answer within {TIMEOUT_S:.0f} s"
+            problem = f"{name} did not respond within {TIMEOUT_S:.0f} s"
         except CoordError as error:
-            trouble = error.message
+            problem = error.message
         except Exception:
-            self._log.exception("the dashboard's picture could not be drawn")
-            trouble = f"{name} made a mistake; its log has more"
+            self._log.exception("unexpected exception while updating the dashboard state")
+            problem = f"internal error on {name}; see its log"
         else:
             return ""
-        self._moved = self._moved or moved
-        return trouble
+        self._transitions_stale = self._transitions_stale or transitions_stale
+        return problem
 
-    async def _newest_transitions(self) -> admin_pb2.ListTransitionsResponse:
-        asked = admin_pb2.ListTransitionsRequest(limit=TRANSITIONS_TOLD)
-        answer = await self._call("ListTransitions", asked.SerializeToString())
-        return admin_pb2.ListTransitionsResponse.FromString(answer)
+    async def _fetch_transitions(self) -> admin_pb2.ListTransitionsResponse:
+        request = admin_pb2.ListTransitionsRequest(limit=TRANSITIONS_MAX)
+        response = await self._call("ListTransitions", request.SerializeToString())
+        return admin_pb2.ListTransitionsResponse.FromString(response)
 
 
-async def _settled(event: asyncio.Event, timeout_s: float) -> bool:
+async def _wait_for(event: asyncio.Event, timeout_s: float) -> bool:
     try:
         async with asyncio.timeout(timeout_s):
             return await event.wait()
@@ -182,6 +182,6 @@ async def _settled(event: asyncio.Event, timeout_s: float) -> bool:
         return False
 
 
-async def _silence(published: asyncio.Event) -> bytes:
-    """Returns nothing once there is news; before that, a comment that keeps the connection open."""
-    return b"" if await _settled(published, SILENCE_S) else b": still here\n\n"
+async def _wait_or_keepalive(published: asyncio.Event) -> bytes:
+    """Wait for the next version and return b"", or return a keep-alive comment on timeout."""
+    return b"" if await _wait_for(published, KEEPALIVE_S) else b": keep-alive\n\n"

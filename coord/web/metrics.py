@@ -1,19 +1,19 @@
-"""`/metrics` for Prometheus. Every name stands in this file, with what it means.
+"""`/metrics` for Prometheus. `list_metrics` enumerates all of coord's metrics with their help.
 
-What is replicated (groups, sessions, transitions) every node tells alike: take `max by (group)`
-over the nodes, never the sum. Lease margins and replication only the leader knows. Counters start
-with the process; what a node replays from its journal is not counted again.
+Every node reports the same values for replicated state (groups, sessions, transitions), so
+aggregate with `max by (group)`, never with `sum`. Only the leader reports lease margins and
+replication status. Counters start at process start; entries replayed from the journal are not
+counted again.
 
-Everything is read from the node when Prometheus asks, or counted from the events of applied
-entries, so that no other room needs to know that there are metrics. The exceptions are `stale_term`
-and `acknowledged`.
+Values are sampled from the node at scrape time or counted from the events of applied entries, so
+other packages need not know about metrics. The exceptions are `count_stale_term` and `observe_ack`.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from aiohttp import web
 from prometheus_client import CollectorRegistry, Histogram, PlatformCollector, ProcessCollector
@@ -31,87 +31,124 @@ from coord.engine.port import RaftRole
 from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr
 from coord.node.port import Coordinator
-from coord.web.building import BuildQueue
-from coord.web.freshness import standing_of
+from coord.web.build_queue import BuildQueue
+from coord.web.freshness import measure_freshness
 
 MEMBER: Final = ("group", "member")
-READ: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
+SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     # The node.
-    "coord_quorum": ("1: this node has recent contact to a majority. 0: it is cut off.", ()),
-    "coord_is_leader": ("1: this node leads the cluster.", ()),
-    "coord_raft_term": ("Grows with every election that was held.", ()),
+    "coord_quorum": ("1 if this node has recent contact with a majority, else 0.", ()),
+    "coord_is_leader": ("1 if this node is the Raft leader, else 0.", ()),
+    "coord_raft_term": ("Current Raft term; increases with every election.", ()),
     "coord_elections_total": ("Elections that this node has started.", ()),
-    "coord_applied_index": ("The newest log entry that this node has applied.", ()),
-    "coord_commit_index": ("The newest log entry known to be on a majority's disks.", ()),
+    "coord_applied_index": ("Index of the last log entry that this node has applied.", ()),
+    "coord_commit_index": ("Index of the last log entry known to be committed.", ()),
     "coord_journal_bytes": ("Size of the journal on disk.", ()),
-    "coord_disk_free_bytes": ("Free space where the journal is.", ()),
-    "coord_fsync_seconds": ("How long the last fdatasync of the journal took.", ()),
-    "coord_round_trip_seconds": ("To the farthest other node, as the kernel measured it.", ()),
-    "coord_log_lines_dropped_total": ("Lines lost because the log was blocked or failed.", ()),
-    "coord_stalls": ("Times that this node stood still in the last ten minutes.", ()),
-    "coord_worst_stall_seconds": ("The longest of these.", ()),
+    "coord_disk_free_bytes": ("Free space on the journal's file system.", ()),
+    "coord_fsync_seconds": ("Duration of the journal's last fdatasync.", ()),
+    "coord_round_trip_seconds": ("Largest round-trip time to a peer, measured by the kernel.", ()),
+    "coord_log_lines_dropped_total": ("Log lines dropped because output blocked or failed.", ()),
+    "coord_stalls": ("Number of times this node stalled in the last ten minutes.", ()),
+    "coord_worst_stall_seconds": ("Longest stall of this node in the last ten minutes.", ()),
     "coord_diverged_nodes": ("Nodes whose replicated state differs from the others'.", ()),
-    "coord_feature_level": ("The feature level in use; 0 until all nodes support level 3.", ()),
-    "coord_streams": ("Members' connections to this node.", ()),
-    "coord_node_silent_seconds": ("Since another node was last heard by this one.", ("node",)),
+    "coord_feature_level": ("Active feature level; 0 until all nodes support level 3.", ()),
+    "coord_streams": ("Open member streams on this node.", ()),
+    "coord_node_silent_seconds": ("Time since the last message from a peer.", ("node",)),
     "coord_heartbeats_committed_total": ("Heartbeats that renewed a lease.", ()),
-    "coord_heartbeats_refused_total": ("Heartbeats of sessions that had ended.", ()),
-    "coord_stale_terms_refused_total": ("Terms found to be no longer the newest.", ()),
+    "coord_heartbeats_refused_total": ("Heartbeats refused because the session had ended.", ()),
+    "coord_stale_terms_refused_total": ("Term checks that found the term to be stale.", ()),
     # Groups.
-    "coord_sessions": ("Live members.", ("group",)),
-    "coord_standbys": ("Live members that own nothing and may take over.", ("group",)),
+    "coord_sessions": ("Members with a live session.", ("group",)),
+    "coord_standbys": ("Live members that own no slot and are eligible to take over.", ("group",)),
     "coord_standbys_unfit": ("Standbys that have failed or do not replicate.", ("group",)),
-    "coord_slots": ("Slots, each of which should have a primary.", ("group",)),
-    "coord_slots_without_primary": ("Slots that nobody owns.", ("group",)),
-    "coord_paused": ("1: no automatic failover until an operator resumes the group.", ("group",)),
-    "coord_lease_seconds": ("The shortest lease of the group's primaries.", ("group",)),
+    "coord_slots": ("Number of slots in the group.", ("group",)),
+    "coord_slots_without_primary": ("Slots without a primary.", ("group",)),
+    "coord_paused": ("1 if automatic failover of the group is paused, else 0.", ("group",)),
+    "coord_lease_seconds": ("Shortest lease duration among the group's primaries.", ("group",)),
     "coord_lease_margin_seconds": (
-        "What is left of the primary's lease; of several the least. Only the leader tells.",
+        "Shortest remaining lease among the group's primaries. Leader only.",
         ("group",),
     ),
-    "coord_objective_seconds": ("The failover delay that was promised.", ("group",)),
-    "coord_last_failover_seconds": ("How long the newest failover took.", ("group",)),
-    "coord_transitions_total": ("How often slots got another owner, and why.", ("group", "cause")),
-    # Members that report on their replication. Only the leader has these.
-    "coord_replication_state": ("1 for the member's present state.", (*MEMBER, "state")),
-    "coord_replication_sync": ("1: synchronous. 0: asynchronous.", MEMBER),
-    "coord_replication_timeline": ("PostgreSQL's timeline.", MEMBER),
-    "coord_replication_lag": ("Not applied yet: bytes of WAL, or transactions.", MEMBER),
-    "coord_replication_lag_seconds": ("The same as a time.", MEMBER),
+    "coord_objective_seconds": ("Configured objective for the failover time.", ("group",)),
+    "coord_last_failover_seconds": ("Duration of the last failover on lease expiry.", ("group",)),
+    "coord_transitions_total": ("Transitions to a new owner, by cause.", ("group", "cause")),
+    # Members that report replication status.
+    "coord_replication_state": (
+        "1 for the current replication state. Leader only.",
+        (*MEMBER, "state"),
+    ),
+    "coord_replication_sync": ("1 if replication is synchronous, else 0. Leader only.", MEMBER),
+    "coord_replication_timeline": ("PostgreSQL timeline. Leader only.", MEMBER),
+    "coord_replication_lag": ("Lag in bytes of WAL or in transactions. Leader only.", MEMBER),
+    "coord_replication_lag_seconds": ("Replication lag as a time. Leader only.", MEMBER),
 }
-"""Name -> (meaning, labels), for what is read at the moment of asking."""
+"""Name -> (help, labels) of the gauges and counters, which are sampled at scrape time."""
 
 FAILOVER: Final = "coord_failover_seconds"
-"""Histogram by cause: from the last sign of the old primary until the new one confirmed."""
 FAILOVER_PHASE: Final = "coord_failover_phase_seconds"
-"""Histogram by phase of failovers after a lease ran out: detect, decide, acknowledge."""
 COMMIT: Final = "coord_commit_seconds"
-"""Histogram: an empty entry to the leader, onto a majority's disks, and back. One is sent for each
-scrape, but at most one per second, so this is what a transition would take."""
-
 ACK: Final = "coord_heartbeat_ack_seconds"
-"""Histogram: from a heartbeat's arrival at this node until its ack leaves. One at a time is
-followed."""
 
 FAILOVER_BUCKETS_S: Final = (0.01, 0.05, 0.1, 0.25, 0.5, 1, 1.5, 2, 3, 4, 6, 10, 20, 60, 300)
-"""Fine where it matters: planned hand-overs take milliseconds, failovers about one lease."""
+"""Planned switchovers take milliseconds and failovers about one lease; both need resolution."""
 COMMIT_BUCKETS_S: Final = (0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1)
 ACK_BUCKETS_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1, 2, 5)
-COMMIT_PATIENCE_MS: Final = 1000
-"""Prometheus gives up after ten seconds; a commit that takes one is news enough."""
+HISTOGRAMS: Final[dict[str, tuple[str, tuple[str, ...], tuple[float, ...]]]] = {
+    FAILOVER: (
+        "Time from the last contact with the old primary until the new one acknowledged.",
+        ("cause",),
+        FAILOVER_BUCKETS_S,
+    ),
+    FAILOVER_PHASE: (
+        "Failover time after a lease expiry, by phase: detect, decide, acknowledge.",
+        ("phase",),
+        FAILOVER_BUCKETS_S,
+    ),
+    COMMIT: (
+        "Time to commit an empty log entry from this node, as a transition would take. "
+        "Measured once per scrape, at most once per second.",
+        (),
+        COMMIT_BUCKETS_S,
+    ),
+    ACK: (
+        "Time from a heartbeat's arrival at this node until its ack is sent. "
+        "Sampled one heartbeat at a time.",
+        (),
+        ACK_BUCKETS_S,
+    ),
+}
+"""Name -> (help, labels, buckets)."""
+
+COMMIT_TIMEOUT_MS: Final = 1000
+"""Well below Prometheus's scrape timeout of 10 s; a commit that takes 1 s is already alarming."""
 COMMIT_INTERVAL_S: Final = 1.0
 """A timed commit costs every node a disk write, and anybody may be allowed to scrape."""
 SLICE_SAMPLES: Final = 250
 """Read or encoded (about 2 ms) before the event loop may run other work."""
 OPENMETRICS_END: Final = b"# EOF\n"
 
-Reading = tuple[str, tuple[str, ...], float]
-"""Name, the labels' values, value."""
+Sample = tuple[str, tuple[str, ...], float]
+"""Metric name, label values, value."""
+
+
+class MetricInfo(NamedTuple):
+    name: str
+    type: str
+    labels: tuple[str, ...]
+    help: str
+
+
+def list_metrics() -> Iterator[MetricInfo]:
+    """Yield every `coord_*` metric. The client library adds `process_*` and `python_info`."""
+    for name, (help_text, labels) in SAMPLED.items():
+        yield MetricInfo(name, "counter" if name.endswith("_total") else "gauge", labels, help_text)
+    for name, (help_text, labels, _) in HISTOGRAMS.items():
+        yield MetricInfo(name, "histogram", labels, help_text)
 
 
 class Metrics:
     def __init__(self, coordinator: Coordinator, now_s: Callable[[], float]) -> None:
-        """`now_s`: a steady clock, such as the event loop's `time`."""
+        """`now_s` is a monotonic clock, such as the event loop's `time`."""
         self._coordinator = coordinator
         self._now_s = now_s
         self._counts: Counter[str] = Counter()
@@ -123,41 +160,19 @@ class Metrics:
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
         PlatformCollector(registry=self._registry)
-        self._failover = Histogram(
-            FAILOVER,
-            "From the last sign of the old primary until the new one confirmed.",
-            ("cause",),
-            buckets=FAILOVER_BUCKETS_S,
-            registry=self._registry,
-        )
-        self._phase = Histogram(
-            FAILOVER_PHASE,
-            "The same in parts, where a lease ran out: detect, decide, acknowledge.",
-            ("phase",),
-            buckets=FAILOVER_BUCKETS_S,
-            registry=self._registry,
-        )
-        self._commit = Histogram(
-            COMMIT,
-            "An empty entry to the leader, onto a majority's disks, and back.",
-            buckets=COMMIT_BUCKETS_S,
-            registry=self._registry,
-        )
-        self._ack = Histogram(
-            ACK,
-            "From a heartbeat's arrival at this node until its ack leaves.",
-            buckets=ACK_BUCKETS_S,
-            registry=self._registry,
-        )
-        self.close = coordinator.subscribe(self._notice)
+        self._histograms = {
+            name: Histogram(name, help_text, labels, buckets=buckets, registry=self._registry)
+            for name, (help_text, labels, buckets) in HISTOGRAMS.items()
+        }
+        self.close = coordinator.subscribe(self._handle_events)
 
-    def stale_term(self) -> None:
-        """Somebody asked whether a term is still the newest, and it was not."""
+    def count_stale_term(self) -> None:
+        """Count a term check that found the term to be stale."""
         self._stale_terms += 1
 
-    def acknowledged(self, seconds: float) -> None:
-        """A heartbeat got its ack."""
-        self._ack.observe(seconds)
+    def observe_ack(self, seconds: float) -> None:
+        """Record the time from a heartbeat's arrival to its ack."""
+        self._histograms[ACK].observe(seconds)
 
     async def serve(self, request: web.Request) -> web.Response:
         try:
@@ -165,78 +180,80 @@ class Metrics:
             content_type.encode("ascii")  # It may repeat a part of the request's header.
         except ValueError:
             raise InvalidArgument("the Accept header has an invalid version") from None
-        await self._time_a_commit()
+        await self._measure_commit()
         async with self._builds.turn(request):
             body = await _encode_in_slices(await self._collect(), encode)
         body += encode(self._registry)
         return web.Response(body=body, headers={"Content-Type": content_type})
 
-    async def _time_a_commit(self) -> None:
-        begun_s = self._now_s()
-        if begun_s < self._next_commit_s or not self._coordinator.status().quorum:
+    async def _measure_commit(self) -> None:
+        started_s = self._now_s()
+        if started_s < self._next_commit_s or not self._coordinator.status().quorum:
             return
-        self._next_commit_s = begun_s + COMMIT_INTERVAL_S
-        with suppress(CoordError):  # It counts for the time that it took to fail.
-            await self._coordinator.read_barrier(timeout_ms=COMMIT_PATIENCE_MS)
-        self._commit.observe(self._now_s() - begun_s)
+        self._next_commit_s = started_s + COMMIT_INTERVAL_S
+        with suppress(CoordError):  # A failed commit is recorded with its duration too.
+            await self._coordinator.read_barrier(timeout_ms=COMMIT_TIMEOUT_MS)
+        self._histograms[COMMIT].observe(self._now_s() - started_s)
 
     async def _collect(self) -> list[Metric]:
         families: dict[str, GaugeMetricFamily | CounterMetricFamily] = {}
-        for name, (meaning, labels) in READ.items():
+        for name, (help_text, labels) in SAMPLED.items():
             family = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
-            families[name] = family(name, meaning, labels=labels)
-        for number, (name, labels, value) in enumerate(self._readings(), 1):
+            families[name] = family(name, help_text, labels=labels)
+        for number, (name, labels, value) in enumerate(self._samples(), 1):
             families[name].add_metric(labels, value)
             if number % SLICE_SAMPLES == 0:
                 await asyncio.sleep(0)
         return list(families.values())
 
-    def _readings(self) -> Iterator[Reading]:
+    def _samples(self) -> Iterator[Sample]:
         """The state may change between two readings; each group is read at one moment."""
-        yield from list(_of_node(self._coordinator))
+        yield from list(_sample_node(self._coordinator))
         for name in ("coord_heartbeats_committed_total", "coord_heartbeats_refused_total"):
             yield name, (), self._counts[name]
-        if self._stale_terms:  # Whoever checks terms may not tell us; then a zero would be a lie.
+        if self._stale_terms:  # Resources may check terms locally, so 0 would mislead.
             yield "coord_stale_terms_refused_total", (), self._stale_terms
         for name in list(self._coordinator.state.groups):
             if group := self._coordinator.state.groups.get(name):
-                yield from list(_of_group(self._coordinator, group))
-                # Told from the start: a rate needs to have seen the zero.
-                yield self._count(group.name, Cause.EXPIRED)
+                yield from list(_sample_group(self._coordinator, group))
+                # Export the counter from the start: rate() needs to see the initial zero.
+                yield self._transition_sample(group.name, Cause.EXPIRED)
         for name, cause in list(self._transitions):
             if cause != Cause.EXPIRED and name in self._coordinator.state.groups:
-                yield self._count(name, cause)
+                yield self._transition_sample(name, cause)
 
-    def _count(self, group: GroupName, cause: Cause) -> Reading:
+    def _transition_sample(self, group: GroupName, cause: Cause) -> Sample:
         labels = (group, cause.name.lower())
         return "coord_transitions_total", labels, self._transitions[group, cause]
 
-    def _notice(self, events: Sequence[Event]) -> None:
+    def _handle_events(self, events: Sequence[Event]) -> None:
         if self._caught_up:
             for event in events:
-                self._note(event)
+                self._count_event(event)
         else:
-            # The journal's replay ends when this node has what a majority has.
-            self._caught_up = standing_of(self._coordinator).trouble == ""
+            # Journal replay is over once this node has caught up with the majority.
+            self._caught_up = measure_freshness(self._coordinator).stale_reason == ""
 
-    def _note(self, event: Event) -> None:
+    def _count_event(self, event: Event) -> None:
         match event:
             case Renewed():
                 self._counts["coord_heartbeats_committed_total"] += len(event.handles)
                 self._counts["coord_heartbeats_refused_total"] += len(event.not_renewed)
-            case Moved() if _took_over(event.transition):
+            case Moved() if _has_successor(event.transition):
                 self._transitions[event.transition.group, event.transition.cause] += 1
             case TakenOver() if event.transition.cause != Cause.VACANT:
-                self._time(event.transition)
+                self._observe_failover(event.transition)
             case _:
                 pass
 
-    def _time(self, told: Transition) -> None:
-        self._failover.labels(told.cause.name.lower()).observe(told.delay_ms / 1000)
-        if told.cause == Cause.EXPIRED:
-            self._phase.labels("detect").observe(told.detect_ms / 1000)
-            self._phase.labels("decide").observe(told.decide_ms / 1000)
-            self._phase.labels("acknowledge").observe(told.acknowledged_ms / 1000)
+    def _observe_failover(self, transition: Transition) -> None:
+        cause = transition.cause.name.lower()
+        self._histograms[FAILOVER].labels(cause).observe(transition.delay_ms / 1000)
+        if transition.cause == Cause.EXPIRED:
+            phases = self._histograms[FAILOVER_PHASE]
+            phases.labels("detect").observe(transition.detect_ms / 1000)
+            phases.labels("decide").observe(transition.decide_ms / 1000)
+            phases.labels("acknowledge").observe(transition.acknowledged_ms / 1000)
 
 
 class _OneFamily(Collector):
@@ -262,12 +279,12 @@ async def _encode_in_slices(families: list[Metric], encode: Callable[[Collector]
     return bytes(encoded)
 
 
-def _took_over(transition: Transition) -> bool:
-    """Not so where the owner was lost and nobody was fit: the transition that ends that counts."""
+def _has_successor(transition: Transition) -> bool:
+    """False if the owner was lost with no successor; only the later takeover is counted."""
     return any(move.new for move in transition.moves)
 
 
-def _of_node(coordinator: Coordinator) -> Iterator[Reading]:
+def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
     status = coordinator.status()
     yield "coord_quorum", (), status.quorum
     yield "coord_is_leader", (), status.role == RaftRole.LEADER
@@ -293,15 +310,15 @@ def _of_node(coordinator: Coordinator) -> Iterator[Reading]:
             yield "coord_node_silent_seconds", (node,), silent_s
 
 
-def _of_group(coordinator: Coordinator, group: Group) -> Iterator[Reading]:
+def _sample_group(coordinator: Coordinator, group: Group) -> Iterator[Sample]:
     state, labels = coordinator.state, (group.name,)
     owners = {slot.owner for slot in group.slots}
     members = state.members.get(group.name, {}).values()
     live = [(m, state.sessions[m.session]) for m in members if m.session in state.sessions]
     unfit = {s.handle for _, s in live if coordinator.is_unfit(s.handle)} - owners
-    fit = [s for _, s in live if is_eligible(state, s) and s.handle not in unfit]
+    eligible = [s for _, s in live if is_eligible(state, s) and s.handle not in unfit]
     yield "coord_sessions", labels, len(live)
-    yield "coord_standbys", labels, sum(s.handle not in owners for s in fit)
+    yield "coord_standbys", labels, sum(s.handle not in owners for s in eligible)
     yield "coord_standbys_unfit", labels, len(unfit)
     yield "coord_slots", labels, len(group.slots)
     yield "coord_slots_without_primary", labels, sum(not slot.owner for slot in group.slots)
@@ -312,7 +329,7 @@ def _of_group(coordinator: Coordinator, group: Group) -> Iterator[Reading]:
         (
             t
             for t in reversed(state.history.get(group.name, ()))
-            if t.cause == Cause.EXPIRED and _took_over(t)
+            if t.cause == Cause.EXPIRED and _has_successor(t)
         ),
         None,
     )
@@ -322,16 +339,16 @@ def _of_group(coordinator: Coordinator, group: Group) -> Iterator[Reading]:
     if owning:
         yield "coord_lease_seconds", labels, min(s.ttl_ms for s in owning) / 1000
     facts = [coordinator.facts(s.handle) for s in owning] if coordinator.leading else []
-    margins_ms = [known.lease_left_ms for known in facts if known is not None]
+    margins_ms = [member_facts.lease_left_ms for member_facts in facts if member_facts is not None]
     if margins_ms:
         yield "coord_lease_margin_seconds", labels, min(margins_ms) / 1000
     for member, session in live if coordinator.leading else ():
-        if (known := coordinator.facts(session.handle)) and known.report.replication:
-            yield from _of_replication((group.name, member.id), known.report.replication)
+        if (member_facts := coordinator.facts(session.handle)) and member_facts.report.replication:
+            yield from _sample_replication((group.name, member.id), member_facts.report.replication)
 
 
-def _of_replication(labels: tuple[str, str], status: Replication) -> Iterator[Reading]:
-    """What is unknown has no series."""
+def _sample_replication(labels: tuple[str, str], status: Replication) -> Iterator[Sample]:
+    """Unknown values have no series."""
     yield "coord_replication_state", (*labels, status.state.name.lower()), 1
     if status.sync:
         yield "coord_replication_sync", labels, status.sync == SyncMode.SYNC

@@ -1,9 +1,9 @@
-"""Yes or no, for load balancers and process supervisors: 200 or 503, to GET, HEAD and OPTIONS.
+"""Health probes for load balancers and supervisors: 200 or 503, to GET, HEAD and OPTIONS.
 
-HAProxy and cloud balancers route to the primary by asking `/primary/GROUP/MEMBER` for each member.
-The answers are hints, as everything said about ANOTHER member is: who must be certain checks terms
-where the write happens. A node that has lost the majority knows nothing of what happened since, so
-it says no to everything.
+HAProxy and cloud load balancers find the primary by probing `/primary/GROUP/MEMBER` for each
+member. The responses are routing hints and can be out of date; for safety, check terms where the
+write happens (`coord.fencing`). A node without a quorum cannot know the current roles, so it
+returns 503 for everything but `/healthz`.
 """
 
 from collections.abc import Awaitable, Callable
@@ -14,9 +14,9 @@ from coord.core.ids import NOBODY, GroupName, Handle, MemberId
 from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from coord.node.port import Coordinator
-from coord.web.freshness import standing_of
+from coord.web.freshness import measure_freshness
 
-Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
+Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def is_probe(path: str) -> bool:
@@ -29,38 +29,42 @@ class Probes:
         self._coordinator = coordinator
 
     def routes(self) -> list[web.RouteDef]:
-        answers: dict[str, Answer] = {
+        handlers: dict[str, Handler] = {
             "/healthz": self._alive,
             "/readyz": self._ready,
-            "/primary/{group}": self._where,
+            "/primary/{group}": self._primary_address,
             "/primary/{group}/{member}": self._primary,
             "/standby/{group}/{member}": self._standby,
         }
-        # `web.get` answers HEAD too; OPTIONS is what HAProxy asks if not told otherwise.
-        return [add(path, a) for path, a in answers.items() for add in (web.get, web.options)]
+        # `web.get` also serves HEAD. OPTIONS is HAProxy's default method.
+        return [
+            add(path, handler)
+            for path, handler in handlers.items()
+            for add in (web.get, web.options)
+        ]
 
     async def _alive(self, request: web.Request) -> web.Response:
-        """The process runs and its loop turns. Restarting it would mend nothing else."""
-        return _yes(f"{self._coordinator.name} is alive")
+        """Liveness: the event loop is running. A restart would not fix any other problem."""
+        return _ok(f"{self._coordinator.name} is alive")
 
     async def _ready(self, request: web.Request) -> web.Response:
         if self._coordinator.draining:
             raise Unavailable(f"{self._coordinator.name} is about to stop")
-        self._demand_footing()
-        return _yes(f"{self._coordinator.name} is ready")
+        self._require_fresh_state()
+        return _ok(f"{self._coordinator.name} is ready")
 
-    async def _where(self, request: web.Request) -> web.Response:
-        """The primary's address as text, or more as JSON to those who accept that."""
+    async def _primary_address(self, request: web.Request) -> web.Response:
+        """Return the primary's address as text, or its details if the client accepts JSON."""
         group = self._group(request)
-        owner, place, slot = self._owner(request, group)
+        owner, index, slot = self._owner(request, group)
         if owner is None:
             raise Unavailable(f"{group.name} has no primary now")
         if "json" not in request.headers.get("Accept", ""):
-            return _yes(owner.address or owner.member)
+            return _ok(owner.address or owner.member)
         return web.json_response(
             {
                 "group": group.name,
-                "slot": place,
+                "slot": index,
                 "member": owner.member,
                 "address": owner.address,
                 "term": str(slot.term),
@@ -68,7 +72,7 @@ class Probes:
         )
 
     async def _primary(self, request: web.Request) -> web.Response:
-        """Does the member own a slot of the group (with `?slot=N`: that one)?"""
+        """Succeed if the member owns a slot of the group, or with `?slot=N` that slot."""
         group = self._group(request)
         member = request.match_info["member"]
         if "slot" in request.query:
@@ -79,23 +83,23 @@ class Probes:
             owns = session is not None and session.handle in owners_of(group)
         if not owns:
             raise Unavailable(f"{member} is not primary of {group.name}")
-        return _yes(f"{member} is primary of {group.name}")
+        return _ok(f"{member} is primary of {group.name}")
 
     async def _standby(self, request: web.Request) -> web.Response:
         group = self._group(request)
         member = MemberId(request.match_info["member"])
-        if why := why_no_standby(self._coordinator, group, owners_of(group), member):
-            raise Unavailable(why)
-        return _yes(f"{member} is standby in {group.name}")
+        if reason := check_standby(self._coordinator, group, owners_of(group), member):
+            raise Unavailable(reason)
+        return _ok(f"{member} is standby in {group.name}")
 
-    def _demand_footing(self) -> None:
-        trouble = standing_of(self._coordinator).trouble
-        if trouble:
-            raise Unavailable(f"{self._coordinator.name} cannot tell: {trouble}")
+    def _require_fresh_state(self) -> None:
+        reason = measure_freshness(self._coordinator).stale_reason
+        if reason:
+            raise Unavailable(f"{self._coordinator.name} has no current state: {reason}")
 
     def _group(self, request: web.Request) -> Group:
-        """Footing first: a node that is cut off cannot know that a group does not exist."""
-        self._demand_footing()
+        """Check freshness first: a stale node cannot know that a group does not exist."""
+        self._require_fresh_state()
         name = request.match_info["group"]
         group = self._coordinator.state.groups.get(GroupName(name))
         if group is None:
@@ -103,24 +107,24 @@ class Probes:
         return group
 
     def _owner(self, request: web.Request, group: Group) -> tuple[Session | None, int, Slot]:
-        told = request.query.get("slot", "0")
-        place = int(told) if told.isascii() and told.isdecimal() and len(told) < 7 else -1
-        if not 0 <= place < len(group.slots):
+        text = request.query.get("slot", "0")
+        index = int(text) if text.isascii() and text.isdecimal() and len(text) < 7 else -1
+        if not 0 <= index < len(group.slots):
             raise InvalidArgument(
-                f"slot {told[:20]!r} is not one of {group.name}'s: 0 to {len(group.slots) - 1}"
+                f"slot {text[:20]!r} is not one of {group.name}'s: 0 to {len(group.slots) - 1}"
             )
-        slot = group.slots[place]
-        return self._coordinator.state.sessions.get(slot.owner), place, slot
+        slot = group.slots[index]
+        return self._coordinator.state.sessions.get(slot.owner), index, slot
 
 
 def owners_of(group: Group) -> frozenset[Handle]:
     return frozenset(slot.owner for slot in group.slots if slot.owner != NOBODY)
 
 
-def why_no_standby(
+def check_standby(
     coordinator: Coordinator, group: Group, owners: frozenset[Handle], member: MemberId
 ) -> str:
-    """Empty: the member is live, fit, in service, and without a slot."""
+    """Return "" if the member is live, healthy, not drained and owns no slot; else the reason."""
     state = coordinator.state
     session = state.session_of(group.name, member)
     if session is None or session.refused:
@@ -134,5 +138,5 @@ def why_no_standby(
     return ""
 
 
-def _yes(sentence: str) -> web.Response:
-    return web.Response(text=f"{sentence}\n")
+def _ok(message: str) -> web.Response:
+    return web.Response(text=f"{message}\n")

@@ -1,17 +1,17 @@
-"""Operators sign in to the page, and act: the only way to change anything over HTTP.
+"""Operator sign-in and actions: the only way to change anything over HTTP.
 
-    GET /v1/session       who this browser is signed in as, and what they may do; or whether they
-                          need a token for that
-    POST /v1/session      {"token": "..."}; without one: by certificate, or on an insecure cluster
-    DELETE /v1/session    signs out
-    POST /v1/do/METHOD    runs one of ACTIONS; the request and the answer as JSON, as in the API
+    GET /v1/session       the signed-in identity and its permitted actions (`may`), or whether
+                          signing in needs a token
+    POST /v1/session      sign in with {"token": "..."}, a client certificate, or, on an insecure
+                          cluster, without credentials
+    DELETE /v1/session    sign out
+    POST /v1/do/METHOD    run one of ACTIONS; request and response are the API's messages as JSON
 
-Whoever signs in gets a cookie that no script can read, that is worth nothing at another node, and
-that other sites' pages cannot use: a browser sends it along only from this very page (`_own_page`
-looks for itself, because ports and hosts beside this one count as the same site).
+The session cookie is HttpOnly, SameSite=Strict and valid only on this node. `_check_origin` also
+checks the Origin header, because SameSite treats other ports and sibling hosts as the same site.
 
-On an insecure cluster everybody may do everything, but only from this machine. A page in somebody's
-browser could come from anywhere under a name that leads here; so the name must be an address.
+An insecure cluster allows everything, but only from the local machine. To prevent DNS rebinding, an
+anonymous sign-in requires the Host header to be an IP address, localhost or the configured host.
 """
 
 import asyncio
@@ -29,8 +29,8 @@ from google.protobuf import json_format
 from coord.api.v1 import admin_pb2
 from coord.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from coord.ports import Clock, RandomSource
-from coord.web.auth import certificate_of, token_in
-from coord.web.reads import call_in_task, message_response
+from coord.web.auth import get_certificate, get_token
+from coord.web.json_api import call_in_task, message_response
 
 ACTIONS: Final = (
     "Switchover",
@@ -41,7 +41,7 @@ ACTIONS: Final = (
     "Undrain",
     "RunDrill",
 )
-"""What is needed at three in the morning. Everything else is coordctl's."""
+"""The operations needed during an incident. All others require coordctl."""
 SERVICE: Final = "/coord.api.v1.AdminService/"
 SESSION_S: Final = 8 * 3600
 """A working day."""
@@ -51,8 +51,8 @@ BODY_TIMEOUT_S: Final = 10.0
 ADDRESS: Final = re.compile(r"localhost|[\d.]+|[\da-f:]*:[\da-f:.]*")
 
 
-class Known(Protocol):
-    """Somebody whom the node knows."""
+class Caller(Protocol):
+    """An authenticated caller."""
 
     @property
     def identity(self) -> str: ...
@@ -61,8 +61,8 @@ class Known(Protocol):
     def role(self) -> Any: ...
 
 
-class Doors(Protocol):
-    """Who may do what; see `coord.server.rpc.auth.Authorizer`."""
+class Authorizer(Protocol):
+    """The part of `coord.server.rpc.auth.Authorizer` that this module uses."""
 
     def caller_resolver(
         self, token: str, certificate: Mapping[str, Any] | None
@@ -73,21 +73,28 @@ class Doors(Protocol):
     def is_allowed(self, method: str, caller: Any) -> bool: ...
 
 
-Act = Callable[[str, bytes, str], Awaitable[bytes]]
-"""Runs a method by its name on a serialised request, in somebody's name."""
+RunAction = Callable[[str, bytes, str], Awaitable[bytes]]
+"""Runs an AdminService method, given its name, serialized request and actor."""
 
 
 class _Session(NamedTuple):
     expires_s: float
     identity: str
-    known: Callable[[], Known]
+    resolve: Callable[[], Caller]
 
 
-class Signing:
-    def __init__(self, doors: Doors, act: Act, clock: Clock, rng: RandomSource, host: str) -> None:
-        """`host`: under which this node is configured to be reached."""
-        self._doors = doors
-        self._act = act
+class OperatorSessions:
+    def __init__(
+        self,
+        authorizer: Authorizer,
+        run_action: RunAction,
+        clock: Clock,
+        rng: RandomSource,
+        host: str,
+    ) -> None:
+        """`host` is the host name in this node's configured HTTP address."""
+        self._authorizer = authorizer
+        self._run_action = run_action
         self._clock = clock
         self._rng = rng
         self._host = host
@@ -96,43 +103,45 @@ class Signing:
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get("/v1/session", self._tell),
+            web.get("/v1/session", self._get_session),
             web.post("/v1/session", self._sign_in),
             web.delete("/v1/session", self._sign_out),
-            web.post("/v1/do/{method}", self._do),
+            web.post("/v1/do/{method}", self._perform_action),
         ]
 
-    async def _tell(self, request: web.Request) -> web.Response:
+    async def _get_session(self, request: web.Request) -> web.Response:
         try:
-            return self._told(self._known(request))
+            return self._signed_in_response(self._require_caller(request))
         except (Unauthenticated, PermissionDenied):
-            return self._nobody(request)
+            return self._signed_out_response(request)
 
-    def _nobody(self, request: web.Request) -> web.Response:
+    def _signed_out_response(self, request: web.Request) -> web.Response:
         try:
-            self._doors.caller_resolver(token_in(request), certificate_of(request))
+            self._authorizer.caller_resolver(get_token(request), get_certificate(request))
         except (Unauthenticated, PermissionDenied):
-            needed = True
+            token_needed = True
         else:
-            needed = False
-        return web.json_response({"signed_in": False, "may": [], "token_needed": needed})
+            token_needed = False
+        return web.json_response({"signed_in": False, "may": [], "token_needed": token_needed})
 
     async def _sign_in(self, request: web.Request) -> web.Response:
-        body = await self._body(request)
-        # Where the pages need a token, the browser has one already and sends it along.
-        token = str(body.get("token", "")) or token_in(request)
+        body = await self._read_body(request)
+        # If all pages require a token, the browser already sends it in the Authorization header.
+        token = str(body.get("token", "")) or get_token(request)
         try:
-            known = self._doors.caller_resolver(token, certificate_of(request))
+            resolve = self._authorizer.caller_resolver(token, get_certificate(request))
         except Unauthenticated as error:
             raise PermissionDenied(error.message if token else "a token is needed") from None
-        if not known().identity:
+        if not resolve().identity:
             self._check_address(request)
-        self._make_room()
+        self._evict_sessions()
         key = self._rng.token(32).hex()
-        self._sessions[key] = _Session(self._clock.engine_s() + SESSION_S, known().identity, known)
-        response = self._told(known())
+        self._sessions[key] = _Session(
+            self._clock.engine_s() + SESSION_S, resolve().identity, resolve
+        )
+        response = self._signed_in_response(resolve())
         response.set_cookie(
-            _cookie(request),
+            _cookie_name(request),
             key,
             max_age=SESSION_S,
             path="/v1/",
@@ -142,56 +151,58 @@ class Signing:
         )
         return response
 
-    def _make_room(self) -> None:
+    def _evict_sessions(self) -> None:
         now_s = self._clock.engine_s()
-        sessions = {key: one for key, one in self._sessions.items() if one.expires_s > now_s}
+        sessions = {key: entry for key, entry in self._sessions.items() if entry.expires_s > now_s}
         if len(sessions) >= SESSIONS_MAX:
-            [(identity, _)] = Counter(one.identity for one in sessions.values()).most_common(1)
-            del sessions[next(key for key, one in sessions.items() if one.identity == identity)]
+            [(identity, _)] = Counter(entry.identity for entry in sessions.values()).most_common(1)
+            del sessions[next(key for key, entry in sessions.items() if entry.identity == identity)]
         self._sessions = sessions
 
     async def _sign_out(self, request: web.Request) -> web.Response:
-        self._own_page(request)
-        self._sessions.pop(request.cookies.get(_cookie(request), ""), None)
-        response = self._nobody(request)
-        response.del_cookie(_cookie(request), path="/v1/")
+        self._check_origin(request)
+        self._sessions.pop(request.cookies.get(_cookie_name(request), ""), None)
+        response = self._signed_out_response(request)
+        response.del_cookie(_cookie_name(request), path="/v1/")
         return response
 
-    async def _do(self, request: web.Request) -> web.Response:
-        body, method = await self._body(request), request.match_info["method"]
+    async def _perform_action(self, request: web.Request) -> web.Response:
+        body, method = await self._read_body(request), request.match_info["method"]
         if method not in ACTIONS:
-            raise InvalidArgument(f"only {', '.join(ACTIONS)} can be done here, not {method[:50]}")
-        caller = self._known(request)
-        self._doors.authorize(SERVICE + method, caller)
-        asked = getattr(admin_pb2, f"{method}Request")()
+            raise InvalidArgument(f"unsupported action {method[:50]}; use {', '.join(ACTIONS)}")
+        caller = self._require_caller(request)
+        self._authorizer.authorize(SERVICE + method, caller)
+        rpc_request = getattr(admin_pb2, f"{method}Request")()
         try:
-            json_format.ParseDict(body, asked)
+            json_format.ParseDict(body, rpc_request)
         except (json_format.ParseError, OverflowError) as error:
-            raise InvalidArgument(f"no {method}Request: {error}"[:300]) from None
+            raise InvalidArgument(f"invalid {method}Request: {error}"[:300]) from None
         actor = caller.identity or f"dashboard ({request.remote})"
-        raw = await call_in_task(self._act, method, asked.SerializeToString(), actor)
+        raw = await call_in_task(self._run_action, method, rpc_request.SerializeToString(), actor)
         return await message_response(getattr(admin_pb2, f"{method}Response").FromString(raw))
 
-    def _known(self, request: web.Request) -> Known:
+    def _require_caller(self, request: web.Request) -> Caller:
         """Raises Unauthenticated."""
-        session = self._sessions.get(request.cookies.get(_cookie(request), ""))
+        session = self._sessions.get(request.cookies.get(_cookie_name(request), ""))
         if session is None or session.expires_s < self._clock.engine_s():
             raise Unauthenticated("sign in first")
-        return session.known()
+        return session.resolve()
 
-    def _told(self, known: Known) -> web.Response:
-        may = [method for method in ACTIONS if self._doors.is_allowed(SERVICE + method, known)]
-        role = known.role.name.lower()
+    def _signed_in_response(self, caller: Caller) -> web.Response:
+        allowed = [
+            method for method in ACTIONS if self._authorizer.is_allowed(SERVICE + method, caller)
+        ]
+        role = caller.role.name.lower()
         return web.json_response(
-            {"signed_in": True, "name": known.identity, "role": role, "may": may}
+            {"signed_in": True, "name": caller.identity, "role": role, "may": allowed}
         )
 
-    async def _body(self, request: web.Request) -> dict[str, Any]:
+    async def _read_body(self, request: web.Request) -> dict[str, Any]:
         """Raises PermissionDenied, InvalidArgument."""
-        self._own_page(request)
-        # A form on another page can send anything but this without asking first.
+        self._check_origin(request)
+        # A cross-site form cannot send this content type without a CORS preflight.
         if request.content_type != "application/json":
-            raise InvalidArgument("send application/json")
+            raise InvalidArgument("Content-Type must be application/json")
         try:
             async with asyncio.timeout(BODY_TIMEOUT_S):
                 raw = await request.read()
@@ -199,23 +210,23 @@ class Signing:
             raise InvalidArgument("the request body is malformed or incomplete") from None
         try:
             body = json.loads(raw)
-            json.dumps(body, ensure_ascii=False).encode()  # Half a character is no text.
+            json.dumps(body, ensure_ascii=False).encode()  # Rejects lone surrogates.
         except (ValueError, RecursionError):
             body = None
         if not isinstance(body, dict):
-            raise InvalidArgument("send an object as JSON")
+            raise InvalidArgument("the request body must be a JSON object")
         return body
 
-    def _own_page(self, request: web.Request) -> None:
-        """Raises PermissionDenied unless this comes from a page that this very node served."""
+    def _check_origin(self, request: web.Request) -> None:
+        """Raise PermissionDenied unless the request comes from a page that this node served."""
         try:
             origin = urlsplit(request.headers.get("Origin", "")).netloc
         except ValueError:
             origin = ""
         if not origin or origin != request.host:
             raise PermissionDenied(
-                "this can be asked by this node's own page only; scripts use coordctl, and a proxy "
-                "between must leave the Host header as it is"
+                "only this node's dashboard may send this request: use coordctl in scripts, and "
+                "make sure that a proxy preserves the Host header"
             )
 
     def _check_address(self, request: web.Request) -> None:
@@ -223,13 +234,13 @@ class Signing:
         host = _parse_host(request)[0].lower()
         if not ADDRESS.fullmatch(host) and host != self._host:
             raise PermissionDenied(
-                f"open this page by the node's address, not as '{host[:100]}': this cluster asks "
-                f"nobody who he is, and any site could take that name"
+                f"open this page by the node's address, not as '{host[:100]}': this cluster has "
+                f"no authentication, and another site could point that name here (DNS rebinding)"
             )
 
 
-def _cookie(request: web.Request) -> str:
-    """Browsers keep one jar for all ports of a host; several nodes may share a host."""
+def _cookie_name(request: web.Request) -> str:
+    """Return the cookie name. It includes the port, since all ports of a host share cookies."""
     return f"coord-{_parse_host(request)[1]}"
 
 

@@ -1,20 +1,24 @@
-"""A node's HTTP port on loopback, and a browser to look at it."""
+"""Fixtures: an HTTP server for a fake node on loopback, and a browser page."""
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 
 import aiohttp
 import pytest
+from playwright.async_api import Page, async_playwright, expect
 
 from coord.config.access import Access, Role, token_digest
 from coord.server.rpc.auth import Authorizer
 from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import HttpServer, start_http
-from coord.web.sessions import Signing
-from tests.web.browser import browser
+from coord.web.sessions import OperatorSessions
+from tests.requirements import find_program, require
 from tests.web.fake_node import FakeApi, FakeNode
+
+BROWSER_TIMEOUT_MS = 45_000
+"""Generous, because Chromium is slow on a loaded machine."""
 
 
 @dataclass
@@ -23,16 +27,16 @@ class Port:
     api: FakeApi
     server: HttpServer
     client: aiohttp.ClientSession
-    doors: Authorizer
+    authorizer: Authorizer
 
     async def get(self, path: str, method: str = "GET", **headers: str) -> tuple[int, str]:
-        """Status and text."""
+        """Return the response's status and body."""
         async with self.client.request(method, path, headers=headers) as response:
             return response.status, await response.text()
 
 
 Serving = Callable[..., AbstractAsyncContextManager[Port]]
-STAFF = [
+ACCESS = [
     Access(name=name, role=role, token_sha256=token_digest(f"{name}'s token"))
     for name, role in (("otto", Role.OPERATOR), ("vera", Role.VIEWER))
 ]
@@ -42,17 +46,21 @@ STAFF = [
 async def _serving(
     *, insecure: bool = False, closed: bool = False, **options
 ) -> AsyncIterator[Port]:
-    """Otto may act there, Vera may only look. `insecure`: everybody may act. `closed`:
-    pages need a token."""
+    """Serve with the operator otto and the viewer vera.
+
+    `insecure` allows everyone to act. `closed` requires a token for all pages.
+    """
     node, api = FakeNode(), FakeApi()
-    doors = Authorizer(SystemClock(), (), STAFF, insecure=insecure)
-    signing = Signing(doors, api, SystemClock(), SimRandomSource("pages"), host="n1.internal")
+    authorizer = Authorizer(SystemClock(), (), ACCESS, insecure=insecure)
+    sessions = OperatorSessions(
+        authorizer, api, SystemClock(), SimRandomSource("pages"), host="n1.internal"
+    )
     if closed:
-        options |= {"knows": doors.authenticate_page, "admit": doors.authorize}
-    server = await start_http(node, address="127.0.0.1:0", call=api, signing=signing, **options)
+        options |= {"authenticate": authorizer.authenticate_page, "authorize": authorizer.authorize}
+    server = await start_http(node, address="127.0.0.1:0", call=api, sessions=sessions, **options)
     try:
         async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as client:
-            yield Port(node, api, server, client, doors)
+            yield Port(node, api, server, client, authorizer)
     finally:
         await server.close()
 
@@ -62,8 +70,17 @@ def serving() -> Serving:
     return _serving
 
 
-@pytest.fixture(scope="session")
-def chromium() -> Iterator[int]:
-    """Its debugging port. Started once, since that takes longer than all tests with it."""
-    with browser() as port:
-        yield port
+@pytest.fixture
+async def page() -> AsyncIterator[Page]:
+    """A page in the system's Chromium. An uncaught JavaScript exception fails the test."""
+    require("chromium")
+    expect.set_options(timeout=BROWSER_TIMEOUT_MS)
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=find_program("chromium"))
+        page = await browser.new_page()
+        page.set_default_timeout(BROWSER_TIMEOUT_MS)
+        exceptions = []
+        page.on("pageerror", lambda error: exceptions.append(error))
+        yield page
+        await browser.close()
+    assert not exceptions

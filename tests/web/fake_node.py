@@ -1,4 +1,4 @@
-"""A node that says what a test wants it to say."""
+"""A fake coordinator and a fake AdminService whose state the tests control."""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -21,7 +21,7 @@ NODES = (NodeName("n1"), NodeName("n2"), NodeName("n3"))
 
 @dataclass
 class FakeNode:
-    """As much of `Coordinator` as the HTTP port asks for."""
+    """The part of `Coordinator` that the HTTP and DNS servers use."""
 
     name: NodeName = NodeName("n1")
     state: State = field(default_factory=State)
@@ -81,7 +81,7 @@ class FakeNode:
 
         return stop
 
-    def tell(self, *events: Event) -> None:
+    def emit(self, *events: Event) -> None:
         for listener in self.listeners:
             listener(events)
 
@@ -108,8 +108,8 @@ class FakeNode:
                 address=f"{member}.example:9001",
                 ttl_ms=3000,
             )
-            known = Member(id=MemberId(member), session=handle)
-            self.state.members[group][known.id] = known
+            record = Member(id=MemberId(member), session=handle)
+            self.state.members[group][record.id] = record
             owning = handle if member == owner else owning
         self.state.groups[group] = Group(
             name=group,
@@ -119,27 +119,27 @@ class FakeNode:
 
 
 class FakeApi:
-    """The API's answers by method; what is missing does not exist."""
+    """Records requests and returns `responses[method]`; raises NotFound if there is none."""
 
     def __init__(self) -> None:
-        self.asked: list[tuple[str, bytes]] = []
+        self.requests: list[tuple[str, bytes]] = []
         self.actors: list[str] = []
-        self.answers: dict[str, Message | Exception] = {
+        self.responses: dict[str, Message | Exception] = {
             "GetStatus": admin_pb2.GetStatusResponse(cluster_name="test", quorum=True),
             "ListTransitions": admin_pb2.ListTransitionsResponse(),
         }
 
     async def __call__(self, method: str, request: bytes, actor: str = "") -> bytes:
-        self.asked.append((method, request))
+        self.requests.append((method, request))
         self.actors.append(actor)
-        answer = self.answers.get(method, NotFound("there is no such group"))
-        if isinstance(answer, Exception):
-            raise answer
-        return answer.SerializeToString()
+        response = self.responses.get(method, NotFound("there is no such group"))
+        if isinstance(response, Exception):
+            raise response
+        return response.SerializeToString()
 
-    def show(self, *groups: types_pb2.Group, **status: Any) -> None:
-        """What GetStatus answers from now on."""
+    def set_status(self, *groups: types_pb2.Group, **status: Any) -> None:
+        """Set the response of GetStatus."""
         nodes = [types_pb2.Node(name=name, role="follower", http=f"{name}:7201") for name in NODES]
-        self.answers["GetStatus"] = admin_pb2.GetStatusResponse(
+        self.responses["GetStatus"] = admin_pb2.GetStatusResponse(
             **{"cluster_name": "test", "quorum": True, "nodes": nodes, "groups": groups, **status}
         )

@@ -1,4 +1,4 @@
-"""The port itself."""
+"""The HTTP server: opening the port, security headers, caching and internal errors."""
 
 from typing import Any
 
@@ -9,7 +9,7 @@ from coord.web.app import start_http
 from tests.web.fake_node import FakeApi, FakeNode
 
 
-async def test_a_taken_port_is_named_with_what_to_do(serving: Any) -> None:
+async def test_port_in_use_is_reported_with_a_remedy(serving: Any) -> None:
     async with serving() as port:
         address = f"127.0.0.1:{port.server.port}"
         with pytest.raises(ConfigError, match=rf"cannot open {address} .* `http` address"):
@@ -21,7 +21,7 @@ async def test_an_address_without_a_port_is_refused() -> None:
         await start_http(FakeNode(), address="localhost", call=FakeApi())
 
 
-async def test_every_answer_forbids_foreign_and_inline_scripts(serving: Any) -> None:
+async def test_every_response_forbids_external_and_inline_scripts(serving: Any) -> None:
     async with serving() as port:
         for path in ("/", "/v1/status", "/nonsense", "/primary/x/y", "/metrics"):
             async with port.client.get(path) as response:
@@ -30,7 +30,7 @@ async def test_every_answer_forbids_foreign_and_inline_scripts(serving: Any) -> 
                 assert response.headers["X-Content-Type-Options"] == "nosniff"
 
 
-async def test_a_browser_keeps_the_page_but_asks_whether_it_is_new(serving: Any) -> None:
+async def test_static_files_are_revalidated_by_etag(serving: Any) -> None:
     async with serving() as port:
         async with port.client.get("/dashboard.js") as response:
             tag = response.headers["ETag"]
@@ -39,9 +39,9 @@ async def test_a_browser_keeps_the_page_but_asks_whether_it_is_new(serving: Any)
         assert (await port.get("/dashboard.js", **{"If-None-Match": '"old"'}))[0] == 200
 
 
-async def test_a_mistake_of_ours_tells_nothing_to_the_caller(serving: Any) -> None:
+async def test_internal_error_leaks_no_details(serving: Any) -> None:
     async with serving() as port:
-        port.api.answers["GetStatus"] = RuntimeError("secret")
+        port.api.responses["GetStatus"] = RuntimeError("secret")
         status, text = await port.get("/v1/status")
         assert status == 500
         assert "secret" not in text

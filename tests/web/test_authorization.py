@@ -6,9 +6,9 @@ import pytest
 
 from coord.api.v1 import admin_pb2
 from coord.errors import TooMuch
-from coord.server.rpc import auth as access
-from coord.web import sessions as signing
-from tests.web.test_signing import Browser
+from coord.server.rpc import auth
+from coord.web import sessions
+from tests.web.test_sessions import Browser
 
 PROBES = {
     "/healthz",
@@ -33,11 +33,11 @@ async def request_status(port, method, template, **headers):
 
 
 def use_up_rate_limit(port, monkeypatch, name):
-    monkeypatch.setattr(access, "CALLS_PER_S", 0)
-    caller = port.doors.authenticate_page(f"{name}'s token", None)
+    monkeypatch.setattr(auth, "CALLS_PER_S", 0)
+    caller = port.authorizer.authenticate_page(f"{name}'s token", None)
     with pytest.raises(TooMuch):  # noqa: PT012
         while True:
-            port.doors.authorize(signing.SERVICE + "GetStatus", caller)
+            port.authorizer.authorize(sessions.SERVICE + "GetStatus", caller)
 
 
 async def test_only_probes_answer_without_credentials(serving):
@@ -45,7 +45,7 @@ async def test_only_probes_answer_without_credentials(serving):
         routes = list_routes(port)
         open_paths = {r[1] for r in routes if await request_status(port, *r) != 401}
         assert open_paths == PROBES
-        assert not port.api.asked
+        assert not port.api.requests
 
 
 async def test_every_page_counts_against_its_callers_rate_limit(serving, monkeypatch):
@@ -63,8 +63,10 @@ async def test_reading_routes_call_only_rpcs_that_a_viewer_may_call(serving):
         assert {route for route in routes if route[0] not in READS} == WRITES
         for route in routes - WRITES:
             await request_status(port, *route)
-        rights = {access.RPC_PERMISSIONS[signing.SERVICE + method] for method, _ in port.api.asked}
-        assert rights == {access.Permission.READ}
+        rights = {
+            auth.RPC_PERMISSIONS[sessions.SERVICE + method] for method, _ in port.api.requests
+        }
+        assert rights == {auth.Permission.READ}
 
 
 async def test_every_rpc_is_refused_as_an_action_of_a_viewer_or_an_unknown_caller(serving):
@@ -72,22 +74,22 @@ async def test_every_rpc_is_refused_as_an_action_of_a_viewer_or_an_unknown_calle
         await viewer.sign_in("vera")
         for method in admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods_by_name:
             statuses = [(await b.fetch(f"/v1/do/{method}", {}))[0] for b in (unknown, viewer)]
-            assert statuses == ([401, 403] if method in signing.ACTIONS else [400, 400]), method
-        assert not port.api.asked
+            assert statuses == ([401, 403] if method in sessions.ACTIONS else [400, 400]), method
+        assert not port.api.requests
 
 
 async def test_actions_count_against_the_operators_rate_limit(serving, monkeypatch):
     async with serving() as port, Browser(port) as page:
         await page.sign_in("otto")
         use_up_rate_limit(port, monkeypatch, "otto")
-        for method in signing.ACTIONS:
+        for method in sessions.ACTIONS:
             assert (await page.fetch(f"/v1/do/{method}", {}))[0] == 429
             assert page.headers["Retry-After"] == "1"
-        assert not port.api.asked
+        assert not port.api.requests
 
 
 async def test_a_viewer_cannot_sign_an_operator_out(serving, monkeypatch):
-    monkeypatch.setattr(signing, "SESSIONS_MAX", 4)
+    monkeypatch.setattr(sessions, "SESSIONS_MAX", 4)
     async with serving() as port, Browser(port) as operator, Browser(port) as viewer:
         await operator.sign_in("otto")
         for _ in range(8):

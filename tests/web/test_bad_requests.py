@@ -7,9 +7,9 @@ import json
 import pytest
 
 from coord.api.v1 import admin_pb2
-from coord.web import sessions as signing
+from coord.web import sessions
 from tests.web.raw_client import MALFORMED_HTTP, connect, exchange, request
-from tests.web.test_signing import Browser
+from tests.web.test_sessions import Browser
 
 JSON = b"Content-Type: application/json"
 ORIGIN = b"Origin: http://localhost"
@@ -76,7 +76,7 @@ async def test_odd_headers_are_ignored_or_rejected(serving, caplog):
 
 
 async def test_a_body_that_is_never_completed_is_rejected(serving, caplog, monkeypatch):
-    monkeypatch.setattr(signing, "BODY_TIMEOUT_S", 0.1, raising=False)
+    monkeypatch.setattr(sessions, "BODY_TIMEOUT_S", 0.1, raising=False)
     incomplete = request(SIGN_IN, JSON, ORIGIN, body=b"{}")[:-1]
     async with serving() as port:
         async with connect(port.server.port) as [(_, writer)]:
@@ -88,11 +88,11 @@ async def test_a_body_that_is_never_completed_is_rejected(serving, caplog, monke
     await assert_quiet(caplog)
 
 
-@pytest.mark.parametrize("method", signing.ACTIONS)
+@pytest.mark.parametrize("method", sessions.ACTIONS)
 async def test_no_value_in_an_action_is_a_server_error(serving, caplog, method):
     values = [None, True, -1, 10**400, 1e999, "1e999s", "9" * 30 + "s", "é", [], [None], {"a": 1}]
     async with serving(insecure=True) as port, Browser(port) as page:
-        port.api.answers[method] = getattr(admin_pb2, f"{method}Response")()
+        port.api.responses[method] = getattr(admin_pb2, f"{method}Response")()
         await page.fetch("/v1/session", {})
         for field in getattr(admin_pb2, f"{method}Request").DESCRIPTOR.fields:
             for value in values:

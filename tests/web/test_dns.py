@@ -1,4 +1,4 @@
-"""What resolvers hear."""
+"""The DNS server and its records."""
 
 import asyncio
 import socket
@@ -21,9 +21,9 @@ from coord.core.ids import GroupName, Handle, LogIndex, MemberId
 from coord.errors import ConfigError
 from coord.limits.scheduler import BURST_S
 from coord.system import SystemClock
-from coord.web import dns as dns_port
+from coord.web import dns as dns_server
 from coord.web.dns import DnsServer, start_dns
-from coord.web.dns_records import Names
+from coord.web.dns_records import DnsResponder
 from tests.web.fake_node import FakeNode
 from tests.web.raw_client import connect, read_to_end
 
@@ -36,8 +36,8 @@ class Port:
         self.node = node
         self.server = server
 
-    async def ask(self, name: str, kind: str = "A", **options: Any) -> dns.message.Message:
-        """Over UDP, again and again as resolvers do: a busy node may drop a question."""
+    async def query(self, name: str, kind: str = "A", **options: Any) -> dns.message.Message:
+        """Query over UDP with retries, as resolvers do: a busy node may drop a query."""
         query = dns.message.make_query(f"{name}.coord.internal", kind, **options)
         async with asyncio.timeout(TIMEOUT_S):
             while True:
@@ -48,125 +48,125 @@ class Port:
                 except Timeout:
                     continue
 
-    async def told(self, name: str, kind: str = "A") -> list[str]:
-        """Every record of the answer, as text."""
-        answer = await self.ask(name, kind)
+    async def resolve(self, name: str, kind: str = "A") -> list[str]:
+        """Return the records of the answer section as text."""
+        answer = await self.query(name, kind)
         assert answer.rcode() == dns.rcode.NOERROR
-        return sorted(f"{record}" for told in answer.answer for record in told)
+        return sorted(f"{record}" for rrset in answer.answer for record in rrset)
 
 
 @asynccontextmanager
-async def answering() -> AsyncIterator[Port]:
+async def serving_dns() -> AsyncIterator[Port]:
     node = FakeNode()
     server = await start_dns(node, f"{LOCAL}:0")
     yield Port(node, server)
     server.close()
 
 
-def place(node: FakeNode, *addresses: str) -> None:
-    """Gives the members, in the order in which they came, these addresses."""
+def set_addresses(node: FakeNode, *addresses: str) -> None:
+    """Assign addresses to the members in the order they joined."""
     for number, address in enumerate(addresses, 1):
         handle = Handle(number)
         node.state.sessions[handle] = replace(node.state.sessions[handle], address=address)
 
 
-async def test_the_primarys_address_and_port_are_told_and_never_to_be_kept() -> None:
-    async with answering() as port:
+async def test_primary_address_and_port_resolve_with_zero_ttl() -> None:
+    async with serving_dns() as port:
         port.node.add_group("payments", "a", "b", owner="a")
-        place(port.node, "10.0.0.11:9001", "[fd00::12]:9002")
-        assert await port.told("payments") == ["10.0.0.11"]
-        assert await port.told("primary.payments") == ["10.0.0.11"]
-        assert await port.told("payments", "AAAA") == []
-        assert await port.told("standby.payments", "AAAA") == ["fd00::12"]
-        [service] = await port.told("_primary._tcp.payments", "SRV")
+        set_addresses(port.node, "10.0.0.11:9001", "[fd00::12]:9002")
+        assert await port.resolve("payments") == ["10.0.0.11"]
+        assert await port.resolve("primary.payments") == ["10.0.0.11"]
+        assert await port.resolve("payments", "AAAA") == []
+        assert await port.resolve("standby.payments", "AAAA") == ["fd00::12"]
+        [service] = await port.resolve("_primary._tcp.payments", "SRV")
         assert service == "0 1 9001 0a00000b.addr.coord.internal."
-        assert await port.told("0a00000b.addr") == ["10.0.0.11"]
-        answer = await port.ask("payments")
-        assert [told.ttl for told in answer.answer] == [0]
+        assert await port.resolve("0a00000b.addr") == ["10.0.0.11"]
+        answer = await port.query("payments")
+        assert [rrset.ttl for rrset in answer.answer] == [0]
 
 
-async def test_members_with_host_names_are_told_by_name() -> None:
-    async with answering() as port:
+async def test_host_names_resolve_as_cname_and_srv() -> None:
+    async with serving_dns() as port:
         port.node.add_group("payments", "a", "b", "c", owner="a")
-        assert await port.told("payments") == ["a.example."]
-        assert await port.told("_primary._tcp.payments", "SRV") == ["0 1 9001 a.example."]
-        assert await port.told("standby.payments") == [], "a name stands for one other only"
-        names = ["0 1 9001 b.example.", "0 1 9001 c.example."]
-        assert await port.told("_standby._tcp.payments", "SRV") == names
+        assert await port.resolve("payments") == ["a.example."]
+        assert await port.resolve("_primary._tcp.payments", "SRV") == ["0 1 9001 a.example."]
+        assert await port.resolve("standby.payments") == [], "a CNAME has only one target"
+        targets = ["0 1 9001 b.example.", "0 1 9001 c.example."]
+        assert await port.resolve("_standby._tcp.payments", "SRV") == targets
 
 
-async def test_only_standbys_in_service_are_told() -> None:
-    async with answering() as port:
+async def test_only_standbys_in_service_resolve() -> None:
+    async with serving_dns() as port:
         port.node.add_group("payments", "a", "b", "c", owner="a")
-        place(port.node, "10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1")
-        assert await port.told("standby.payments") == ["10.0.0.2", "10.0.0.3"]
+        set_addresses(port.node, "10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1")
+        assert await port.resolve("standby.payments") == ["10.0.0.2", "10.0.0.3"]
         members = port.node.state.members[GroupName("payments")]
         members[MemberId("b")] = replace(members[MemberId("b")], drained="kernel upgrade")
-        assert await port.told("standby.payments") == ["10.0.0.3"]
+        assert await port.resolve("standby.payments") == ["10.0.0.3"]
 
 
-async def test_a_node_that_cannot_know_says_so_and_nothing_older() -> None:
-    async with answering() as port:
+async def test_stale_node_returns_servfail() -> None:
+    async with serving_dns() as port:
         port.node.add_group("payments", "a", owner="a")
         port.node.cut_off(for_ms=1000)
         for name in ("payments", "nonsense"):
-            answer = await port.ask(name)
+            answer = await port.query(name)
             assert (answer.rcode(), answer.answer) == (dns.rcode.SERVFAIL, [])
         port.node.rejoin()
-        assert await port.told("payments")
+        assert await port.resolve("payments")
         port.node.engine = replace(port.node.engine, commit_index=LogIndex(5000))
-        assert (await port.ask("payments")).rcode() == dns.rcode.SERVFAIL, "it is catching up"
+        assert (await port.query("payments")).rcode() == dns.rcode.SERVFAIL, "it is catching up"
 
 
 async def test_a_group_without_a_primary_exists_and_an_unknown_one_does_not() -> None:
-    async with answering() as port:
+    async with serving_dns() as port:
         port.node.add_group("payments", "a")
-        assert await port.told("payments") == []
+        assert await port.resolve("payments") == []
         for name in ("nonsense", "_primary._tcp.nonsense", "standby.nonsense"):
-            answer = await port.ask(name)
+            answer = await port.query(name)
             assert answer.rcode() == dns.rcode.NXDOMAIN
-            assert [told.ttl for told in answer.authority] == [0], "it may exist in a moment"
+            assert [rrset.ttl for rrset in answer.authority] == [0], "it may exist in a moment"
 
 
-async def test_large_letters_mean_the_same_but_never_another_group() -> None:
-    async with answering() as port:
+async def test_lookup_ignores_case_unless_ambiguous() -> None:
+    async with serving_dns() as port:
         port.node.add_group("Orders.eu", "a", owner="a")
-        assert await port.told("oRDERS.EU") == ["a.example."]
+        assert await port.resolve("oRDERS.EU") == ["a.example."]
         port.node.add_group("orders.eu", "b", owner="b")
-        assert (await port.ask("Orders.eu")).rcode() == dns.rcode.NXDOMAIN
+        assert (await port.query("Orders.eu")).rcode() == dns.rcode.NXDOMAIN
 
 
 async def test_other_names_are_refused_not_looked_up() -> None:
-    async with answering() as port:
+    async with serving_dns() as port:
         query = dns.message.make_query("example.com", "A")
         answer = await dns.asyncquery.tcp(query, LOCAL, TIMEOUT_S, port.server.tcp_port)
         assert answer.rcode() == dns.rcode.REFUSED
 
 
-async def test_what_is_too_long_for_a_datagram_is_told_over_tcp() -> None:
-    async with answering() as port:
+async def test_long_response_is_truncated_on_udp_and_complete_on_tcp() -> None:
+    async with serving_dns() as port:
         port.node.add_group("search", *(f"member-{number}" for number in range(100)))
-        answer = await port.ask("_standby._tcp.search", "SRV")
+        answer = await port.query("_standby._tcp.search", "SRV")
         assert answer.flags & dns.flags.TC
         query = dns.message.make_query("_standby._tcp.search.coord.internal", "SRV")
         answer = await dns.asyncquery.tcp(query, LOCAL, TIMEOUT_S, port.server.tcp_port)
-        assert len(answer.answer[0]) == 64, "more than anybody tries"
+        assert len(answer.answer[0]) == 64, "capped at MEMBERS_MAX"
 
 
-async def test_nonsense_over_tcp_ends_the_connection_and_only_that() -> None:
-    async with answering() as port:
+async def test_garbage_over_tcp_closes_only_that_connection() -> None:
+    async with serving_dns() as port:
         port.node.add_group("payments", "a", owner="a")
-        for nonsense in (b"\xff\xff", b"\x00\x0c" + bytes(12)):
+        for garbage in (b"\xff\xff", b"\x00\x0c" + bytes(12)):
             reader, writer = await asyncio.open_connection(LOCAL, port.server.tcp_port)
-            writer.write(nonsense)
+            writer.write(garbage)
             async with asyncio.timeout(TIMEOUT_S):
                 assert await reader.read() == b""
             writer.close()
-        assert await port.told("payments")
+        assert await port.resolve("payments")
 
 
-async def test_a_port_in_use_is_told_with_what_to_do() -> None:
-    async with answering() as port:
+async def test_port_in_use_is_reported_with_a_remedy() -> None:
+    async with serving_dns() as port:
         with pytest.raises(ConfigError, match=r"cannot open .* another `dns` address"):
             await start_dns(FakeNode(), f"{LOCAL}:{port.server.tcp_port}")
 
@@ -179,17 +179,17 @@ QUERY = dns.message.make_query("_primary._tcp.payments.coord.internal", "SRV").t
 def test_no_packet_and_no_members_address_breaks_it(noise: bytes, cut: int, host: str) -> None:
     node = FakeNode()
     node.add_group("payments", "a", owner="a")
-    place(node, f"{host}:9001")
-    names = Names(node)
-    names.answer(noise)
-    names.answer(QUERY[:cut] + noise)
-    assert names.answer(QUERY)
-    answer = names.answer(QUERY) or b""
-    assert names.answer(answer) is None, "two of them would answer each other for ever"
+    set_addresses(node, f"{host}:9001")
+    responder = DnsResponder(node)
+    responder.answer(noise)
+    responder.answer(QUERY[:cut] + noise)
+    assert responder.answer(QUERY)
+    answer = responder.answer(QUERY) or b""
+    assert responder.answer(answer) is None, "two servers would reply to each other forever"
 
 
 async def test_idle_connections_do_not_lock_out_a_resolver():
-    async with answering() as port, connect(port.server.tcp_port, dns_port.DNS_MAX + 8):
+    async with serving_dns() as port, connect(port.server.tcp_port, dns_server.DNS_MAX + 8):
         query = dns.message.from_wire(QUERY)
         answer = await dns.asyncquery.tcp(query, LOCAL, TIMEOUT_S, port.server.tcp_port)
         assert answer.rcode() == dns.rcode.NXDOMAIN
@@ -197,7 +197,7 @@ async def test_idle_connections_do_not_lock_out_a_resolver():
 
 async def test_pipelined_questions_are_answered_up_to_a_limit():
     framed = len(QUERY).to_bytes(2, "big") + QUERY
-    async with answering() as port:
+    async with serving_dns() as port:
         for questions, all_answered in ((20, True), (1000, False)):
             async with connect(port.server.tcp_port) as [(reader, writer)]:
                 writer.write(framed * questions)
@@ -214,15 +214,15 @@ async def test_datagrams_wait_while_the_share_is_used_up(monkeypatch):
         time.sleep(0.02)
         return packet
 
-    monkeypatch.setattr(Names, "answer", answer_slowly)
-    async with answering() as port, asyncio.timeout(TIMEOUT_S):
+    monkeypatch.setattr(DnsResponder, "answer", answer_slowly)
+    async with serving_dns() as port, asyncio.timeout(TIMEOUT_S):
         with socket.socket(type=socket.SOCK_DGRAM) as client:
             client.setblocking(False)
             for _ in range(6):
                 client.sendto(QUERY, (LOCAL, port.server.udp_port))
             for _ in range(6):
                 await asyncio.get_running_loop().sock_recv(client, 512)
-    assert answered_s[-1] - answered_s[0] >= (5 * 0.02 - BURST_S) / dns_port.SHARE
+    assert answered_s[-1] - answered_s[0] >= (5 * 0.02 - BURST_S) / dns_server.SHARE
 
 
 EDNS_QUERY = dns.message.make_query("payments.coord.internal", "A", use_edns=0).to_wire()
@@ -235,5 +235,5 @@ def test_no_edns_option_raises(code, value, over_tcp):
     packet = EDNS_QUERY[:-2] + struct.pack("!H", len(option)) + option
     node = FakeNode()
     node.add_group("payments", "a", owner="a")
-    answer = Names(node).answer(packet, over_tcp=over_tcp)
+    answer = DnsResponder(node).answer(packet, over_tcp=over_tcp)
     assert answer is None or answer[:2] == packet[:2]

@@ -14,7 +14,7 @@ from coord.limits import http, ports
 from coord.limits.descriptors import HTTP_MAX
 from coord.limits.scheduler import BURST_S
 from coord.system import SystemClock
-from coord.web import admission, building, encoding, reads, sending
+from coord.web import admission, build_queue, encoding, json_api, sender
 from coord.wire.api import duration_to_proto
 from coord.wire.json import to_json_dict
 from tests.web.raw_client import TIMEOUT_S, connect, exchange, read_to_end, request
@@ -121,7 +121,7 @@ async def test_pages_wait_for_their_share_and_probes_do_not(serving, monkeypatch
         first_done.set()
         return b"{}"
 
-    monkeypatch.setattr(reads, "encode_json", encode_slowly)
+    monkeypatch.setattr(json_api, "encode_json", encode_slowly)
     async with serving() as port:
         pages = asyncio.gather(port.get("/v1/status"), port.get("/v1/status"))
         await first_done.wait()
@@ -140,9 +140,9 @@ async def test_a_large_reply_is_converted_in_small_parts(serving, monkeypatch):
 
     monkeypatch.setattr(encoding, "to_json_dict", convert)
     async with serving() as port:
-        port.api.show(large_group(), warnings=["careful"])
+        port.api.set_status(large_group(), warnings=["careful"])
         _, text = await port.get("/v1/status")
-        assert text == json.dumps(to_json_dict(port.api.answers["GetStatus"]))
+        assert text == json.dumps(to_json_dict(port.api.responses["GetStatus"]))
     assert max(sizes) < 4096
 
 
@@ -158,18 +158,18 @@ async def test_conversion_lets_other_tasks_run():
 
 
 async def test_the_queue_of_large_replies_is_bounded(serving, monkeypatch):
-    monkeypatch.setattr(building, "QUEUED_PER_CLIENT_MAX", 2)
+    monkeypatch.setattr(build_queue, "QUEUED_PER_CLIENT_MAX", 2)
     async with serving() as port:
-        port.api.show(large_group())
+        port.api.set_status(large_group())
         answers = await asyncio.gather(*(port.get("/v1/status") for _ in range(6)))
         assert {status for status, _ in answers} == {200, 429}
 
 
 async def test_the_oldest_unread_reply_is_dropped_at_the_memory_limit(serving, monkeypatch):
     size = 3_000_000
-    monkeypatch.setattr(sending, "UNSENT_BYTES_MAX", size * 3 // 2)
+    monkeypatch.setattr(sender, "UNSENT_BYTES_MAX", size * 3 // 2)
     async with serving() as port, connect(port.server.port) as [(reader, writer)]:
-        port.api.show(warnings=["x" * size])
+        port.api.set_status(warnings=["x" * size])
         writer.write(STATUS)
         await reader.readline()
         assert len((await port.get("/v1/status"))[1]) > size
@@ -178,9 +178,9 @@ async def test_the_oldest_unread_reply_is_dropped_at_the_memory_limit(serving, m
 
 async def test_a_client_that_does_not_read_is_disconnected(serving, monkeypatch):
     size = 3_000_000
-    monkeypatch.setattr(sending, "SEND_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(sender, "SEND_TIMEOUT_S", 0.2)
     async with serving(connections_max=3) as port, connect(port.server.port) as [(reader, writer)]:
-        port.api.show(warnings=["x" * size])
+        port.api.set_status(warnings=["x" * size])
         writer.write(STATUS)
         await reader.readline()
         async with asyncio.timeout(TIMEOUT_S):

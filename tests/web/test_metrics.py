@@ -1,4 +1,4 @@
-"""What Prometheus reads."""
+"""The `/metrics` endpoint."""
 
 import asyncio
 from dataclasses import replace
@@ -11,10 +11,11 @@ from prometheus_client.parser import text_string_to_metric_families
 from coord.core.events import Moved, Renewed, TakenOver
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId
 from coord.core.state import Cause, GroupSpec, Move, Transition
+from coord.web.metrics import list_metrics
 
 
 async def scrape(port: Any) -> dict[Any, float]:
-    """Each sample by its name, or by (name, labels' values) where it has labels."""
+    """Return each sample's value, keyed by its name or by (name, *label values)."""
     status, text = await port.get("/metrics")
     assert status == 200
     return {
@@ -40,31 +41,31 @@ async def test_a_failover_is_counted_and_timed_with_its_phases(serving: Any) -> 
     async with serving() as port:
         port.node.add_group("payments", "a", "b", owner="a")
         assert (await scrape(port))["coord_transitions_total", "expired", "payments"] == 0
-        port.node.tell()  # The node has caught up; what comes now is news.
-        port.node.tell(Moved(failover(to="")))  # Nobody was fit; this is no second one.
-        port.node.tell(Moved(failover()), TakenOver(failover()))
-        port.node.tell(Moved(failover(Cause.SWITCHOVER)))
-        told = await scrape(port)
-        assert told["coord_transitions_total", "expired", "payments"] == 1
-        assert told["coord_transitions_total", "switchover", "payments"] == 1
-        assert told["coord_failover_seconds_sum", "expired"] == 3.025
-        assert told["coord_failover_phase_seconds_sum", "detect"] == 3
-        assert told["coord_failover_phase_seconds_sum", "decide"] == 0.02
-        assert told["coord_failover_phase_seconds_sum", "acknowledge"] == 0.005
+        port.node.emit()  # The node has caught up; later events are counted.
+        port.node.emit(Moved(failover(to="")))  # No successor: not counted as a failover.
+        port.node.emit(Moved(failover()), TakenOver(failover()))
+        port.node.emit(Moved(failover(Cause.SWITCHOVER)))
+        samples = await scrape(port)
+        assert samples["coord_transitions_total", "expired", "payments"] == 1
+        assert samples["coord_transitions_total", "switchover", "payments"] == 1
+        assert samples["coord_failover_seconds_sum", "expired"] == 3.025
+        assert samples["coord_failover_phase_seconds_sum", "detect"] == 3
+        assert samples["coord_failover_phase_seconds_sum", "decide"] == 0.02
+        assert samples["coord_failover_phase_seconds_sum", "acknowledge"] == 0.005
 
 
-async def test_what_is_replayed_after_a_start_is_not_counted_again(serving: Any) -> None:
+async def test_replayed_entries_are_not_counted(serving: Any) -> None:
     async with serving() as port:
         port.node.add_group("payments", "a", owner="a")
         port.node.engine = replace(port.node.engine, commit_index=LogIndex(1000))
-        port.node.tell(Moved(failover()))
+        port.node.emit(Moved(failover()))
         port.node.state.applied = LogIndex(1000)
-        port.node.tell(Moved(failover()))  # The replay's last batch.
-        port.node.tell(Moved(failover()))
+        port.node.emit(Moved(failover()))  # The replay's last batch.
+        port.node.emit(Moved(failover()))
         assert (await scrape(port))["coord_transitions_total", "expired", "payments"] == 1
 
 
-async def test_groups_are_told_as_they_are(serving: Any) -> None:
+async def test_group_metrics(serving: Any) -> None:
     async with serving() as port:
         port.node.add_group("payments", "a", "b", owner="a")
         port.node.add_group("orders", "x")
@@ -72,29 +73,33 @@ async def test_groups_are_told_as_they_are(serving: Any) -> None:
         port.node.state.groups[payments.name] = replace(payments, spec=GroupSpec(objective_ms=5000))
         port.node.state.history[payments.name] = (failover(), failover(Cause.SWITCHOVER, 6))
         port.node.leases_ms = {Handle(1): 2100}
-        told = await scrape(port)
-        assert told["coord_sessions", "payments"] == 2
-        assert told["coord_standbys", "payments"] == 1
-        assert told["coord_slots_without_primary", "payments"] == 0
-        assert told["coord_slots_without_primary", "orders"] == 1
-        assert told["coord_lease_seconds", "payments"] == 3
-        assert told["coord_lease_margin_seconds", "payments"] == 2.1
-        assert told["coord_objective_seconds", "payments"] == 5
-        assert told["coord_last_failover_seconds", "payments"] == 3.025, "a switchover is none"
+        samples = await scrape(port)
+        assert samples["coord_sessions", "payments"] == 2
+        assert samples["coord_standbys", "payments"] == 1
+        assert samples["coord_slots_without_primary", "payments"] == 0
+        assert samples["coord_slots_without_primary", "orders"] == 1
+        assert samples["coord_lease_seconds", "payments"] == 3
+        assert samples["coord_lease_margin_seconds", "payments"] == 2.1
+        assert samples["coord_objective_seconds", "payments"] == 5
+        assert samples["coord_last_failover_seconds", "payments"] == 3.025, "ignores switchovers"
 
 
-async def test_the_node_tells_about_itself(serving: Any) -> None:
+async def test_node_metrics(serving: Any) -> None:
     async with serving() as port:
-        port.node.tell()
-        port.node.tell(Renewed(LogIndex(9), (1, 2, 3), (1, 1, 1), (4,)))
-        port.server.metrics.stale_term()
-        told = await scrape(port)
-        assert told["coord_stale_terms_refused_total"] == 1
-        assert (told["coord_quorum"], told["coord_is_leader"], told["coord_raft_term"]) == (1, 1, 4)
-        assert told["coord_heartbeats_committed_total"] == 3
-        assert told["coord_heartbeats_refused_total"] == 1
-        assert told["coord_commit_seconds_count"] == 1, "a scrape times one"
-        assert told["process_open_fds"] > 0
+        port.node.emit()
+        port.node.emit(Renewed(LogIndex(9), (1, 2, 3), (1, 1, 1), (4,)))
+        port.server.metrics.count_stale_term()
+        samples = await scrape(port)
+        assert samples["coord_stale_terms_refused_total"] == 1
+        assert (
+            samples["coord_quorum"],
+            samples["coord_is_leader"],
+            samples["coord_raft_term"],
+        ) == (1, 1, 4)
+        assert samples["coord_heartbeats_committed_total"] == 3
+        assert samples["coord_heartbeats_refused_total"] == 1
+        assert samples["coord_commit_seconds_count"] == 1, "a scrape measures one commit"
+        assert samples["process_open_fds"] > 0
 
 
 async def test_a_burst_of_scrapes_does_not_cause_a_commit_each(serving: Any) -> None:
@@ -122,7 +127,18 @@ async def test_metrics_of_many_groups_are_one_valid_document(serving, accept, pa
 async def test_a_cut_off_node_is_scraped_without_waiting_for_a_majority(serving: Any) -> None:
     async with serving() as port:
         port.node.cut_off(for_ms=4000)
-        told = await scrape(port)
-        assert told["coord_quorum"] == 0
-        assert told["coord_node_silent_seconds", "n2"] == 4
-        assert told["coord_commit_seconds_count"] == 0
+        samples = await scrape(port)
+        assert samples["coord_quorum"] == 0
+        assert samples["coord_node_silent_seconds", "n2"] == 4
+        assert samples["coord_commit_seconds_count"] == 0
+
+
+async def test_list_metrics_matches_the_exported_metrics(serving: Any) -> None:
+    async with serving() as port:
+        _, text = await port.get("/metrics")
+    exported = {
+        (family.name + "_total" * (family.type == "counter"), family.type, family.documentation)
+        for family in text_string_to_metric_families(text)
+        if family.name.startswith("coord_") and not family.name.endswith("_created")
+    }
+    assert exported == {(metric.name, metric.type, metric.help) for metric in list_metrics()}

@@ -1,4 +1,4 @@
-"""What a load balancer hears."""
+"""The health probes for load balancers."""
 
 from dataclasses import replace
 from typing import Any
@@ -19,7 +19,7 @@ async def test_only_the_primary_is_primary_whatever_the_method(serving: Any, met
         assert (await port.get("/standby/payments/b", method))[0] == 200
 
 
-async def test_a_node_that_lost_the_majority_says_no_to_everything_but_being_alive(
+async def test_without_a_quorum_only_liveness_succeeds(
     serving: Any,
 ) -> None:
     async with serving() as port:
@@ -28,12 +28,12 @@ async def test_a_node_that_lost_the_majority_says_no_to_everything_but_being_ali
         for path in ("/primary/payments/a", "/standby/payments/b", "/primary/payments", "/readyz"):
             status, text = await port.get(path)
             assert status == 503, path
-            assert "no contact to a majority of the nodes for 12.3 s" in text
+            assert "no contact with a majority of the nodes for 12.3 s" in text
         assert (await port.get("/primary/nonsense/a"))[0] == 503, "it cannot know that"
         assert (await port.get("/healthz"))[0] == 200
 
 
-async def test_a_node_that_is_catching_up_vouches_for_nobody(serving: Any) -> None:
+async def test_lagging_node_fails_role_probes(serving: Any) -> None:
     async with serving() as port:
         port.node.add_group("payments", "a", owner="a")
         port.node.engine = replace(port.node.engine, commit_index=LogIndex(5000))
@@ -57,7 +57,7 @@ async def test_an_unknown_group_is_not_found(serving: Any) -> None:
         assert "nonsense" in text
 
 
-async def test_the_primarys_address_is_told_as_text_or_json(serving: Any) -> None:
+async def test_primary_address_as_text_or_json(serving: Any) -> None:
     async with serving() as port:
         port.node.add_group("payments", "a", owner="a")
         assert await port.get("/primary/payments") == (200, "a.example:9001\n")

@@ -1,19 +1,19 @@
-// What an operator can do from here. Each is tried first without doing it (`dry_run`), so that
-// what stands against it is told before, and by the node itself.
+// Operator actions. Each is first sent as a dry run, so that the node reports any obstacle before
+// the operator confirms.
 
 import { live, owners, vacant } from "./cluster.js";
 import { show } from "./dialog.js";
-import { html, ms, present, span } from "./elements.js";
-import { ask, may, me } from "./session.js";
+import { html, ms, compact, formatDuration } from "./elements.js";
+import { fetchJson, may, session } from "./session.js";
 
-// Random, so that a request that is sent twice is done once.
+// A random idempotency key: a request that is sent twice is applied once.
 function requestId() {
   const bytes = crypto.getRandomValues(new Uint8Array(12));
   return `page/${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }
 
 const run = (method, request, id = requestId()) =>
-  ask(`/v1/do/${method}`, "POST", { ...request, request_id: id });
+  fetchJson(`/v1/do/${method}`, "POST", { ...request, request_id: id });
 
 // Returns a function that sends a change. While the outcome of a request is unknown, sending it
 // again uses the same request id.
@@ -25,40 +25,48 @@ function sender(method) {
     try {
       return await run(method, request, id);
     } catch (error) {
-      if (!error.answer || error.answer.reason === "OUTCOME_UNKNOWN") inDoubt.set(key, id);
-      else if (error.answer.facts?.log_index) inDoubt.delete(key);
+      if (!error.details || error.details.reason === "OUTCOME_UNKNOWN") inDoubt.set(key, id);
+      else if (error.details.facts?.log_index) inDoubt.delete(key);
       if (!inDoubt.has(key)) throw error;
       const [cause] = error.message.split("; nothing was changed");
-      throw new Error(`It may or may not have happened (${cause}). Confirming again is safe.`);
+      throw new Error(`Outcome unknown (${cause}). It is safe to confirm again.`);
     }
   };
 }
 
-// `request` may be a function, for what depends on the fields. `checked`: sentences made from what
-// the dry run answered; `done`: the one that is told in the end.
-function confirm({ title, will, fields = [], method, request, verb, danger, checked, done }) {
-  const asked = () => (typeof request === "function" ? request() : request);
+// Opens a confirmation dialog. `effects` returns the consequences to list. `request` may be a
+// function if it depends on the fields. `checked` turns the dry run's response into warnings, and
+// `done` turns the final response into a message.
+function confirm({ title, effects, fields = [], method, request, verb, danger, checked, done }) {
+  const buildRequest = () => (typeof request === "function" ? request() : request);
   const send = sender(method);
-  const found = html("div.found");
-  const parts = [html("ul.will", will().map((line) => html("li", line))), ...fields, found];
+  const findings = html("div.findings");
+  const parts = [
+    html(
+      "ul.effects",
+      effects().map((line) => html("li", line)),
+    ),
+    ...fields,
+    findings,
+  ];
   const open = show({
     title,
     parts,
     verb,
     danger,
-    act: async () => done(await send(asked())),
+    act: async () => done(await send(buildRequest())),
   });
   const check = async () => {
     const [list] = parts;
-    list.replaceChildren(...will().map((line) => html("li", line)));
+    list.replaceChildren(...effects().map((line) => html("li", line)));
     try {
-      const told = await run(method, { ...asked(), dry_run: true });
+      const response = await run(method, { ...buildRequest(), dry_run: true });
       if (!open.current()) return;
-      found.replaceChildren(...(checked?.(told) ?? []).map((line) => html("p.loss", line)));
+      findings.replaceChildren(...(checked?.(response) ?? []).map((line) => html("p.loss", line)));
       open.go.disabled = false;
     } catch (error) {
       if (!open.current()) return;
-      found.replaceChildren(html("p.refusal", `Cannot be done now: ${error.message}`));
+      findings.replaceChildren(html("p.refusal", `Not possible now: ${error.message}`));
       open.go.disabled = true;
     }
   };
@@ -81,65 +89,67 @@ const choice = (label, options) => {
 
 const ownerOf = (group) => owners(group)[0]?.id;
 
-function tookOver(answer) {
-  const [move] = answer.transition?.moves ?? [];
+function describeTransition(response) {
+  const [move] = response.transition?.moves ?? [];
   if (!move) return "Done.";
-  return `${move.new_owner} is primary, term ${move.term}. It took ${span(ms(answer.transition.total))}.`;
+  const duration = formatDuration(ms(response.transition.total));
+  return `${move.new_owner} is primary, term ${move.term}. It took ${duration}.`;
 }
 
-function handOver(group, successor, to) {
+function switchOver(group, successor, to) {
   const owner = ownerOf(group);
   const next = to || successor || "the best standby";
-  const patience = ms(group.spec.release_timeout);
+  const releaseTimeout = ms(group.spec.release_timeout);
+  const within = releaseTimeout ? ` within ${formatDuration(releaseTimeout)}` : "";
   confirm({
-    title: `Hand ${group.name} over to ${next}?`,
-    will: () =>
-      present([
-        `${owner} stops its work and gives the role up.`,
+    title: `Switch ${group.name} over to ${next}?`,
+    effects: () =>
+      compact([
+        `${owner} stops and releases the primary role.`,
         `Then ${next} becomes primary, with a higher term.`,
-        `If ${owner} does not answer${patience ? ` within ${span(patience)}` : ""}, its lease runs out first.`,
+        `If ${owner} does not release it${within}, its lease has to expire first.`,
       ]),
     method: "Switchover",
     request: { group: group.name, to: to ?? "" },
-    verb: "Hand over",
-    done: tookOver,
+    verb: "Switch over",
+    done: describeTransition,
   });
 }
 
-function appoint(group, to) {
+function promote(group, to) {
   confirm({
     title: `Make ${to} primary of ${group.name}?`,
-    will: () => [
-      `${group.name} has no primary, and coord does not choose one by itself.`,
-      `${to} gets the role whatever its checks say.`,
+    effects: () => [
+      `${group.name} has no primary, and coord does not choose one automatically.`,
+      `${to} is promoted even if it fails the eligibility checks.`,
     ],
     method: "Failover",
     request: { group: group.name, to },
     verb: "Make primary",
     danger: true,
-    checked: (told) => (told.losses ?? []).map((loss) => `May be lost: ${loss}`),
-    done: tookOver,
+    checked: (response) => (response.losses ?? []).map((loss) => `May be lost: ${loss}`),
+    done: describeTransition,
   });
 }
 
 function pause(group) {
-  const [reason, why] = text("Reason", "Seen by everybody who looks at the group");
-  const [length, how] = choice("For", {
+  const [reason, reasonInput] = text("Reason", "Shown in the group's status");
+  const [length, durationInput] = choice("Duration", {
     "1800s": "30 minutes",
     "7200s": "2 hours",
     "28800s": "8 hours",
-    "": "until somebody resumes it",
+    "": "until resumed",
   });
-  const end = () => (how.value ? { duration: how.value } : {});
+  const end = () => (durationInput.value ? { duration: durationInput.value } : {});
   confirm({
     title: `Pause ${group.name}?`,
-    will: () => [
-      `${ownerOf(group) ?? "Nobody"} ${ownerOf(group) ? "stays primary" : "becomes primary"} meanwhile.`,
-      "If the primary fails, nobody takes over until the pause has ended, or an operator acts.",
+    effects: () => [
+      ownerOf(group) ? `${ownerOf(group)} stays primary.` : "The group stays without a primary.",
+      "If the primary fails, no member takes over until the pause ends or an operator intervenes.",
     ],
     fields: [reason, length],
     method: "Pause",
-    request: () => ({ group: group.name, reason: why.value, ...end() }),
+    request: () => ({ group: group.name, reason: reasonInput.value, ...end() }),
     verb: "Pause",
     danger: true,
     done: () => `${group.name} is paused.`,
@@ -149,31 +159,33 @@ function pause(group) {
 function resume(group) {
   confirm({
     title: `Resume ${group.name}?`,
-    will: () => ["It fails over by itself again, at once if it has no primary."],
+    effects: () => [
+      "Automatic failover is enabled again. If there is no primary, one is chosen immediately.",
+    ],
     method: "Resume",
     request: { group: group.name },
     verb: "Resume",
-    done: () => `${group.name} is run automatically again.`,
+    done: () => `${group.name} is resumed.`,
   });
 }
 
 function drain(group, member) {
-  const [reason, why] = text("Reason", "For example: disk is exchanged");
-  const leaving = (told) =>
-    (told.leaving ?? []).map((one) =>
-      one.to
-        ? `It is primary now: ${one.to} takes over.`
-        : "It is primary now, and nobody else is fit: it stays until somebody is.",
+  const [reason, reasonInput] = text("Reason", "For example: disk replacement");
+  const leaving = (response) =>
+    (response.leaving ?? []).map((item) =>
+      item.to
+        ? `It is primary now: ${item.to} takes over.`
+        : "It is primary now, and no other member is eligible: it stays primary until one is.",
     );
   confirm({
     title: `Drain ${member.id}?`,
-    will: () => [
-      `It gives up what it owns in ${group.name}, and gets nothing until it is undrained.`,
-      "It stays a member, and its program goes on.",
+    effects: () => [
+      `It releases its slots in ${group.name} and gets none until it is undrained.`,
+      "It stays a member, and its process keeps running.",
     ],
     fields: [reason],
     method: "Drain",
-    request: () => ({ group: group.name, member: member.id, reason: why.value }),
+    request: () => ({ group: group.name, member: member.id, reason: reasonInput.value }),
     verb: "Drain",
     checked: leaving,
     done: () => `${member.id} is drained.`,
@@ -183,7 +195,7 @@ function drain(group, member) {
 function undrain(group, member) {
   confirm({
     title: `Undrain ${member.id}?`,
-    will: () => [`It may become primary of ${group.name} again.`],
+    effects: () => [`It may become primary of ${group.name} again.`],
     method: "Undrain",
     request: { group: group.name, member: member.id },
     verb: "Undrain",
@@ -192,46 +204,49 @@ function undrain(group, member) {
 }
 
 const DRILLS = {
-  switchover: "The primary hands over as planned, and the next one takes over.",
-  crash: "The primary's process is killed. Nobody is primary until its lease has run out.",
-  freeze: "The primary's process stands still for longer than its lease, then goes on.",
+  switchover: "The primary steps down, and the best standby takes over.",
+  crash: "The primary's process is killed. There is no primary until its lease has expired.",
+  freeze: "The primary's process is suspended for longer than its lease, then resumed.",
 };
 
 function drill(group) {
   const [field, kind] = choice("Kind", {
-    switchover: "Hand over",
+    switchover: "Switchover",
     crash: "Crash",
     freeze: "Freeze",
   });
   confirm({
     title: `Run a drill on ${group.name}?`,
-    will: () => [DRILLS[kind.value || "switchover"], "This is the real service, with real users."],
+    effects: () => [
+      DRILLS[kind.value || "switchover"],
+      "This affects the live service and its users.",
+    ],
     fields: [field],
     method: "RunDrill",
     request: () => ({ group: group.name, kind: kind.value }),
-    verb: "Run it",
+    verb: "Run drill",
     danger: true,
-    done: ({ drill: told }) =>
-      `${told.passed ? "Passed" : "Failed"} in ${span(ms(told.delay))}. ${told.detail}`,
+    done: ({ drill: { passed, delay, detail } }) =>
+      `${passed ? "Passed" : "Failed"} in ${formatDuration(ms(delay))}. ${detail}`,
   });
 }
 
 const button = (title, onclick, label = title) =>
   html("button.act", { type: "button", "aria-label": label, onclick }, title);
 
-// For a group. Only what makes sense now, and what this operator may.
+// Buttons for the actions that apply to the group now and that this operator may perform.
 export function groupActions(group, successor) {
-  if (!me.signed_in) return null;
+  if (!session.signed_in) return null;
   const single = group.spec.slots <= 1;
   const standbys = live(group).filter((member) => !member.slots.length);
   return html(
     "div.actions",
-    present([
+    compact([
       may("Switchover") &&
         single &&
         ownerOf(group) &&
         standbys.length > 0 &&
-        button("Hand over", () => handOver(group, successor)),
+        button("Switch over", () => switchOver(group, successor)),
       may("Pause") && !group.pause && button("Pause", () => pause(group)),
       may("Resume") && group.pause && button("Resume", () => resume(group)),
       may("RunDrill") &&
@@ -244,22 +259,22 @@ export function groupActions(group, successor) {
 }
 
 export function memberActions(group, member) {
-  const away = !live(group).includes(member);
-  const free = vacant(group).length > 0 && group.spec.slots <= 1;
-  return present([
+  const inactive = !live(group).includes(member);
+  const isVacant = vacant(group).length > 0 && group.spec.slots <= 1;
+  return compact([
     may("Failover") &&
-      free &&
-      !away &&
-      button("Make primary", () => appoint(group, member.id), `Make ${member.id} primary`),
+      isVacant &&
+      !inactive &&
+      button("Make primary", () => promote(group, member.id), `Make ${member.id} primary`),
     may("Switchover") &&
       group.spec.slots <= 1 &&
-      !free &&
-      !away &&
+      !isVacant &&
+      !inactive &&
       !member.slots.length &&
       !member.drained &&
-      button("Hand over", () => handOver(group, "", member.id), `Hand over to ${member.id}`),
+      button("Switch over", () => switchOver(group, "", member.id), `Switch over to ${member.id}`),
     may("Drain") &&
-      !away &&
+      !inactive &&
       !member.drained &&
       button("Drain", () => drain(group, member), `Drain ${member.id}`),
     may("Undrain") &&

@@ -1,17 +1,17 @@
-// One dialog: says what will happen, and does it when that is confirmed.
+// The modal dialog that describes an action and runs it after confirmation.
 
-import { find, html, present } from "./elements.js";
+import { find, html, compact } from "./elements.js";
 
-let shown = 0;
+let latestDialog = 0;
 let origin = null; // The group from which it was opened.
 
-// `verb`: the button that runs `act`; without it there is nothing to confirm. `act` returns what to
-// tell afterwards (null: close at once), or throws an Error to be told. Returns its button, and
-// whether this dialog is still the one that is open.
+// `verb` labels the button that runs `act`; without it the dialog is informational. `act` returns a
+// message to show (null closes the dialog) or throws an Error to display. Returns the button, and a
+// function that reports whether this dialog is still the open one.
 export function show({ title, parts, verb, danger, act }) {
-  const number = ++shown;
+  const number = ++latestDialog;
   const box = find("dialog");
-  const told = html("div.told", { role: "status" });
+  const outcome = html("div.outcome", { role: "status" });
   const close = html("button", { type: "button", onclick: () => box.close() }, "Cancel");
   const go = verb && html(danger ? "button.go.danger" : "button.go", { type: "submit" }, verb);
   const submit = async (event) => {
@@ -19,50 +19,51 @@ export function show({ title, parts, verb, danger, act }) {
     if (!go || go.disabled) return;
     go.disabled = true;
     go.classList.add("busy");
-    told.replaceChildren();
+    outcome.replaceChildren();
     let result;
     try {
       result = await act();
     } catch (error) {
-      if (number === shown) told.replaceChildren(html("p.refusal", error.message));
+      if (number === latestDialog) outcome.replaceChildren(html("p.refusal", error.message));
       go.disabled = false;
       return;
     } finally {
       go.classList.remove("busy");
     }
-    if (number !== shown || !box.open) return;
+    if (number !== latestDialog || !box.open) return;
     if (result === null) return box.close();
     form.replaceChildren(html("h2", { id: "dialog-title" }, result), buttons);
     close.textContent = "Close";
     go.remove();
     close.focus();
   };
-  const buttons = html("div.buttons", present([close, go]));
+  const buttons = html("div.buttons", compact([close, go]));
   const form = html("form", { onsubmit: submit }, html("h2", { id: "dialog-title" }, title));
-  form.append(...parts, told, buttons);
+  form.append(...parts, outcome, buttons);
   if (!verb) close.textContent = "Close";
   box.replaceChildren(form);
   if (!box.open) {
     origin = document.activeElement?.closest("details");
     box.showModal();
   }
-  return { go, current: () => number === shown && box.open };
+  return { go, current: () => number === latestDialog && box.open };
 }
 
-// A sentence that comes and goes.
-export function say(sentence) {
+// Shows a message for a few seconds.
+export function showToast(message) {
   const note = find("note");
-  note.textContent = sentence;
+  note.textContent = message;
   note.hidden = false;
-  clearTimeout(say.timer);
-  say.timer = setTimeout(() => (note.hidden = true), 4000);
+  clearTimeout(showToast.timer);
+  showToast.timer = setTimeout(() => (note.hidden = true), 4000);
 }
 
 find("dialog").addEventListener("close", () => {
-  // The browser gives the focus back to the button, unless the group was drawn anew meanwhile.
+  // The browser returns the focus to the opening button, unless its row has been re-rendered.
   const { activeElement: focused, body } = document;
-  if (focused === body || find("dialog").contains(focused)) origin?.querySelector("summary").focus();
+  if (focused === body || find("dialog").contains(focused))
+    origin?.querySelector("summary").focus();
 });
 find("dialog").addEventListener("click", (event) => {
-  if (event.target === find("dialog")) find("dialog").close(); // Beside the box.
+  if (event.target === find("dialog")) find("dialog").close(); // A click on the backdrop.
 });

@@ -1,38 +1,38 @@
-// Making elements and words. What the page is told may hold anything that somebody typed, so
-// nothing here makes HTML from text: every string becomes a text node.
+// DOM builders and formatters. Cluster data can contain arbitrary user input, so nothing here
+// parses text as HTML: every string becomes a text node.
 
 // html("p.dim", {title: "..."}, "text", [more], false): a tag with classes, attributes if the first
 // argument is a plain object, then children; what is false, null or undefined is left out.
 const builder =
-  (space) =>
-  (what, ...children) => {
-    const [tag, ...classes] = what.split(".");
-    const element = document.createElementNS(space, tag);
+  (namespace) =>
+  (selector, ...children) => {
+    const [tag, ...classes] = selector.split(".");
+    const element = document.createElementNS(namespace, tag);
     if (classes.length) element.setAttribute("class", classes.join(" "));
     const attributes = children[0]?.constructor === Object ? children.shift() : {};
     for (const [name, value] of Object.entries(attributes)) {
       if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
       else element.setAttribute(name, value);
     }
-    element.append(...present(children));
+    element.append(...compact(children));
     return element;
   };
 
-export const present = (parts) =>
+export const compact = (parts) =>
   parts.flat(4).filter((part) => part !== false && part !== null && part !== undefined);
 export const html = builder("http://www.w3.org/1999/xhtml");
 export const svg = builder("http://www.w3.org/2000/svg");
 export const find = (id) => document.getElementById(id);
 
-// A shape for each state, so that nobody needs colour to tell them apart.
+// Each state has its own shape, so that colour is not needed to distinguish them.
 const MARKS = {
   ok: [
-    "in order",
+    "healthy",
     "M8 2.5a5.5 5.5 0 1 0 0 11 5.5 5.5 0 0 0 0-11Zm-.8 8L4.7 8l1.1-1.1 1.4 1.4 3-3 1.1 1.1Z",
   ],
   warn: ["needs attention", "M8 1.6 15.2 14H.8Zm-.75 4.6v4h1.5v-4Zm0 5v1.4h1.5v-1.4Z"],
   bad: [
-    "in trouble",
+    "failing",
     "M5 1.5h6L14.5 5v6L11 14.5H5L1.5 11V5Zm.1 4.7L6.9 8l-1.8 1.8 1.1 1.1L8 9.1l1.8 1.8 1.1-1.1" +
       "L9.1 8l1.8-1.8-1.1-1.1L8 6.9 6.2 5.1Z",
   ],
@@ -52,28 +52,28 @@ export function mark(state) {
   );
 }
 
-export const warnings = (sentences, stateOf = () => "warn") =>
+export const warnings = (messages, stateOf = () => "warn") =>
   html(
     "ul.warnings",
-    sentences.map((sentence) => html("li", mark(stateOf(sentence)), html("span", sentence))),
+    messages.map((message) => html("li", mark(stateOf(message)), html("span", message))),
   );
 
-export const plural = (count, one, many = `${one}s`) =>
-  `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
+export const plural = (count, singular, pluralForm = `${singular}s`) =>
+  `${count.toLocaleString("en")} ${count === 1 ? singular : pluralForm}`;
 
 // Protobuf writes durations as "1.500s".
 export const ms = (duration) => (duration ? parseFloat(duration) * 1000 : 0);
 
-// A measured time, as exactly as it matters.
-export function span(time) {
+// Formats a measured duration with suitable precision.
+export function formatDuration(time) {
   if (time < 10) return `${Number(time.toFixed(1))} ms`;
   if (time < 1000) return `${Math.round(time)} ms`;
   if (time < 60e3) return `${(time / 1000).toFixed(time < 10e3 ? 2 : 1)} s`;
-  return since(time);
+  return formatElapsed(time);
 }
 
-// How long something has been so.
-export function since(time) {
+// Formats an elapsed time coarsely.
+export function formatElapsed(time) {
   const seconds = Math.max(0, Math.round(time / 1000));
   if (seconds < 60) return `${seconds} s`;
   if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
@@ -81,24 +81,24 @@ export function since(time) {
   return `${Math.floor(seconds / 86400)} days`;
 }
 
-// The same, running on by itself (see `countOn`). `from`: as `performance.now()` tells.
-export const counting = (from) =>
-  html("span.counting", { "data-from": from }, since(performance.now() - from));
+// An elapsed time that `updateElapsed` keeps current. `from` is a `performance.now()` value.
+export const elapsed = (from) =>
+  html("span.elapsed", { "data-from": from }, formatElapsed(performance.now() - from));
 
-export function countOn() {
-  for (const element of document.querySelectorAll(".counting")) {
-    const text = since(performance.now() - Number(element.dataset.from));
+export function updateElapsed() {
+  for (const element of document.querySelectorAll(".elapsed")) {
+    const text = formatElapsed(performance.now() - Number(element.dataset.from));
     if (element.textContent !== text) element.textContent = text;
   }
 }
 
-export function size(bytes) {
+export function formatSize(bytes) {
   const units = ["B", "kB", "MB", "GB", "TB"];
   const step = bytes < 1 ? 0 : Math.min(4, Math.floor(Math.log10(bytes) / 3));
   return `${(bytes / 1000 ** step).toFixed(step > 2 ? 1 : 0)} ${units[step]}`;
 }
 
-export function when(stamp) {
+export function timestamp(stamp) {
   const date = new Date(stamp);
   const clock = date.toLocaleTimeString("en-GB");
   const day = date.toLocaleDateString("en-GB", { day: "numeric", month: "short" });

@@ -1,9 +1,9 @@
-// Failovers as pictures: when they happened, and what each one's time went into.
+// Charts of past failovers: when each happened, and how long its phases took.
 
-import { known } from "./cluster.js";
-import { find, html, ms, plural, span, svg, when } from "./elements.js";
+import { cluster } from "./cluster.js";
+import { find, html, ms, plural, formatDuration, svg, timestamp } from "./elements.js";
 
-const SHOWN = 12;
+const LISTED_MAX = 12;
 const PHASES = { detect: "Detect", decide: "Decide", acknowledged: "Acknowledge" };
 const HOUR = 3600e3;
 const WINDOWS = [
@@ -16,102 +16,114 @@ const WINDOWS = [
 ];
 
 export function showFailovers() {
-  // A vacant slot's new owner took nothing over.
-  const all = known.transitions.filter((one) => one.cause !== "vacant");
-  const shown = all.slice(0, SHOWN);
-  const scale = scaleOf(shown);
+  // Filling a vacant slot is not a failover.
+  const all = cluster.transitions.filter((transition) => transition.cause !== "vacant");
+  const listed = all.slice(0, LISTED_MAX);
+  const scale = scaleOf(listed);
   find("failovers").hidden = false;
-  if (shown.length)
+  if (listed.length)
     find("timeline").replaceChildren(
       columns(all),
       legend(
-        shown.some((one) => promised(one) > 0),
-        all.some((one) => one.cause !== "expired"),
+        listed.some((transition) => objectiveMs(transition) > 0),
+        all.some((transition) => transition.cause !== "expired"),
       ),
       html(
         "ol.plain",
-        shown.map((one) => bar(one, scale)),
+        listed.map((transition) => bar(transition, scale)),
       ),
     );
   else
     find("timeline").replaceChildren(
-      html("p.dim", "None yet. Each will be drawn here with what its time went into."),
+      html("p.dim", "None yet. Each failover will appear here with the duration of its phases."),
     );
 }
 
-const promised = (one) => ms(known.groups.get(one.group)?.spec.objective);
+const objectiveMs = (transition) => ms(cluster.groups.get(transition.group)?.spec.objective);
 
-// The longest, in ms. But one that waited minutes for an operator must not flatten all others: it
-// leaves the picture. What is usual is told by those that waited for a lease; planned ones take next
-// to no time.
+// Returns the chart's scale in ms: the longest failover, capped at four times the median, so that
+// one that waited minutes for an operator does not flatten the rest. The median is of lease
+// expiries if there are any, since planned switchovers take almost no time.
 function scaleOf(all) {
-  const totalsOf = (some) => some.map((one) => ms(one.total)).sort((one, other) => one - other);
+  const totalsOf = (some) => some.map((transition) => ms(transition.total)).sort((a, b) => a - b);
   const totals = totalsOf(all);
-  const lost = totalsOf(all.filter((one) => one.cause === "expired"));
-  const usual = lost.length ? lost : totals;
-  const middle = usual[usual.length >> 1] ?? 0;
-  return Math.max(1, Math.min(totals.at(-1) ?? 0, 4 * middle));
+  const expiries = totalsOf(all.filter((transition) => transition.cause === "expired"));
+  const typical = expiries.length ? expiries : totals;
+  const median = typical[typical.length >> 1] ?? 0;
+  return Math.max(1, Math.min(totals.at(-1) ?? 0, 4 * median));
 }
 
-const legend = (withPromise, withPlanned) =>
+const legend = (withObjective, withPlanned) =>
   html(
     "p.legend",
     { "aria-hidden": "true" },
     Object.entries(PHASES).map(([phase, title]) => html(`span.${phase}`, title)),
-    withPromise && html("span.promised", "Promised"),
+    withObjective && html("span.objective", "Objective"),
     withPlanned && html("span.planned", "Planned"),
   );
 
-// Columns along the time until now, as high as the failover was long.
+// A timeline with one column per failover; the height is its duration.
 function columns(all) {
-  const age = (one) => Math.max(0, Date.now() - new Date(one.at));
-  const fits = ([length]) => all.slice(0, SHOWN).every((one) => age(one) < length);
+  const age = (transition) => Math.max(0, Date.now() - new Date(transition.at));
+  const fits = ([length]) =>
+    all.slice(0, LISTED_MAX).every((transition) => age(transition) < length);
   const [length, begin] = WINDOWS.find(fits) ?? WINDOWS.at(-1);
-  const seen = all.filter((one) => age(one) < length);
-  const scale = scaleOf(seen);
+  const visible = all.filter((transition) => age(transition) < length);
+  const scale = scaleOf(visible);
   const ground = 72;
-  // What was lost stands above the ground; what was planned takes milliseconds, and is a mark below.
-  const column = (one) => {
-    const x = `${98 * (1 - age(one) / length)}%`;
-    const title = svg("title", `${one.group}, ${span(ms(one.total))}: ${one.evidence || one.cause}`);
-    if (ms(one.total) < scale / 20)
+  // Outages are columns above the axis. Planned switchovers take milliseconds: a mark below it.
+  const column = (transition) => {
+    const x = `${98 * (1 - age(transition) / length)}%`;
+    const title = svg(
+      "title",
+      `${transition.group}, ${formatDuration(ms(transition.total))}: `,
+      transition.evidence || transition.cause,
+    );
+    if (ms(transition.total) < scale / 20)
       return svg("g.one", title, svg("rect.planned", { x, y: ground + 4, width: 6, height: 3 }));
     let top = ground;
     const phases = Object.keys(PHASES).map((phase) => {
-      const height = Math.min(top, (ms(one[phase]) / scale) * (ground - 4));
+      const height = Math.min(top, (ms(transition[phase]) / scale) * (ground - 4));
       top -= height;
       return svg(`rect.${phase}`, { x, y: top, width: 6, height });
     });
     return svg("g.one", title, phases);
   };
-  const longest = Math.max(0, ...seen.map((one) => ms(one.total)));
-  const label = `${plural(seen.length, "failover")} since ${begin}, the longest ${span(longest)}`;
+  const longest = Math.max(0, ...visible.map((transition) => ms(transition.total)));
+  const count = plural(visible.length, "failover");
+  const label = `${count} since ${begin}, the longest ${formatDuration(longest)}`;
   return html(
     "figure",
-    html("figcaption.dim", { "aria-hidden": "true" }, html("span", `longest ${span(longest)}`)),
+    html(
+      "figcaption.dim",
+      { "aria-hidden": "true" },
+      html("span", `longest ${formatDuration(longest)}`),
+    ),
     svg(
       "svg",
       { width: "100%", height: ground + 10, role: "img", "aria-label": label },
       svg("line.longest", { x1: 0, x2: "100%", y1: 4, y2: 4 }),
-      seen.map(column),
+      visible.map(column),
       svg("rect.axis", { y: ground, width: "100%", height: 1 }),
     ),
     html("figcaption.dim", { "aria-hidden": "true" }, html("span", begin), html("span", "now")),
   );
 }
 
-// One failover: its phases along one line, to scale.
-function bar(one, scale) {
+// One failover as a horizontal bar of its phases, to scale.
+function bar(transition, scale) {
   const percent = (time) => `${(100 * time) / scale}%`;
   const phases = Object.entries(PHASES);
-  let begun = 0;
+  let offset = 0;
   const parts = phases.map(([phase]) => {
-    const x = percent(begun);
-    begun += ms(one[phase]);
-    return svg(`rect.${phase}`, { x, y: 2, width: percent(ms(one[phase])), height: 8 });
+    const x = percent(offset);
+    offset += ms(transition[phase]);
+    return svg(`rect.${phase}`, { x, y: 2, width: percent(ms(transition[phase])), height: 8 });
   });
-  const label = phases.map(([phase, title]) => `${title.toLowerCase()} ${span(ms(one[phase]))}`);
-  const goal = promised(one);
+  const label = phases.map(
+    ([phase, title]) => `${title.toLowerCase()} ${formatDuration(ms(transition[phase]))}`,
+  );
+  const goal = objectiveMs(transition);
   const cut = svg(
     "svg.cut",
     { x: "92%", width: 12 },
@@ -119,7 +131,7 @@ function bar(one, scale) {
   );
   return html(
     "li",
-    html("p", html("strong", one.group), html("span", span(ms(one.total)))),
+    html("p", html("strong", transition.group), html("span", formatDuration(ms(transition.total)))),
     svg(
       "svg.phases",
       { width: "100%", height: 12, role: "img", "aria-label": label.join(", ") },
@@ -127,14 +139,18 @@ function bar(one, scale) {
       svg("rect.ground", { y: 2, width: "100%", height: 8 }),
       parts,
       goal > 0 && goal <= scale && svg("rect.goal", { x: percent(goal), width: 2, height: 12 }),
-      begun > scale * 1.01 && cut,
+      offset > scale * 1.01 && cut,
     ),
-    html("p.dim", when(one.at), ` · ${whoTo(one)} · ${one.evidence || one.cause}`),
+    html(
+      "p.dim",
+      timestamp(transition.at),
+      ` · ${describeMove(transition)} · ${transition.evidence || transition.cause}`,
+    ),
   );
 }
 
-function whoTo(one) {
-  if (one.move_count > 1) return `${plural(one.move_count, "slot")} moved`;
-  const [move] = one.moves;
+function describeMove(transition) {
+  if (transition.move_count > 1) return `${plural(transition.move_count, "slot")} moved`;
+  const [move] = transition.moves;
   return `${move?.old_owner || "nobody"} → ${move?.new_owner || "nobody"}`;
 }

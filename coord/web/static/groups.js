@@ -1,17 +1,16 @@
-// The list of groups: those in trouble first, any of them found by a few letters.
+// The list of groups: sorted by urgency, with search and keyboard navigation.
 
-import { known, sentenceOf, stateOf } from "./cluster.js";
+import { cluster, summarize, stateOf } from "./cluster.js";
 import { find, html } from "./elements.js";
 import { Row } from "./row.js";
 
 const ROWS_AT_FIRST = 24; // Enough to see what is wrong; the rest is a click or a search away.
-const OPEN_AT_ONCE = 2; // Up to so many groups are shown in full from the start.
-const FEW = 5; // Nobody needs to search among these.
+const OPEN_AT_ONCE = 2; // With at most this many groups, all start expanded.
+const FEW = 5; // With at most this many groups, the search box is hidden.
 
 const URGENCY = { bad: 0, warn: 1, idle: 2, ok: 3 };
-const byName = (one, other) => one.name.localeCompare(other.name, "en", { numeric: true });
-const byUrgency = (one, other) =>
-  URGENCY[stateOf(one)] - URGENCY[stateOf(other)] || byName(one, other);
+const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });
+const byUrgency = (a, b) => URGENCY[stateOf(a)] - URGENCY[stateOf(b)] || byName(a, b);
 
 const rows = new Map();
 let attentionOnly = false;
@@ -19,11 +18,11 @@ let showAll = false;
 
 // `changed`: names of the groups that are new or different.
 export function showGroups(changed) {
-  for (const name of rows.keys()) if (!known.groups.has(name)) rows.delete(name);
+  for (const name of rows.keys()) if (!cluster.groups.has(name)) rows.delete(name);
   const first = !rows.size;
   for (const name of changed) {
     if (!rows.has(name)) rows.set(name, new Row(name));
-    rows.get(name).show(known.groups.get(name));
+    rows.get(name).show(cluster.groups.get(name));
   }
   arrange();
   if (first) openSome();
@@ -51,69 +50,69 @@ function reveal(name) {
 }
 
 function arrange() {
-  const all = [...known.groups.values()].sort(byUrgency);
-  const needing = all.filter((group) => URGENCY[stateOf(group)] < URGENCY.idle);
-  attentionOnly &&= needing.length > 0;
-  const sought = find("search").value.trim().toLowerCase();
-  const found = (attentionOnly ? needing : all).filter((group) =>
-    rows.get(group.name).words.includes(sought),
+  const all = [...cluster.groups.values()].sort(byUrgency);
+  const needAttention = all.filter((group) => URGENCY[stateOf(group)] < URGENCY.idle);
+  attentionOnly &&= needAttention.length > 0;
+  const query = find("search").value.trim().toLowerCase();
+  const found = (attentionOnly ? needAttention : all).filter((group) =>
+    rows.get(group.name).searchText.includes(query),
   );
-  const shown = showAll || sought ? found : found.slice(0, ROWS_AT_FIRST);
+  const visible = showAll || query ? found : found.slice(0, ROWS_AT_FIRST);
   find("groups").hidden = false;
   find("groups").classList.toggle("few", all.length <= FEW);
-  find("attention").hidden = !needing.length || needing.length === all.length;
-  find("attention").textContent = `${needing.length} need attention`;
+  find("attention").hidden = !needAttention.length || needAttention.length === all.length;
+  find("attention").textContent = `${needAttention.length} need attention`;
   find("attention").setAttribute("aria-pressed", attentionOnly);
-  find("more").hidden = shown.length === found.length;
-  find("more").textContent = `Show ${found.length - shown.length} more`;
-  find("none").hidden = shown.length > 0;
-  find("none").replaceChildren(...(all.length ? nothingFound(sought) : howToBegin()));
-  showField(all);
-  place(shown.map((group) => rows.get(group.name).element));
+  find("more").hidden = visible.length === found.length;
+  find("more").textContent = `Show ${found.length - visible.length} more`;
+  find("none").hidden = visible.length > 0;
+  find("none").replaceChildren(...(all.length ? nothingFound(query) : gettingStarted()));
+  showDots(all);
+  placeRows(visible.map((group) => rows.get(group.name).element));
 }
 
-const nothingFound = (sought) => [`No group, member or zone has “${sought}” in its name.`];
-const howToBegin = () => [
-  "A group is a service that needs one primary. Make the first: ",
+const nothingFound = (query) => [`No group, member or zone has “${query}” in its name.`];
+const gettingStarted = () => [
+  "A group is a service that needs one primary. Create one: ",
   html("code", "coordctl group create payments"),
 ];
 
-// Moves elements only if they must move: moving takes the focus away.
-function place(wanted) {
-  const present = find("rows").children;
-  if (wanted.length === present.length && wanted.every((row, at) => row === present[at])) return;
+// Reorders the rows only if needed, because moving an element removes its focus.
+function placeRows(wanted) {
+  const current = find("rows").children;
+  if (wanted.length === current.length && wanted.every((row, at) => row === current[at])) return;
   const focused = document.activeElement;
   find("rows").replaceChildren(...wanted);
   if (focused?.isConnected) focused.focus({ preventScroll: true });
 }
 
-// All groups as dots, where there are too many to see as rows.
-function showField(all) {
+// Shows one dot per group when there are too many groups to list.
+function showDots(all) {
   find("field").hidden = all.length <= ROWS_AT_FIRST;
   if (find("field").hidden) return;
-  const troubled = all.filter((group) => stateOf(group) !== "ok").length;
-  find("field").setAttribute("aria-label", `${all.length} groups, ${troubled} not in order`);
+  const unhealthy = all.filter((group) => stateOf(group) !== "ok").length;
+  find("field").setAttribute("aria-label", `${all.length} groups, ${unhealthy} not healthy`);
   const dot = (group) =>
     html(`i.${stateOf(group)}`, {
-      title: `${group.name}: ${sentenceOf(group)}`,
+      title: `${group.name}: ${summarize(group)}`,
       onclick: () => reveal(group.name),
     });
   find("field").replaceChildren(...all.sort(byName).map(dot));
 }
 
-// Up and down go from group to group, a slash to the search.
-function steer(event) {
+// The arrow keys move between groups, and "/" focuses the search box.
+function handleKey(event) {
   if (event.target.closest("input, select, dialog")) return;
   if (event.key === "/") {
     event.preventDefault();
     find("search").focus();
   }
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-  const lines = [...document.querySelectorAll("#rows > details > summary")];
-  const at = lines.indexOf(document.activeElement);
+  const summaries = [...document.querySelectorAll("#rows > details > summary")];
+  const at = summaries.indexOf(document.activeElement);
   if (step && at >= 0) {
     event.preventDefault();
-    lines[at + step]?.focus();
+    summaries[at + step]?.focus();
   }
 }
 
@@ -126,4 +125,4 @@ find("more").addEventListener("click", () => {
   showAll = true;
   arrange();
 });
-document.addEventListener("keydown", steer);
+document.addEventListener("keydown", handleKey);

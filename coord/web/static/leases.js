@@ -1,7 +1,7 @@
-// Leases, running down live.
+// Live countdown of leases, and replication lag.
 
-import { certain, known } from "./cluster.js";
-import { html, ms, span } from "./elements.js";
+import { isCurrent, cluster } from "./cluster.js";
+import { html, ms, formatDuration } from "./elements.js";
 
 const LOW = 0.34; // Two heartbeats in a row are late: members send one every third of a lease.
 
@@ -12,13 +12,13 @@ export function lease(group, member) {
 }
 
 function leftMs({ group, member, ms: length }) {
-  const told = known.head.leases[group]?.[member];
-  if (!told || !certain()) return null;
-  const [left, silent] = told;
-  // Heartbeats come about as often as news. So a member that was on time is taken to go on so, and
-  // only one that had missed a heartbeat is shown running out.
-  const least = silent < length / 2 ? length / 2 : 0;
-  return Math.max(least, left - (performance.now() - known.at));
+  const reported = cluster.latest.leases[group]?.[member];
+  if (!reported || !isCurrent()) return null;
+  const [left, silent] = reported;
+  // Heartbeats are about as frequent as events. Assume that a punctual member stays punctual, and
+  // let the bar run out only for one that has already missed a heartbeat.
+  const minimum = silent < length / 2 ? length / 2 : 0;
+  return Math.max(minimum, left - (performance.now() - cluster.at));
 }
 
 // A standby's lag, which arrives with the leases; also set by `countDown`.
@@ -26,9 +26,9 @@ export const lag = (group, member) =>
   html("span.dim.lag", { "data-group": group.name, "data-member": member.id });
 
 function lagText({ group, member }) {
-  const [units = null, timeMs] = known.head.leases[group]?.[member]?.slice(3) ?? [];
-  if (!certain()) return "lag unknown";
-  const time = timeMs ? `, ${span(timeMs)} behind` : "";
+  const [units = null, timeMs] = cluster.latest.leases[group]?.[member]?.slice(3) ?? [];
+  if (!isCurrent()) return "lag unknown";
+  const time = timeMs ? `, ${formatDuration(timeMs)} behind` : "";
   return `lag ${units?.toLocaleString("en") ?? "unknown"}${time}`;
 }
 

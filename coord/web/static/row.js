@@ -1,16 +1,25 @@
-// One group: a line, and what opens below it.
+// One group's row: a summary line and its expandable details.
 
 import { groupActions, memberActions } from "./actions.js";
-import { known, live, newestFailover, owners, sentenceOf, stateOf, vacant } from "./cluster.js";
-import { html, mark, ms, plural, present, span, warnings, when } from "./elements.js";
+import { cluster, live, lastFailover, owners, summarize, stateOf, vacant } from "./cluster.js";
+import {
+  html,
+  mark,
+  ms,
+  plural,
+  compact,
+  formatDuration,
+  warnings,
+  timestamp,
+} from "./elements.js";
 import { countDown, lag, lease } from "./leases.js";
-import { ask, me } from "./session.js";
+import { fetchJson, session } from "./session.js";
 
 export class Row {
   constructor(name) {
     this.name = name;
-    this.summary = html("summary", { onclick: () => this.note() });
-    this.why = html("p.why");
+    this.summary = html("summary", { onclick: () => this.updateUrl() });
+    this.explanation = html("p.explanation");
     this.body = html("div.body");
     this.element = html(
       "details.group",
@@ -23,66 +32,69 @@ export class Row {
   show(group) {
     this.group = group;
     this.element.dataset.state = stateOf(group);
-    this.words = wordsOf(group).join("\n").toLowerCase();
+    this.searchText = searchTerms(group).join("\n").toLowerCase();
     const term = group.slots.length === 1 && group.slots[0].term;
     this.summary.replaceChildren(
       mark(stateOf(group)),
-      html("span.name", html("strong", group.name), html("span.dim", sentenceOf(group))),
+      html("span.name", html("strong", group.name), html("span.dim", summarize(group))),
       html("span.primary", primary(group)),
       html("span.term", Number(term) > 0 && [html("span.dim", "term "), term]),
     );
     this.explain();
   }
 
-  // The address names the group that was opened last, so that it can be sent to somebody.
-  note() {
+  // Puts the last opened group into the URL, so that the link can be shared.
+  updateUrl() {
     const opening = !this.element.open;
     history.replaceState(null, "", opening ? `#${encodeURIComponent(this.name)}` : " ");
   }
 
-  // Asks the node about an open group; its sentences are those that `coordctl explain` prints.
+  // Fetches the details of an expanded group. The text is the same as in `coordctl explain`.
   async explain() {
-    if (!this.element.open || known.lostAt) return;
+    if (!this.element.open || cluster.lostAt) return;
     const group = this.group;
     if (!this.filled) this.fill({ summary: [], verdicts: [], successor: "" }, []);
     const name = encodeURIComponent(this.name);
-    const [told, drills] = await Promise.all([
-      ask(`/v1/groups/${name}/explain`).catch((error) => ({
-        summary: [`Not known now: ${error.message}`],
+    const [explanation, drills] = await Promise.all([
+      fetchJson(`/v1/groups/${name}/explain`).catch((error) => ({
+        summary: [`Unavailable: ${error.message}`],
         verdicts: [],
         successor: "",
       })),
-      ask(`/v1/drills/${name}`).catch(() => ({ drills: [] })),
+      fetchJson(`/v1/drills/${name}`).catch(() => ({ drills: [] })),
     ]);
-    if (this.group === group) this.fill(told, drills.drills);
+    if (this.group === group) this.fill(explanation, drills.drills);
   }
 
-  fill(told, drills) {
+  fill(explanation, drills) {
     const { group } = this;
-    // That each slot has its owner, the table says.
-    const asUsual = /, slot \d+: .* is primary under term /;
-    const news = group.spec.slots > 1 ? told.summary.filter((one) => !asUsual.test(one)) : told.summary;
+    // The member table already shows the owners of the slots.
+    const slotOwnerLine = /, slot \d+: .* is primary under term /;
+    const lines =
+      group.spec.slots > 1
+        ? explanation.summary.filter((item) => !slotOwnerLine.test(item))
+        : explanation.summary;
     const inTable = /^(\.\.\. and \d+ more|\S+: replication state )/;
-    this.why.textContent = news.filter((one) => !inTable.test(one)).join(" ");
-    // What is the same stays as it is: somebody may be copying from it.
-    const newest = newestFailover(group);
-    const { verdicts, successor } = told;
-    const filled = JSON.stringify([group, verdicts, successor, drills, newest?.total, me]);
+    this.explanation.textContent = lines.filter((item) => !inTable.test(item)).join(" ");
+    // Do not re-render unchanged content, which would clear a text selection.
+    const newest = lastFailover(group);
+    const { verdicts, successor } = explanation;
+    const filled = JSON.stringify([group, verdicts, successor, drills, newest?.total, session]);
     if (filled === this.filled) return;
     this.filled = filled;
     const parts = [
       group.warnings.length > 1 && warnings(group.warnings),
-      html("div.top", this.why, groupActions(group, successor)),
-      group.members.length > 0 && memberTable(group, told),
+      html("div.top", this.explanation, groupActions(group, successor)),
+      group.members.length > 0 && memberTable(group, explanation),
       html("dl.facts", facts(group, newest, drills)),
     ];
-    this.body.replaceChildren(...present(parts));
+    this.body.replaceChildren(...compact(parts));
     countDown();
   }
 }
 
-// What a group can be found by.
-const wordsOf = (group) => [
+// The strings that the search matches.
+const searchTerms = (group) => [
   group.name,
   ...group.members.flatMap((member) => [
     ...[member.id, member.address, member.zone, member.region],
@@ -115,15 +127,15 @@ function shares(group, owning) {
   ];
 }
 
-function memberTable(group, told) {
+function memberTable(group, explanation) {
   let last = "If the primary fails";
   if (group.spec.slots > 1) last = "Health";
-  else if (vacant(group).length) last = "Fit to take over";
-  const titles = present([
+  else if (vacant(group).length) last = "Eligible";
+  const titles = compact([
     ...["Member", "Role", "Lease left", "Zone"],
     replicates(group) && "Replication",
     last,
-    me.may.length > 0 && "",
+    session.may.length > 0 && "",
   ]);
   const table = html(
     "table",
@@ -136,18 +148,18 @@ function memberTable(group, told) {
     ),
     html(
       "tbody",
-      group.members.map((member) => memberRow(group, member, told)),
+      group.members.map((member) => memberRow(group, member, explanation)),
     ),
   );
   const label = `Members of ${group.name}`;
   return html("div.scroll", { tabindex: "0", role: "region", "aria-label": label }, table);
 }
 
-function memberRow(group, member, told) {
-  const away = !live(group).includes(member);
+function memberRow(group, member, explanation) {
+  const inactive = !live(group).includes(member);
   const labels = Object.entries(member.labels).map(([name, value]) => `${name}=${value}`);
   return html(
-    away ? "tr.away" : "tr",
+    inactive ? "tr.inactive" : "tr",
     html(
       "th",
       { scope: "row" },
@@ -161,16 +173,16 @@ function memberRow(group, member, told) {
       member.drained && html("span.dim", { title: member.drained }, "drained"),
       member.state === "refused" && html("span.dim", "refused"),
     ),
-    html("td", !away && lease(group, member)),
+    html("td", !inactive && lease(group, member)),
     html("td", [member.zone, member.region].filter(Boolean).join(", ")),
     replicates(group) && html("td", member.replication && replication(group, member)),
     html(
       "td",
       health(member),
-      group.spec.slots === 1 && verdict(member, told),
+      group.spec.slots === 1 && verdict(member, explanation),
       progress(group, member),
     ),
-    me.may.length > 0 && html("td.acts", memberActions(group, member)),
+    session.may.length > 0 && html("td.acts", memberActions(group, member)),
   );
 }
 
@@ -196,42 +208,42 @@ function health(member) {
   if (member.unfit && member.health !== "HEALTH_FAILED") {
     return html("span.health", mark("bad"), "unfit");
   }
-  const [state, word] = {
+  const [state, label] = {
     HEALTH_DEGRADED: ["warn", "degraded"],
     HEALTH_FAILED: ["bad", "failed"],
   }[member.health] ?? ["", ""];
   const detail = member.detail && `: ${member.detail}`;
-  return state && html("span.health", mark(state), word + detail);
+  return state && html("span.health", mark(state), label + detail);
 }
 
-function verdict(member, told) {
-  const found = told.verdicts.find((one) => one.member === member.id);
+function verdict(member, explanation) {
+  const found = explanation.verdicts.find((item) => item.member === member.id);
   if (!found || member.unfit) return null; // The group's warnings say why it is unfit.
-  const next = member.id === told.successor && html("strong", "Takes over");
-  return [next || (found.accepted && "Fit"), html("span.dim", found.reason)];
+  const next = member.id === explanation.successor && html("strong", "Takes over");
+  return [next || (found.accepted && "Eligible"), html("span.dim", found.reason)];
 }
 
 function progress(group, member) {
-  const told = known.head.leases[group.name]?.[member.id]?.[2] ?? null;
-  return told !== null && html("span.dim", `progress ${told.toLocaleString("en")}`);
+  const value = cluster.latest.leases[group.name]?.[member.id]?.[2] ?? null;
+  return value !== null && html("span.dim", `progress ${value.toLocaleString("en")}`);
 }
 
 function facts(group, newest, drills) {
   const fact = (name, ...value) => html("div", html("dt", name), html("dd", value));
   const { spec } = group;
-  const held = group.members.find((member) => member.lease);
+  const leased = group.members.find((member) => member.lease);
   const automatic = spec.failover !== "FAILOVER_MODE_MANUAL";
-  const back = spec.failback === "FAILBACK_WHEN_HEALTHY" ? "when it is healthy" : "never";
+  const back = spec.failback === "FAILBACK_WHEN_HEALTHY" ? "when healthy" : "never";
   const [drill] = drills;
   return [
     group.slots.length === 1 &&
       html("div.narrow", html("dt", "Term"), html("dd", group.slots[0].term)),
-    held && fact("Lease", span(ms(held.lease))),
-    fact("Failover", automatic ? "automatic" : "by an operator", group.pause && ", paused"),
-    fact("Back to a better member", back),
-    newest && fact("Newest failover", span(ms(newest.total))),
-    ms(spec.objective) > 0 && fact("Promised", `at most ${span(ms(spec.objective))}`),
-    drill && fact("Newest drill", drill.passed ? "passed, " : "failed, ", when(drill.at)),
+    leased && fact("Lease", formatDuration(ms(leased.lease))),
+    fact("Failover", automatic ? "automatic" : "manual", group.pause && ", paused"),
+    fact("Failback", back),
+    newest && fact("Last failover", formatDuration(ms(newest.total))),
+    ms(spec.objective) > 0 && fact("Objective", `at most ${formatDuration(ms(spec.objective))}`),
+    drill && fact("Last drill", drill.passed ? "passed, " : "failed, ", timestamp(drill.at)),
     !drill && fact("Drills", "none yet"),
   ];
 }

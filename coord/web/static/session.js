@@ -1,57 +1,57 @@
-// Who this browser is signed in as, and how it asks the node for something. Without signing in the
-// page only looks.
+// The operator's session, and requests to the node. The page is read-only until signed in.
 
-import { find, html, present } from "./elements.js";
-import { say, show } from "./dialog.js";
+import { find, html, compact } from "./elements.js";
+import { showToast, show } from "./dialog.js";
 
-export const me = { signed_in: false, may: [] };
+export const session = { signed_in: false, may: [] };
 const listeners = [];
 
-export const may = (action) => me.may.includes(action);
+export const may = (action) => session.may.includes(action);
 export const onSession = (listener) => listeners.push(listener);
 
-// The answer, as JSON. Throws an Error with the node's sentence; its `answer` is the node's
-// error, and is missing if the connection or a proxy failed.
-export async function ask(path, method = "GET", body) {
-  const asked = body && { "Content-Type": "application/json" };
+// Returns the JSON response. Throws an Error with the node's message; its `details` is the node's
+// error object, and is missing if the connection or a proxy failed.
+export async function fetchJson(path, method = "GET", body) {
+  const jsonHeaders = body && { "Content-Type": "application/json" };
   const response = await fetch(path, {
     method,
-    headers: asked ?? {},
+    headers: jsonHeaders ?? {},
     body: body && JSON.stringify(body),
   });
-  const answer = await response.json().catch(() => ({}));
-  if (response.status === 401 && method === "POST") take({ signed_in: false, may: [] });
+  const data = await response.json().catch(() => ({}));
+  if (response.status === 401 && method === "POST") setSession({ signed_in: false, may: [] });
   if (!response.ok) {
-    const error = new Error(answer.error?.message ?? response.statusText);
-    throw Object.assign(error, { answer: answer.error });
+    const error = new Error(data.error?.message ?? response.statusText);
+    throw Object.assign(error, { details: data.error });
   }
-  return answer;
+  return data;
 }
 
-function take(told) {
-  const before = JSON.stringify(me);
-  for (const name of Object.keys(me)) delete me[name];
-  Object.assign(me, told);
+function setSession(fields) {
+  const before = JSON.stringify(session);
+  for (const name of Object.keys(session)) delete session[name];
+  Object.assign(session, fields);
   const button = find("account");
   button.hidden = false;
-  button.textContent = me.signed_in ? me.name || "Signed in" : "Sign in";
-  button.classList.toggle("known", me.signed_in);
-  if (JSON.stringify(me) !== before) for (const listener of listeners) listener();
+  button.textContent = session.signed_in ? session.name || "Signed in" : "Sign in";
+  button.classList.toggle("signed-in", session.signed_in);
+  if (JSON.stringify(session) !== before) for (const listener of listeners) listener();
 }
 
-export async function recall() {
+export async function loadSession() {
   try {
-    take(await ask("/v1/session"));
+    setSession(await fetchJson("/v1/session"));
   } catch {
-    // An older node, or none at all: then this page only looks.
+    // The node is unreachable or has no sessions: the page stays read-only.
   }
 }
 
-const signIn = async (token) => take(await ask("/v1/session", "POST", token ? { token } : {}));
+const signIn = async (token) =>
+  setSession(await fetchJson("/v1/session", "POST", token ? { token } : {}));
 
 export async function account() {
-  if (me.signed_in) return showAccount();
-  if (!me.token_needed)
+  if (session.signed_in) return showAccount();
+  if (!session.token_needed)
     try {
       return await signIn("");
     } catch (error) {
@@ -66,9 +66,13 @@ export async function account() {
   return show({
     title: "Sign in",
     parts: [
-      html("p", "Looking needs no sign-in. To change something, an operator shows a token."),
+      html("p", "Enter an operator token to make changes from this page."),
       html("label.field", "Token", token),
-      html("p.dim", "There is none yet? ", html("code", "coordctl token YOUR-NAME --role operator")),
+      html(
+        "p.dim",
+        "To create a token: ",
+        html("code", "coordctl token YOUR-NAME --role operator"),
+      ),
     ],
     verb: "Sign in",
     act: async () => {
@@ -79,19 +83,20 @@ export async function account() {
 }
 
 function showAccount() {
-  const rights = me.may.length
-    ? "You can hand over, pause, drain and run drills from here. What you do is written down in the audit log."
-    : "You can look at everything, and change nothing.";
+  const rights = session.may.length
+    ? "You can switch over, pause, drain and run drills. The audit log records your actions."
+    : "You have read-only access.";
   show({
-    title: me.name ? `Signed in as ${me.name}` : "Signed in",
-    parts: present([
-      html("p", `Role: ${me.role}. `, rights),
-      !me.name && html("p.dim", "This cluster is insecure: whoever reaches it may do everything."),
+    title: session.name ? `Signed in as ${session.name}` : "Signed in",
+    parts: compact([
+      html("p", `Role: ${session.role}. `, rights),
+      !session.name &&
+        html("p.dim", "This cluster is insecure: anyone who can reach it has full access."),
     ]),
     verb: "Sign out",
     act: async () => {
-      take(await ask("/v1/session", "DELETE"));
-      say("Signed out");
+      setSession(await fetchJson("/v1/session", "DELETE"));
+      showToast("Signed out");
       return null;
     },
   });

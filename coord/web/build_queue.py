@@ -32,7 +32,7 @@ class BuildQueue:
         """Raises TooMuch if the queue is full, Unavailable if the client left while it waited."""
         address = request.remote
         client = self._clients.get(address) or _Client()
-        queued = sum(one.queued for one in self._clients.values())
+        queued = sum(other.queued for other in self._clients.values())
         if client.queued >= QUEUED_PER_CLIENT_MAX or queued >= QUEUED_MAX:
             raise TooMuch(
                 f"{queued} large responses are queued at this node; retry later or use another node"

@@ -1,4 +1,4 @@
-"""The stream of events behind the dashboard."""
+"""The `/events` stream that feeds the dashboard."""
 
 import asyncio
 import json
@@ -12,7 +12,7 @@ from coord.api.v1 import types_pb2
 from coord.core.events import GroupChanged
 from coord.core.ids import GroupName
 from coord.errors import Unavailable
-from coord.web import events as live
+from coord.web import events
 from coord.wire.api import duration_to_proto
 
 TIMEOUT_S = 20
@@ -32,9 +32,9 @@ class Stream:
 
     async def until(self, key: str, value: Any) -> dict[str, Any]:
         while True:
-            told = await self.next()
-            if told[key] == value:
-                return told
+            event = await self.next()
+            if event[key] == value:
+                return event
 
 
 @asynccontextmanager
@@ -44,69 +44,69 @@ async def watching(port: Any) -> AsyncIterator[Stream]:
         yield Stream(response.content)
 
 
-def group(name: str, left_ms: int = 2000, **said: Any) -> types_pb2.Group:
+def group(name: str, left_ms: int = 2000, **fields: Any) -> types_pb2.Group:
     member = types_pb2.Member(
         id="a", lease_left=duration_to_proto(left_ms), silent_for=duration_to_proto(10)
     )
-    return types_pb2.Group(name=name, members=[member], **said)
+    return types_pb2.Group(name=name, members=[member], **fields)
 
 
-async def test_first_everything_is_told_and_then_what_changed(serving: Any) -> None:
+async def test_first_event_is_complete_and_later_ones_are_deltas(serving: Any) -> None:
     async with serving() as port:
-        port.api.show(group("payments"), group("orders"), group("old"))
+        port.api.set_status(group("payments"), group("orders"), group("old"))
         async with watching(port) as stream:
             first = await stream.next()
             assert first["complete"]
-            assert [told["name"] for told in first["groups"]] == ["payments", "orders", "old"]
+            assert [event["name"] for event in first["groups"]] == ["payments", "orders", "old"]
             assert first["leases"]["payments"] == {"a": [2000, 10, None]}
 
-            port.api.show(group("payments", left_ms=900), group("orders", generation=2))
-            port.node.tell(GroupChanged(GroupName("orders")))
+            port.api.set_status(group("payments", left_ms=900), group("orders", generation=2))
+            port.node.emit(GroupChanged(GroupName("orders")))
             change = await stream.until("gone", ["old"])
             assert not change["complete"]
-            assert [told["name"] for told in change["groups"]] == ["orders"]
+            assert [event["name"] for event in change["groups"]] == ["orders"]
             assert change["leases"]["payments"] == {"a": [900, 10, None]}
 
 
-async def test_a_cut_off_node_says_so_and_for_how_long(serving: Any) -> None:
+async def test_event_reports_how_long_the_quorum_has_been_lost(serving: Any) -> None:
     async with serving() as port:
-        port.api.show(group("payments"))
+        port.api.set_status(group("payments"))
         async with watching(port) as stream:
             assert (await stream.next())["quorum"]
             port.node.cut_off(for_ms=4000)
-            told = await stream.until("quorum", False)
-            assert told["cut_off_ms"] == 4000
+            event = await stream.until("quorum", False)
+            assert event["cut_off_ms"] == 4000
 
 
-async def test_a_node_that_cannot_answer_says_why(serving: Any) -> None:
+async def test_failed_update_is_reported_with_its_cause(serving: Any) -> None:
     async with serving() as port:
-        port.api.show(group("payments"))
+        port.api.set_status(group("payments"))
         async with watching(port) as stream:
             await stream.next()
-            port.api.answers["GetStatus"] = Unavailable("no leader")
+            port.api.responses["GetStatus"] = Unavailable("no leader")
             await stream.until("trouble", "no leader")
         async with watching(port) as stream:
-            assert (await stream.next())["trouble"] == "no leader", "also to who comes now"
+            assert (await stream.next())["trouble"] == "no leader", "new viewers get the error too"
 
 
-async def test_all_viewers_share_one_picture(serving: Any) -> None:
+async def test_viewers_share_one_state(serving: Any) -> None:
     async with serving() as port:
-        port.api.show(group("payments"))
-        async with watching(port) as one, watching(port) as other:
-            assert (await one.next())["groups"] == (await other.next())["groups"]
-            asked = sum(method == "GetStatus" for method, _ in port.api.asked)
-            assert asked <= 2
+        port.api.set_status(group("payments"))
+        async with watching(port) as first, watching(port) as second:
+            assert (await first.next())["groups"] == (await second.next())["groups"]
+            calls = sum(method == "GetStatus" for method, _ in port.api.requests)
+            assert calls <= 2
 
 
 async def test_viewers_are_bounded(serving: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(live, "VIEWERS_MAX", 1)
+    monkeypatch.setattr(events, "VIEWERS_MAX", 1)
     async with serving() as port, watching(port):
         status, text = await port.get("/events")
         assert status == 429
-        assert "ask another" in text
+        assert "use another node" in text
 
 
-async def test_a_closing_node_lets_its_viewers_go(serving: Any) -> None:
+async def test_closing_the_server_ends_the_streams(serving: Any) -> None:
     async with serving() as port, watching(port) as stream:
         await stream.next()
         async with asyncio.timeout(TIMEOUT_S):

@@ -1,4 +1,4 @@
-"""Operators sign in to the page and act; other people, and other people's pages, do not."""
+"""Operator sign-in and actions, and their protection against other users and other sites."""
 
 import json
 import ssl
@@ -17,14 +17,14 @@ from coord.server.rpc.auth import Authorizer
 from coord.sim.env.rng import SimRandomSource
 from coord.system import SystemClock
 from coord.web.app import start_http
-from coord.web.sessions import Signing
+from coord.web.sessions import OperatorSessions
 from tests.web.fake_node import FakeApi, FakeNode
 
 PAUSE = {"group": "payments", "reason": "upgrade"}
 
 
 class Browser:
-    """Fetches as a page's script does; cookies come and go by themselves."""
+    """Sends requests as the dashboard's script does, with a cookie jar."""
 
     def __init__(self, port: Any, host: str = "127.0.0.1") -> None:
         self.root = f"http://{host}:{port.server.port}"
@@ -43,30 +43,30 @@ class Browser:
         data = body if body is None or isinstance(body, bytes) else json.dumps(body)
         async with self._client.request(
             method, self.root + path, data=data, headers=headers
-        ) as answer:
-            self.headers = answer.headers
-            return answer.status, await answer.json()
+        ) as response:
+            self.headers = response.headers
+            return response.status, await response.json()
 
     async def sign_in(self, name: str) -> tuple[int, Any]:
         return await self.fetch("/v1/session", {"token": f"{name}'s token"})
 
 
-async def test_an_operator_signs_in_acts_in_his_name_and_signs_out(serving: Any) -> None:
+async def test_operator_signs_in_acts_as_the_audited_actor_and_signs_out(serving: Any) -> None:
     async with serving() as port, Browser(port) as page:
-        port.api.answers["Pause"] = admin_pb2.PauseResponse()
+        port.api.responses["Pause"] = admin_pb2.PauseResponse()
         assert (await page.fetch("/v1/do/Pause", PAUSE))[0] == 401
-        assert "WWW-Authenticate" not in page.headers, "the browser would ask by itself"
-        status, told = await page.sign_in("otto")
-        assert (status, told["name"], told["role"]) == (200, "otto", "operator")
-        assert "Pause" in told["may"]
+        assert "WWW-Authenticate" not in page.headers, "the browser would show its own prompt"
+        status, reply = await page.sign_in("otto")
+        assert (status, reply["name"], reply["role"]) == (200, "otto", "operator")
+        assert "Pause" in reply["may"]
         cookie = page.headers["Set-Cookie"]
         assert "HttpOnly" in cookie
         assert "SameSite=Strict" in cookie
 
         assert (await page.fetch("/v1/do/Pause", PAUSE))[0] == 200
-        method, asked = port.api.asked[-1]
+        method, request = port.api.requests[-1]
         assert (method, port.api.actors[-1]) == ("Pause", "otto")
-        assert admin_pb2.PauseRequest.FromString(asked).reason == "upgrade"
+        assert admin_pb2.PauseRequest.FromString(request).reason == "upgrade"
 
         assert (await page.fetch("/v1/session", method="GET"))[1]["signed_in"]
         await page.fetch("/v1/session", method="DELETE")
@@ -74,15 +74,15 @@ async def test_an_operator_signs_in_acts_in_his_name_and_signs_out(serving: Any)
         assert (await page.fetch("/v1/do/Pause", PAUSE))[0] == 401
 
 
-async def test_a_viewer_may_not_act_and_a_stranger_not_sign_in(serving: Any) -> None:
+async def test_viewer_cannot_act_and_unknown_token_cannot_sign_in(serving: Any) -> None:
     async with serving() as port, Browser(port) as page:
         assert (await page.sign_in("vera"))[1]["may"] == []
-        status, told = await page.fetch("/v1/do/Pause", PAUSE)
+        status, reply = await page.fetch("/v1/do/Pause", PAUSE)
         assert status == 403
-        assert "'vera' is viewer here" in told["error"]["message"]
+        assert "'vera' has the role viewer" in reply["error"]["message"]
         assert (await page.sign_in("eve"))[0] == 403
         assert (await page.fetch("/v1/session", {}))[0] == 403
-        assert port.api.asked == []
+        assert port.api.requests == []
 
 
 async def test_another_sites_page_can_do_nothing_with_the_cookie(serving: Any) -> None:
@@ -96,10 +96,10 @@ async def test_another_sites_page_can_do_nothing_with_the_cookie(serving: Any) -
             {"Content-Type": "text/plain"},
         ):
             assert (await page.fetch("/v1/do/Pause", PAUSE, **headers))[0] in (400, 403), headers
-        assert port.api.asked == []
+        assert port.api.requests == []
 
 
-async def test_only_a_few_things_can_be_done_here_and_nonsense_is_told(serving: Any) -> None:
+async def test_unsupported_actions_and_malformed_bodies_are_rejected(serving: Any) -> None:
     async with serving() as port, Browser(port) as page:
         await page.sign_in("otto")
         for path, body in (
@@ -115,64 +115,66 @@ async def test_only_a_few_things_can_be_done_here_and_nonsense_is_told(serving: 
             assert (await page.fetch(f"/v1/do/{path}", body))[0] == 400, body
         for token in (7, None, "\ud800", ["x"], "x" * 3000):
             assert (await page.fetch("/v1/session", {"token": token}))[0] in (400, 403), token
-        assert port.api.asked == []
+        assert port.api.requests == []
 
 
-async def test_an_insecure_node_lets_in_its_own_machine_and_no_name_that_leads_there(
+async def test_insecure_node_allows_loopback_but_not_dns_rebinding(
     serving: Any,
 ) -> None:
     async with serving(insecure=True) as port, Browser(port) as page:
         assert (await page.fetch("/v1/session", {}))[1]["role"] == "admin"
         evil = f"rebound.example:{port.server.port}"
         headers = {"Host": evil, "Origin": f"http://{evil}"}
-        status, told = await page.fetch("/v1/session", {}, **headers)
+        status, reply = await page.fetch("/v1/session", {}, **headers)
         assert status == 403
-        assert "not as 'rebound.example'" in told["error"]["message"]
+        assert "not as 'rebound.example'" in reply["error"]["message"]
 
 
-async def test_a_browser_that_shows_its_certificate_types_nothing(tmp_path: Path) -> None:
+async def test_client_certificate_signs_in_without_a_token(tmp_path: Path) -> None:
     ca = create_authority(tmp_path)
     paths = [*issue(tmp_path, "n1", hosts=["127.0.0.1"]), *issue(tmp_path, "otto", kind="client")]
     files = [ca, *paths[:2]]
-    own = Identity(*files, *(path.read_bytes() for path in files))
-    doors = Authorizer(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
-    signing = Signing(doors, FakeApi(), SystemClock(), SimRandomSource("pages"), host="")
+    identity = Identity(*files, *(path.read_bytes() for path in files))
+    authorizer = Authorizer(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
+    sessions = OperatorSessions(
+        authorizer, FakeApi(), SystemClock(), SimRandomSource("pages"), host=""
+    )
     server = await start_http(
         FakeNode(),
         address="127.0.0.1:0",
         call=FakeApi(),
-        tls=own.http_context(request_cert=True),
-        knows=doors.authenticate_page,
-        signing=signing,
+        tls=identity.http_context(request_cert=True),
+        authenticate=authorizer.authenticate_page,
+        sessions=sessions,
     )
     root = f"https://127.0.0.1:{server.port}"
-    seen = []
-    for papers in (paths[2:], []):
+    statuses = []
+    for credentials in (paths[2:], []):
         context = ssl.create_default_context(cafile=str(ca))
-        if papers:
-            context.load_cert_chain(*papers)
+        if credentials:
+            context.load_cert_chain(*credentials)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as browser:
-            async with browser.get(root) as answer:
-                seen.append(answer.status)
+            async with browser.get(root) as response:
+                statuses.append(response.status)
             async with browser.post(
                 f"{root}/v1/session", json={}, headers={"Origin": root}
-            ) as answer:
-                seen.append(answer.status)
-                assert papers == [] or (await answer.json())["name"] == "otto"
-                assert papers == [] or "Secure" in answer.headers["Set-Cookie"]
+            ) as response:
+                statuses.append(response.status)
+                assert credentials == [] or (await response.json())["name"] == "otto"
+                assert credentials == [] or "Secure" in response.headers["Set-Cookie"]
     await server.close()
-    assert seen == [200, 200, 401, 401]
+    assert statuses == [200, 200, 401, 401]
 
 
-def test_a_certificate_signs_in_too_and_a_role_that_was_taken_away_is_gone_at_once() -> None:
-    doors = Authorizer(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
-    shown = {"subjectAltName": (("URI", "coord:client:otto"),), "subject": ()}
-    known = doors.caller_resolver("", shown)
-    assert known().role is Role.OPERATOR
+def test_revoked_role_takes_effect_immediately() -> None:
+    authorizer = Authorizer(SystemClock(), ["n1"], [Access(name="otto", role=Role.OPERATOR)])
+    certificate = {"subjectAltName": (("URI", "coord:client:otto"),), "subject": ()}
+    resolve = authorizer.caller_resolver("", certificate)
+    assert resolve().role is Role.OPERATOR
     with pytest.raises(PermissionDenied):
-        doors.caller_resolver("", {"subject": ((("commonName", "eve"),),)})
+        authorizer.caller_resolver("", {"subject": ((("commonName", "eve"),),)})
     with pytest.raises(Unauthenticated):
-        doors.authenticate_page("\udcff", None)  # What a header has that is no text.
-    doors.set_access([])
+        authorizer.authenticate_page("\udcff", None)  # A header value that is not UTF-8.
+    authorizer.set_access([])
     with pytest.raises(PermissionDenied):
-        known()
+        resolve()

@@ -1,6 +1,6 @@
-"""`/v1/...`: what `coordctl -o json` prints, read only, for scripts that would rather have HTTP.
+"""`/v1/...`: the read-only JSON API, with the same output as `coordctl -o json`.
 
-Every path is one method of the API; the answer is that method's response as JSON.
+Each path calls one API method and returns its response as JSON.
 """
 
 import asyncio
@@ -13,14 +13,14 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import InvalidArgument
-from coord.web.building import BuildQueue
+from coord.web.build_queue import BuildQueue
 from coord.web.encoding import encode_json
 
 Call = Callable[[str, bytes], Awaitable[bytes]]
 """Runs a method of AdminService by name ("GetStatus") on its serialised request."""
 
-MOST_TRANSITIONS: Final = 1000
-"""More than any group remembers; a larger number in a URL is a mistake or worse."""
+TRANSITIONS_MAX: Final = 1000
+"""More than any group retains, so a larger limit is invalid."""
 LARGE_BYTES: Final = 16_384
 """A serialized response beyond this waits for its turn to be converted."""
 
@@ -34,7 +34,7 @@ async def call_in_task(call: Callable[..., Awaitable[bytes]], *arguments: str | 
     return await asyncio.create_task(run())
 
 
-class Reads:
+class JsonApi:
     def __init__(self, call: Call) -> None:
         self._call = call
         self._builds = BuildQueue()
@@ -53,47 +53,47 @@ class Reads:
         ]
 
     async def _status(self, request: web.Request) -> web.Response:
-        return await self._answer(request, "GetStatus", admin_pb2.GetStatusRequest())
+        return await self._respond(request, "GetStatus", admin_pb2.GetStatusRequest())
 
     async def _groups(self, request: web.Request) -> web.Response:
-        return await self._answer(request, "ListGroups", admin_pb2.ListGroupsRequest())
+        return await self._respond(request, "ListGroups", admin_pb2.ListGroupsRequest())
 
     async def _group(self, request: web.Request) -> web.Response:
-        asked = admin_pb2.GetGroupRequest(name=_group(request))
-        return await self._answer(request, "GetGroup", asked)
+        rpc_request = admin_pb2.GetGroupRequest(name=_group(request))
+        return await self._respond(request, "GetGroup", rpc_request)
 
     async def _members(self, request: web.Request) -> web.Response:
-        """As DiscoveryService.ListMembers answers; the group's own answer has them all."""
-        asked = admin_pb2.GetGroupRequest(name=_group(request))
-        return await self._answer(request, "GetGroup", asked, _select_members)
+        """Return the same as DiscoveryService.ListMembers, extracted from GetGroup."""
+        rpc_request = admin_pb2.GetGroupRequest(name=_group(request))
+        return await self._respond(request, "GetGroup", rpc_request, _select_members)
 
     async def _explain(self, request: web.Request) -> web.Response:
-        """`?what_if=lose zone b`: what would happen then."""
-        asked = admin_pb2.ExplainRequest(
+        """`?what_if=lose zone b` predicts the outcome of that failure."""
+        rpc_request = admin_pb2.ExplainRequest(
             group=_group(request), what_if=request.query.get("what_if", "")
         )
-        return await self._answer(request, "Explain", asked)
+        return await self._respond(request, "Explain", rpc_request)
 
     async def _history(self, request: web.Request) -> web.Response:
         """Newest first; `?limit=N`."""
-        asked = admin_pb2.ListTransitionsRequest(group=_group(request), limit=_limit(request))
-        return await self._answer(request, "ListTransitions", asked)
+        rpc_request = admin_pb2.ListTransitionsRequest(group=_group(request), limit=_limit(request))
+        return await self._respond(request, "ListTransitions", rpc_request)
 
     async def _drills(self, request: web.Request) -> web.Response:
-        asked = admin_pb2.ListDrillsRequest(group=_group(request))
-        return await self._answer(request, "ListDrills", asked)
+        rpc_request = admin_pb2.ListDrillsRequest(group=_group(request))
+        return await self._respond(request, "ListDrills", rpc_request)
 
-    async def _answer(
+    async def _respond(
         self,
         request: web.Request,
         method: str,
-        asked: Message,
+        rpc_request: Message,
         select: Callable[[Message], Message] = lambda response: response,
     ) -> web.Response:
-        raw = await self._call(method, asked.SerializeToString())
-        kind: type[Message] = getattr(admin_pb2, f"{method}Response")
+        raw = await self._call(method, rpc_request.SerializeToString())
+        response_type: type[Message] = getattr(admin_pb2, f"{method}Response")
         async with self._builds.turn(request) if len(raw) > LARGE_BYTES else nullcontext():
-            return await message_response(select(kind.FromString(raw)))
+            return await message_response(select(response_type.FromString(raw)))
 
 
 async def message_response(message: Message) -> web.Response:
@@ -102,8 +102,10 @@ async def message_response(message: Message) -> web.Response:
 
 
 def _select_members(response: Message) -> Message:
-    found = cast(admin_pb2.GetGroupResponse, response)
-    return discovery_pb2.ListMembersResponse(header=found.header, members=found.group.members)
+    group_response = cast(admin_pb2.GetGroupResponse, response)
+    return discovery_pb2.ListMembersResponse(
+        header=group_response.header, members=group_response.group.members
+    )
 
 
 def _group(request: web.Request) -> str:
@@ -113,8 +115,8 @@ def _group(request: web.Request) -> str:
 def _limit(request: web.Request) -> int:
     limit = request.query.get("limit", "0")
     is_number = limit.isascii() and limit.isdecimal() and len(limit) <= 20
-    if not is_number or int(limit) > MOST_TRANSITIONS:
+    if not is_number or int(limit) > TRANSITIONS_MAX:
         raise InvalidArgument(
-            f"limit must be a number up to {MOST_TRANSITIONS}, not {limit[:20]!r}", field="limit"
+            f"limit must be a number up to {TRANSITIONS_MAX}, not {limit[:20]!r}", field="limit"
         )
     return int(limit)
