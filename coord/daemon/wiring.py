@@ -35,7 +35,7 @@ from coord.server.serve import Server, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
 from coord.web.app import HttpServer, start_http
-from coord.web.sessions import Signing
+from coord.web.sessions import OperatorSessions
 
 log = logging.getLogger("coord.daemon")
 
@@ -179,10 +179,12 @@ async def _open_ports(
         address=node_config.http,
         call=server.dispatcher.serve_http,
         tls=credentials.http_context,
-        knows=authorizer.authenticate_page if config.security.pages is not WebAuth.OPEN else None,
-        admit=authorizer.authorize,
+        authenticate=authorizer.authenticate_page
+        if config.security.pages is not WebAuth.OPEN
+        else None,
+        authorize=authorizer.authorize,
         connections_max=limits.http,
-        signing=Signing(
+        sessions=OperatorSessions(
             authorizer,
             server.dispatcher.serve_http,
             clock,
@@ -191,8 +193,8 @@ async def _open_ports(
         ),
     )
     stack.push_async_callback(http.close)
-    server.discovery.on_stale_term = http.metrics.stale_term
-    server.acks.on_ack = http.metrics.acknowledged
+    server.discovery.on_stale_term = http.metrics.count_stale_term
+    server.acks.on_ack = http.metrics.observe_ack
     if node_config.dns:
         # Imported only if DNS is configured.
         from coord.web.dns import start_dns
