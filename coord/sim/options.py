@@ -81,14 +81,14 @@ class Options:
     """Only coordinator nodes fail, and for less than a lease, so no session may expire."""
 
     def __str__(self) -> str:
-        changed = {field.name: getattr(self, field.name) for field in fields(self)}
+        values = {field.name: getattr(self, field.name) for field in fields(self)}
         groups = ", ".join(
             f"{g.name}: {g.members} members, {g.spec.slots} slots, lease {g.spec.lease_ms} ms"
             for g in self.groups
         )
         return (
             f"{len(self.nodes)} nodes; {groups}; drift {self.settings.drift_ppm} ppm; "
-            f"{(changed['faults'] and len(self.faults)) or 'all'} kinds of faults, one every "
+            f"{(values['faults'] and len(self.faults)) or 'all'} kinds of faults, one every "
             f"{self.fault_every_s:.2f} s for {self.duration_s:.0f} s"
             f"{'; excess clock drift' if self.excess_drift else ''}"
             f"{'; duplicated and reordered messages' if self.reorder_rate else ''}"

@@ -79,7 +79,7 @@ def find_unrecovered(sim: FaultContext) -> list[str]:
     if leader is None or sim.ready_leader is None:
         return ["no leader is ready"]
     nodes = [node for node in sim.nodes if node.status != SPARE]
-    problems = [violation for node in nodes for violation in _lag(node, leader)]
+    problems = [problem for node in nodes for problem in _lag(node, leader)]
     state = leader.replica.state
     for plan in sim.options.groups:
         group = state.groups.get(plan.name)

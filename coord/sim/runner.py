@@ -177,7 +177,7 @@ class Simulation:
         self.start()
         for fault in self.planned:
             self.world.at(fault.at_us, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
-        self._read()
+        self._start_read()
         violations = self.checker.violations
         end_s = min(until_s or 1e9, self.options.duration_s)
         self.world.run_until(int(end_s * SECOND), violations)
@@ -224,12 +224,12 @@ class Simulation:
             previous, problems = problems, find_unrecovered(self)
         return problems or previous
 
-    def _read(self) -> None:
+    def _start_read(self) -> None:
         """Starts a linearizable read at a random node, and schedules the next one."""
         rng = self._root.child(f"read {self.world.now_us}")
         node = rng.one_of(self.nodes)
         node.read(1 << 62 | self.world.now_us, self.checker.last_applied)
-        self.world.after(rng.between(0.2, 4) * self.options.time_scale * SECOND, self._read)
+        self.world.after(rng.between(0.2, 4) * self.options.time_scale * SECOND, self._start_read)
 
     # ---- for faults ----
 
@@ -244,9 +244,9 @@ class Simulation:
         leader = self.leader()
         return leader if leader and leader.replica.leader.phase is Phase.ACTIVE else None
 
-    def request_id(self, what: str) -> str:
+    def request_id(self, prefix: str) -> str:
         self._requests += 1
-        return f"{what} {self._requests}"
+        return f"{prefix} {self._requests}"
 
     def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
         rng = self.rng
