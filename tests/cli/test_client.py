@@ -28,7 +28,7 @@ UNREACHABLE = "127.0.0.1:1"
         (CoordError("internal error"), 1),
         (NotFound("there is no group 'x' (groups: payments)"), 3),
         (AlreadyExists("taken"), 3),
-        (Conflict("no standby of 'payments' is fit"), 3),
+        (Conflict("no standby of 'payments' is eligible"), 3),
         (InvalidArgument("lease must be longer"), 3),
         (PermissionDenied("only operators may"), 3),
         (OutcomeUnknown("no majority confirmed it in time"), 5),
@@ -139,7 +139,7 @@ def test_actor_and_token_are_sent_as_metadata(coordctl, node) -> None:
     [
         (NotFound("no such group"), "switchover payment", "coordctl group list"),
         (NotFound("no such member"), "switchover payments --to x", "coordctl member list payments"),
-        (Conflict("nobody is fit"), "switchover payments", "coordctl explain payments"),
+        (Conflict("no member is eligible"), "switchover payments", "coordctl explain payments"),
         (
             Conflict("no owner; give it to a member with: coordctl failover payments --to MEMBER"),
             "switchover payments",

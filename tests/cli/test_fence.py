@@ -15,7 +15,7 @@ def test_fenced_database_passes_and_is_cleaned_up(coordctl) -> None:
         ledger.execute("CREATE TABLE payments (id TEXT)")
     result = coordctl("fence", "test", "ledger.db")
     assert result.exit_code == 0
-    assert "ok     the first one wakes up, writes under term 1, and is refused" in result.stdout
+    assert "ok     the old primary's next write with term 1 is rejected" in result.stdout
     assert "This guard protects the data" in result.stdout
     with sqlite3.connect("ledger.db") as ledger:
         tables = [name for (name,) in ledger.execute("SELECT name FROM sqlite_master")]
@@ -39,7 +39,7 @@ def test_a_guard_that_lets_the_old_primary_through_fails(coordctl, monkeypatch) 
     monkeypatch.setattr(fence, "open_target", unfenced)
     result = coordctl("fence", "test", "ledger.db")
     assert result.exit_code == 1
-    assert "FAILED the first one wakes up" in result.stdout
+    assert "FAILED the old primary's next write" in result.stdout
     assert "DOES NOT protect" in result.stdout
 
 

@@ -7,7 +7,7 @@ def test_transition_without_successor_has_no_term_or_pending_ack(coordctl, node)
     left = types_pb2.Transition(
         group="payments",
         cause="closed",
-        evidence="the member left; no member is fit",
+        evidence="the member left; no member is eligible",
         moves=[types_pb2.Move(old_owner="a")],
     )
     node.responses["ListTransitions"] = admin_pb2.ListTransitionsResponse(transitions=[left])

@@ -68,7 +68,9 @@ def test_failover_is_printed_when_decided_and_when_acknowledged(coordctl, node) 
 
 
 def test_transition_without_successor_has_no_term(coordctl, node) -> None:
-    left = transition(8, "a", "", 0, cause="closed", evidence="the member left; no member is fit")
+    left = transition(
+        8, "a", "", 0, cause="closed", evidence="the member left; no member is eligible"
+    )
     node.responses["Watch"] = [
         [
             message(7, complete=True, groups=[group("a", 1)]),
@@ -77,7 +79,7 @@ def test_transition_without_successor_has_no_term(coordctl, node) -> None:
         ]
     ]
     last = strip_times(coordctl("watch").stdout)[-1]
-    assert last == "payments  a -> nobody, closed: the member left; no member is fit"
+    assert last == "payments  a -> nobody, closed: the member left; no member is eligible"
 
 
 def test_resuming_on_another_node_neither_skips_nor_repeats(coordctl, node, second_node) -> None:
@@ -118,7 +120,7 @@ def test_changes_without_a_transition_are_derived_from_group_state(coordctl, nod
         "payments  paused by anna: migration",
         "payments  b is primary (term 5)",
         "payments  resumed",
-        "payments  b was asked to hand over to c",
+        "payments  b is switching over to c",
         "payments  deleted",
     ]
 

@@ -36,8 +36,8 @@ def drain(
     """Move all primaries out of a zone or region and keep them out.
 
     Switches over one group at a time; each is without a primary only during its own switchover.
-    Waits until all have moved, and fails if one could not. To drain a single member, use `coordctl
-    member drain`.
+    Waits until all have moved, and fails if one could not. For a single member, use
+    `coordctl member drain`.
 
     \b
     Examples:

@@ -40,7 +40,7 @@ def drill() -> None:
     default="switchover",
     show_default=True,
     type=click.Choice(KINDS),
-    help="crash and freeze really kill or suspend the primary, which must have opted in.",
+    help="crash kills the primary and freeze suspends it; both need a member that opted in.",
 )
 @mutating
 @click.pass_obj
@@ -172,7 +172,7 @@ def report(settings: Settings, group: str) -> None:
 
 def format_report(response: admin_pb2.ListDrillsResponse) -> Iterator[str]:
     if not response.drills:
-        yield "No drill yet. Try one: coordctl drill run GROUP --dry-run"
+        yield "No drills yet. Try one: coordctl drill run GROUP --dry-run"
         return
     zone = timezone_name(response.drills[0].at)
     headers = [f"WHEN ({zone})", "GROUP", "KIND", "RESULT", ">DELAY", ">OBJECTIVE", "BY"]

@@ -85,18 +85,18 @@ def _translate_errors(*kinds: type[Exception]) -> Iterator[None]:
 def run_steps(write: Write, read: Read) -> Iterator[tuple[str, bool]]:
     """Run the test, yielding each step's description and whether it passed."""
     write(1)
-    yield "the first primary writes under term 1", read() == 1
+    yield "the old primary writes with term 1", read() == 1
     write(2)
-    yield "the next one writes under term 2", read() == 2
+    yield "the new primary writes with term 2", read() == 2
     refused = False
     try:
         write(1)
     except StaleTerm:
         refused = True
-    yield "the first one wakes up, writes under term 1, and is refused", refused
-    yield "nothing of that write is there", read() == 2
+    yield "the old primary's next write with term 1 is rejected", refused
+    yield "the rejected write left no data", read() == 2
     write(2)
-    yield "the present primary goes on", read() == 2
+    yield "the new primary can still write", read() == 2
 
 
 @contextmanager

@@ -207,7 +207,7 @@ def set_group(settings: Settings, /, group: str, change: ChangeOptions, **given:
       coordctl group set payments --objective 5s --drill-every 30d --dry-run
     """
     if not apply_options(types_pb2.GroupSpec(), given):
-        raise click.UsageError("Name at least one setting, for example --lease 3s.")
+        raise click.UsageError("Specify at least one setting, for example --lease 3s.")
     cluster = connect(settings)
     current = cluster.call(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse).group
     request = admin_pb2.UpdateGroupRequest(

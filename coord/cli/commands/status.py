@@ -217,7 +217,7 @@ def format_state(group: types_pb2.Group) -> Cell:
     if group.deleting:
         return Cell("being deleted", WARN)
     if vacant:
-        reason = vacant[0].vacant_because or "never had one"
+        reason = vacant[0].vacant_because or "never assigned"
         summary = "no primary" if len(group.slots) == 1 else f"{len(vacant)} slots vacant"
         return Cell(f"{summary}: {reason}", BAD)
     if group.HasField("pause"):

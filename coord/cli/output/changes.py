@@ -79,7 +79,7 @@ def _format_owner(slot: types_pb2.Slot, *, single_slot: bool) -> str:
     prefix = "" if single_slot else f"slot {slot.index}: "
     if slot.owner:
         return f"{prefix}{slot.owner} is primary (term {slot.term})"
-    return prefix + colorize("no primary", BAD) + f" ({slot.vacant_because or 'never had one'})"
+    return prefix + colorize("no primary", BAD) + f" ({slot.vacant_because or 'never assigned'})"
 
 
 def format_differences(
@@ -102,7 +102,7 @@ def format_differences(
         previous = old.get(slot.index, types_pb2.Slot())
         if slot.moving_to and slot.moving_to != previous.moving_to:
             to = "the best standby" if slot.moving_to == "*" else slot.moving_to
-            yield f"{slot.owner} was asked to hand over to {to}"
+            yield f"{slot.owner} is switching over to {to}"
         # History is bounded: after a long disconnection a new owner may arrive without its
         # transition.
         if slot.term != previous.term and (group.name, slot.index) not in explained:

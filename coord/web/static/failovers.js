@@ -80,14 +80,14 @@ function columns(all) {
       transition.evidence || transition.cause,
     );
     if (ms(transition.total) < scale / 20)
-      return svg("g.one", title, svg("rect.planned", { x, y: ground + 4, width: 6, height: 3 }));
+      return svg("g.column", title, svg("rect.planned", { x, y: ground + 4, width: 6, height: 3 }));
     let top = ground;
     const phases = Object.keys(PHASES).map((phase) => {
       const height = Math.min(top, (ms(transition[phase]) / scale) * (ground - 4));
       top -= height;
       return svg(`rect.${phase}`, { x, y: top, width: 6, height });
     });
-    return svg("g.one", title, phases);
+    return svg("g.column", title, phases);
   };
   const longest = Math.max(0, ...visible.map((transition) => ms(transition.total)));
   const count = plural(visible.length, "failover");
