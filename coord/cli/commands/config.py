@@ -70,6 +70,7 @@ def format_report(file: Path, loaded: Config, report: TimingReport) -> Iterator[
     nodes, groups = pluralize(len(loaded.nodes), "node"), pluralize(len(loaded.groups), "group")
     yield colorize(f"{file} is valid", GOOD) + f": {nodes}, {groups}"
     yield ""
+    # `sentence` is the purpose of the constraint. The field name is also a JSON key.
     rows = [
         ([line.name, f"{line.left} {line.relation} {line.right}"], f"so that {line.sentence}")
         for line in report.lines

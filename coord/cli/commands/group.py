@@ -1,4 +1,4 @@
-"""`coordctl group ...`: services that need a primary, and how each is run.
+"""`coordctl group`: list, create, configure and delete groups.
 
 The options of `create` and `set`, and the settings that `show` prints, are derived from
 `coord.core.spec.GROUP_SETTINGS`.
