@@ -61,7 +61,7 @@ def _read_rule(table: Table) -> Access:
     if token and digest is None:
         table.error(
             "token",
-            'must be "sha256:" and 64 hex digits; do not put the token itself in this file',
+            'must be "sha256:" and 64 hex digits: do not put the token itself in this file',
             "`coordctl token` prints a token and its digest",
         )
     table.finish()

@@ -1,4 +1,4 @@
-"""The coordinator in memory, for tests that block."""
+"""A fake cluster for tests that block their own thread."""
 
 import asyncio
 import threading
@@ -6,18 +6,18 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.client.cluster import TIMEOUT_S, Cluster
+from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
 
 
 @pytest.fixture
-def cluster_aside() -> Iterator[Cluster]:
-    """Runs in a thread of its own."""
+def threaded_cluster() -> Iterator[FakeCluster]:
+    """Runs in its own thread and event loop."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
 
-    async def build() -> Cluster:
-        return await Cluster().__aenter__()
+    async def build() -> FakeCluster:
+        return await FakeCluster().__aenter__()
 
     cluster = asyncio.run_coroutine_threadsafe(build(), loop).result(TIMEOUT_S)
     yield cluster

@@ -1,4 +1,4 @@
-"""coord.client.channel: who is called, how, and what a refusal means."""
+"""coord.client.channel: endpoints, TLS, channel options and error conversion."""
 
 import asyncio
 from collections import Counter
@@ -15,7 +15,7 @@ import coord
 from coord.client.channel import dial, endpoints_or_default, error_of, metadata_for
 from coord.config import certs
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, Unauthenticated, Unavailable
-from tests.client.cluster import TIMEOUT_S, Cluster
+from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
 
 
 def test_endpoints_come_from_the_environment_where_none_are_given(
@@ -43,17 +43,17 @@ def test_an_endpoint_has_a_host_and_a_port(endpoint: str) -> None:
 def test_errors_that_no_node_told_have_a_meaning_too(
     code: grpc.StatusCode, kind: type[CoordError]
 ) -> None:
-    nothing = grpc.aio.Metadata()
-    assert type(error_of(grpc.aio.AioRpcError(code, nothing, nothing, "why"))) is kind
+    empty = grpc.aio.Metadata()
+    assert type(error_of(grpc.aio.AioRpcError(code, empty, empty, "why"))) is kind
 
 
 async def test_a_change_that_got_no_answer_may_have_happened() -> None:
-    nothing = grpc.aio.Metadata()
-    cut = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, "Socket closed")
+    empty = grpc.aio.Metadata()
+    cut = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, empty, empty, "Socket closed")
     assert isinstance(error_of(cut, changing=True), OutcomeUnknown)
     async with dial("127.0.0.1:1") as channel:
         with pytest.raises(grpc.aio.AioRpcError) as refused:
-            await channel.unary_unary("/test.Door/Open")(b"")
+            await channel.unary_unary("/test.Service/Open")(b"")
     assert isinstance(error_of(refused.value, changing=True), Unavailable)
 
 
@@ -67,7 +67,7 @@ async def test_who_calls_a_node_that_speaks_tls_in_plain_text_is_told_how(tmp_pa
     try:
         async with dial(f"127.0.0.1:{port}") as channel:
             with pytest.raises(grpc.aio.AioRpcError) as refused:
-                await channel.unary_unary("/test.Door/Open")(b"")
+                await channel.unary_unary("/test.Service/Open")(b"")
         assert "pass tls=" in str(error_of(refused.value))
     finally:
         await server.stop(0)
@@ -78,13 +78,13 @@ async def test_both_sides_show_their_certificates_and_the_client_its_token(tmp_p
     server_cert, server_key = certs.issue(tmp_path, "n1", hosts=["127.0.0.1"])
     client_cert, client_key = certs.issue(tmp_path, "gateway-1", kind="client")
 
-    async def who(request: bytes, context: Any) -> bytes:
-        told = dict(context.invocation_metadata())
-        return context.auth_context()["x509_common_name"][0] + told["authorization"].encode()
+    async def identify(request: bytes, context: Any) -> bytes:
+        metadata = dict(context.invocation_metadata())
+        return context.auth_context()["x509_common_name"][0] + metadata["authorization"].encode()
 
-    handler = {"Who": grpc.unary_unary_rpc_method_handler(who)}
+    handler = {"Who": grpc.unary_unary_rpc_method_handler(identify)}
     server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
-    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("test.Door", handler)])
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("test.Service", handler)])
     pair = (server_key.read_bytes(), server_cert.read_bytes())
     credentials = grpc.ssl_server_credentials([pair], ca.read_bytes(), True)
     port = server.add_secure_port("127.0.0.1:0", credentials)
@@ -92,8 +92,10 @@ async def test_both_sides_show_their_certificates_and_the_client_its_token(tmp_p
     try:
         tls = coord.Tls(ca=ca, cert=client_cert, key=client_key)
         async with dial(f"127.0.0.1:{port}", tls) as channel:
-            answer = await channel.unary_unary("/test.Door/Who")(b"", metadata=metadata_for("word"))
-        assert answer == b"gateway-1" + b"Bearer word"
+            reply = await channel.unary_unary("/test.Service/Who")(
+                b"", metadata=metadata_for("secret")
+            )
+        assert reply == b"gateway-1" + b"Bearer secret"
     finally:
         await server.stop(0)
 
@@ -101,43 +103,43 @@ async def test_both_sides_show_their_certificates_and_the_client_its_token(tmp_p
 PREFACE_BYTES, FRAME_HEADER_BYTES, ACK_FLAG = 24, 9, 1
 
 
-async def carry(
+async def relay_frames(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, node: str, seen: Counter[int]
 ) -> None:
-    """What a client says goes to a node, frame by frame, and the answers go back."""
-    answers, asking = await asyncio.open_connection(*node.split(":"))
+    """Relays a connection to a node, and counts the client's HTTP/2 frames by type."""
+    node_reader, node_writer = await asyncio.open_connection(*node.split(":"))
 
-    async def answer() -> None:
-        while data := await answers.read(65536):
+    async def reply() -> None:
+        while data := await node_reader.read(65536):
             writer.write(data)
         writer.close()
 
-    answering = asyncio.create_task(answer())
+    replying = asyncio.create_task(reply())
     try:
-        asking.write(await reader.readexactly(PREFACE_BYTES))
+        node_writer.write(await reader.readexactly(PREFACE_BYTES))
         while True:
             head = await reader.readexactly(FRAME_HEADER_BYTES)
-            asking.write(head + await reader.readexactly(int.from_bytes(head[:3], "big")))
+            node_writer.write(head + await reader.readexactly(int.from_bytes(head[:3], "big")))
             if not (head[3] == PingFrame.type and head[4] & ACK_FLAG):  # Its answer to a ping.
                 seen[head[3]] += 1
     finally:
-        asking.close()
-        await answering
+        node_writer.close()
+        await replying
 
 
 async def test_heartbeats_are_not_followed_by_pings() -> None:
-    """Left alone, gRPC measures the path after each answer: as much work as the heartbeat was."""
+    """By default gRPC pings after each reply, which costs as much as the heartbeat."""
     seen: Counter[int] = Counter()
 
     async def join(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(asyncio.IncompleteReadError, ConnectionError):
-            await carry(reader, writer, cluster.endpoints[0], seen)
+            await relay_frames(reader, writer, cluster.endpoints[0], seen)
 
-    async with Cluster(heartbeat_ms=50) as cluster:
+    async with FakeCluster(heartbeat_ms=50) as cluster:
         relay = await asyncio.start_server(join, "127.0.0.1", 0)
         address = "{}:{}".format(*relay.sockets[0].getsockname())
         async with asyncio.timeout(TIMEOUT_S), coord.Member("payments", "a", endpoints=[address]):
-            while seen[DataFrame.type] < 40:  # noqa: ASYNC110 -- told by gRPC
+            while seen[DataFrame.type] < 40:  # noqa: ASYNC110 -- there is no event to wait for
                 await asyncio.sleep(0.01)
         relay.close()
     assert seen[PingFrame.type] <= 1

@@ -10,16 +10,16 @@ import coord
 from coord.client.channel import error_of
 from coord.core.keys import slot_for
 from coord.errors import NotFound, Unavailable
-from tests.client.cluster import Cluster
+from tests.client.fake_cluster import FakeCluster
 
 
-def member(cluster: Cluster, name: str) -> coord.Member:
+def member(cluster: FakeCluster, name: str) -> coord.Member:
     return coord.Member("payments", name, endpoints=cluster.endpoints, address=f"{name}:9000")
 
 
 async def test_it_finds_the_primary_of_a_slot_and_of_a_key() -> None:
     async with (
-        Cluster(slots=4) as cluster,
+        FakeCluster(slots=4) as cluster,
         coord.Client(cluster.endpoints) as client,
     ):
         assert await client.primary("payments") is None
@@ -33,7 +33,7 @@ async def test_it_finds_the_primary_of_a_slot_and_of_a_key() -> None:
 
 async def test_it_lists_members_with_their_roles() -> None:
     async with (
-        Cluster() as cluster,
+        FakeCluster() as cluster,
         member(cluster, "a") as first,
         member(cluster, "b"),
         coord.Client(cluster.endpoints) as client,
@@ -45,7 +45,7 @@ async def test_it_lists_members_with_their_roles() -> None:
 
 async def test_a_term_is_current_until_the_next_grant() -> None:
     async with (
-        Cluster() as cluster,
+        FakeCluster() as cluster,
         member(cluster, "a") as first,
         coord.Client(cluster.endpoints) as client,
     ):
@@ -58,23 +58,23 @@ async def test_a_term_is_current_until_the_next_grant() -> None:
 
 
 async def test_a_nodes_error_arrives_with_its_facts() -> None:
-    async with Cluster() as cluster, coord.Client(cluster.endpoints) as client:
+    async with FakeCluster() as cluster, coord.Client(cluster.endpoints) as client:
         with pytest.raises(NotFound, match="no group 'lunch'") as raised:
             await client.primary("lunch")
         assert raised.value.facts == {"group": "lunch"}
 
 
 async def test_it_asks_on_until_a_node_can_answer() -> None:
-    async with Cluster() as cluster, coord.Client(cluster.endpoints) as client:
+    async with FakeCluster() as cluster, coord.Client(cluster.endpoints) as client:
         await cluster.nodes[0].stop()
-        cluster.nodes[1].mute = True
+        cluster.nodes[1].unresponsive = True
         for _ in range(4):
             assert await client.primary("payments") is None
 
 
 async def test_without_a_majority_it_says_what_each_node_said() -> None:
     async with (
-        Cluster() as cluster,
+        FakeCluster() as cluster,
         coord.Client(cluster.endpoints, timeout_ms=400) as client,
     ):
         cluster.leaderless = True
@@ -83,7 +83,7 @@ async def test_without_a_majority_it_says_what_each_node_said() -> None:
 
 
 async def test_watching_goes_on_when_the_node_dies() -> None:
-    async with Cluster() as cluster, coord.Client(cluster.endpoints) as client:
+    async with FakeCluster() as cluster, coord.Client(cluster.endpoints) as client:
         changes = client.watch("payments")
         assert (await anext(changes)).primary() is None
         watched = next(node for node in cluster.nodes if node.watchers)
@@ -97,7 +97,7 @@ async def test_watching_goes_on_when_the_node_dies() -> None:
 
 
 async def test_a_call_that_we_cancelled_ourselves_is_no_lost_node() -> None:
-    """gRPC may tell a cancellation as the call's end."""
+    """gRPC may report a cancellation as a failed call."""
     failure = grpc.aio.AioRpcError(
         grpc.StatusCode.CANCELLED, grpc.aio.Metadata(), grpc.aio.Metadata(), "Locally cancelled"
     )

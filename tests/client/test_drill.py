@@ -1,4 +1,4 @@
-"""coord.client.drill: a drill is real."""
+"""coord.client.drill: a drill really crashes or freezes the process."""
 
 import signal
 import subprocess

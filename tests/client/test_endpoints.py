@@ -12,8 +12,8 @@ from coord.client.endpoints import (
 from coord.system import SystemRandomSource
 
 
-class Dice:
-    """Always falls the same way."""
+class FixedRandom:
+    """Always returns the same fraction."""
 
     def __init__(self, fraction: float = 0.0) -> None:
         self.value = fraction
@@ -26,14 +26,14 @@ class Dice:
 
 
 def test_a_node_that_works_is_kept() -> None:
-    nodes = Endpoints(["a", "b", "c"], Dice())
+    nodes = Endpoints(["a", "b", "c"], FixedRandom())
     for now in range(3):
         assert nodes.pick(now) == ("a", 0)
-        nodes.worked("a")
+        nodes.mark_healthy("a")
 
 
 def test_clients_start_at_different_nodes() -> None:
-    firsts = {Endpoints(["a", "b", "c"], Dice(part)).pick(0)[0] for part in (0.1, 0.5, 0.9)}
+    firsts = {Endpoints(["a", "b", "c"], FixedRandom(part)).pick(0)[0] for part in (0.1, 0.5, 0.9)}
     assert firsts == {"a", "b", "c"}
 
 
@@ -41,73 +41,72 @@ def test_when_a_node_fails_its_clients_are_spread_over_all_others() -> None:
     found = set()
     for _ in range(200):
         nodes = Endpoints(["a", "b", "c"], SystemRandomSource())
-        nodes.failed("a", 0)
+        nodes.mark_failed("a", 0)
         found.add(nodes.pick(0)[0])
     assert found == {"b", "c"}
 
 
 def test_whoever_had_to_leave_its_first_node_tries_it_again_later() -> None:
-    nodes = Endpoints(["a", "b"], Dice())
-    nodes.failed("a", 0)
-    assert nodes.home_from("b", 0) is None
-    assert nodes.home_from("b", PREFERRED_RETRY_MS - 1) is None
-    assert nodes.home_from("b", PREFERRED_RETRY_MS) == "a"
-    assert (
-        nodes.home_from("b", PREFERRED_RETRY_MS + 1) is None
-    )  # Once, and then after another while.
-    assert nodes.home_from("b", 2 * PREFERRED_RETRY_MS + 1) == "a"
-    assert nodes.home_from("a", 9 * PREFERRED_RETRY_MS) is None
+    nodes = Endpoints(["a", "b"], FixedRandom())
+    nodes.mark_failed("a", 0)
+    assert nodes.preferred_to_retry("b", 0) is None
+    assert nodes.preferred_to_retry("b", PREFERRED_RETRY_MS - 1) is None
+    assert nodes.preferred_to_retry("b", PREFERRED_RETRY_MS) == "a"
+    # It is retried once per period.
+    assert nodes.preferred_to_retry("b", PREFERRED_RETRY_MS + 1) is None
+    assert nodes.preferred_to_retry("b", 2 * PREFERRED_RETRY_MS + 1) == "a"
+    assert nodes.preferred_to_retry("a", 9 * PREFERRED_RETRY_MS) is None
 
 
 def test_after_a_failure_the_next_one_is_tried_at_once() -> None:
-    nodes = Endpoints(["a", "b", "c"], Dice())
-    nodes.failed("a", 0)
+    nodes = Endpoints(["a", "b", "c"], FixedRandom())
+    nodes.mark_failed("a", 0)
     assert nodes.pick(0) == ("b", 0)
-    nodes.failed("b", 0)
+    nodes.mark_failed("b", 0)
     assert nodes.pick(0) == ("c", 0)
 
 
 def test_when_all_have_failed_there_is_a_pause_that_grows() -> None:
-    nodes = Endpoints(["a"], Dice(0.5))
+    nodes = Endpoints(["a"], FixedRandom(0.5))
     waits = []
     for _ in range(4):
-        nodes.failed("a", 1000)
+        nodes.mark_failed("a", 1000)
         waits.append(nodes.pick(1000)[1])
     assert waits == [*BACKOFF_MS, BACKOFF_MS[-1]]
-    nodes.worked("a")
+    nodes.mark_healthy("a")
     assert nodes.pick(1000) == ("a", 0)
 
 
 def test_pauses_differ_between_clients() -> None:
     waits = set()
     for part in (0.0, 0.5, 0.99):
-        nodes = Endpoints(["a"], Dice(part))
-        nodes.failed("a", 0)
+        nodes = Endpoints(["a"], FixedRandom(part))
+        nodes.mark_failed("a", 0)
         waits.add(nodes.pick(0)[1])
     assert len(waits) == 3
 
 
 def test_a_second_opinion_comes_from_another_node_if_there_is_one() -> None:
-    assert Endpoints(["a", "b"], Dice()).pick(0, avoid=["a"]) == ("b", 0)
-    assert Endpoints(["a"], Dice()).pick(0, avoid=["a"]) == ("a", 0)
+    assert Endpoints(["a", "b"], FixedRandom()).pick(0, avoid=["a"]) == ("b", 0)
+    assert Endpoints(["a"], FixedRandom()).pick(0, avoid=["a"]) == ("a", 0)
 
 
 def test_a_leaving_node_is_left_for_those_it_names() -> None:
-    nodes = Endpoints(["a", "b"], Dice())
-    nodes.redirected("a", ["new", "a"], 0)
+    nodes = Endpoints(["a", "b"], FixedRandom())
+    nodes.mark_leaving("a", ["new", "a"], 0)
     assert nodes.pick(0) == ("new", 0)
-    nodes.failed("new", 0)
-    nodes.failed("b", 0)
+    nodes.mark_failed("new", 0)
+    nodes.mark_failed("b", 0)
     assert nodes.pick(1000)[0] != "a"
     assert nodes.pick(LEAVING_MS, avoid=["b", "new"]) == ("a", 0)
 
 
 def test_no_more_nodes_are_remembered_than_a_cluster_may_have() -> None:
-    nodes = Endpoints(["a"], Dice())
-    nodes.redirected("a", [f"n{number}" for number in range(1000)], 0)
+    nodes = Endpoints(["a"], FixedRandom())
+    nodes.mark_leaving("a", [f"n{number}" for number in range(1000)], 0)
     assert len(list(nodes)) == ENDPOINTS_MAX
 
 
 def test_there_must_be_a_node() -> None:
     with pytest.raises(ValueError, match="host:port"):
-        Endpoints([], Dice())
+        Endpoints([], FixedRandom())

@@ -1,4 +1,4 @@
-"""The examples in the SDK's docstrings, run as they stand."""
+"""Runs the examples in the SDK's docstrings."""
 
 import asyncio
 import doctest
@@ -8,14 +8,14 @@ import pytest
 
 import coord
 from coord.client import aio, discovery, sync
-from tests.client.cluster import Cluster
+from tests.client.fake_cluster import FakeCluster
 
 
 @pytest.mark.parametrize("module", [aio, discovery, sync], ids=lambda module: module.__name__)
 def test_the_examples_are_true(
-    module: ModuleType, cluster_aside: Cluster, monkeypatch: pytest.MonkeyPatch
+    module: ModuleType, threaded_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("COORD_ENDPOINTS", ",".join(cluster_aside.endpoints))
+    monkeypatch.setenv("COORD_ENDPOINTS", ",".join(threaded_cluster.endpoints))
     names = {"coord": coord, "asyncio": asyncio}
     finder = doctest.DocTestFinder()
     examples = [test for test in finder.find(module, extraglobs=names) if test.examples]

@@ -6,7 +6,7 @@ import coord
 from coord.api.v1 import member_pb2
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker, Promote, SendHeartbeat, SendReleased
 from coord.core.spec import SLOTS_MAX
-from tests.client.cluster import Cluster
+from tests.client.fake_cluster import FakeCluster
 
 MESSAGE_MAX = 256 << 10
 OWNED = {slot: (1 << 60) + slot for slot in range(SLOTS_MAX)}  # Terms after a restore.
@@ -20,15 +20,15 @@ def grant_all(tracker, promote_ms):
     while confirmed != OWNED:
         assert now < 60_000
         now += 10 + promote_ms * sum(isinstance(one, Promote) for one in actions)
-        beats, actions = (
+        heartbeats, actions = (
             [one for one in actions if isinstance(one, SendHeartbeat)],
             tracker.tick(now),
         )
-        for beat in beats:
-            taken = [{"slot": slot, "term": term} for slot, term in beat.taken]
+        for heartbeat in heartbeats:
+            taken = [{"slot": slot, "term": term} for slot, term in heartbeat.taken]
             assert member_pb2.Beat(taken=taken).ByteSize() < MESSAGE_MAX
-            confirmed.update(beat.taken)
-            actions += tracker.acked(now, b"s", beat.sequence)
+            confirmed.update(heartbeat.taken)
+            actions += tracker.acked(now, b"s", heartbeat.sequence)
     return now
 
 
@@ -49,17 +49,17 @@ def test_most_releases_are_repeated_only_once_a_node_answers():
         tracker.stopped(now, slot, term)
     actions = tracker.tick(now + 1000)
     assert 0 < releases(actions) <= SLOTS_MAX // 10
-    beat = next(one for one in actions if isinstance(one, SendHeartbeat))
-    tracker.acked(now + 1000, b"s", beat.sequence)
+    heartbeat = next(one for one in actions if isinstance(one, SendHeartbeat))
+    tracker.acked(now + 1000, b"s", heartbeat.sequence)
     assert releases(tracker.tick(now + 2000)) == SLOTS_MAX
 
 
 async def test_a_member_confirms_its_slots_in_batches():
     slots = 2 * UNCONFIRMED_MAX + 1
     async with (
-        Cluster(slots=slots, heartbeat_ms=3000, lease_ms=60_000) as cluster,
+        FakeCluster(slots=slots, heartbeat_ms=3000, lease_ms=60_000) as cluster,
         coord.Member("payments", "a", endpoints=cluster.endpoints) as member,
     ):
         await member.until_primary(slots - 1)
-        beats = [message.beats[0] for _, kind, message in cluster.heard if kind == "beats"]
-        assert max(len(beat.taken) for beat in beats) == UNCONFIRMED_MAX
+        beats = [message.beats[0] for _, kind, message in cluster.received if kind == "beats"]
+        assert max(len(heartbeat.taken) for heartbeat in beats) == UNCONFIRMED_MAX

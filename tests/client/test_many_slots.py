@@ -1,19 +1,18 @@
-"""A member with thousands of slots: what each costs does not depend on how many there are."""
+"""A member with thousands of slots: the cost per slot does not grow with their number."""
 
 import time
 
 import coord
-from coord.client.driver import GATHER_MS, RELEASED_MAX
+from coord.client.driver import RELEASE_BATCH_MS, RELEASED_MAX
 from coord.client.session import Action, Promote, SendHeartbeat, SendReleased
-from tests.client.cluster import Cluster
-from tests.client.keepers import S1, only, standby
+from tests.client.fake_cluster import FakeCluster
+from tests.client.trackers import S1, only, standby
 
 SLOTS = 5_000
 
 
 def test_slots_that_move_one_by_one_are_not_all_told_of_each_time() -> None:
-    """Each is taken away and granted anew; the work under its last term stops one after the other,
-    five in a millisecond."""
+    """Each slot is revoked and granted again. The old work stops slot by slot, five per ms."""
     tracker = standby(0)
     assert len(only(Promote, tracker.roles(1, S1, 10, dict.fromkeys(range(SLOTS), 1)))) == SLOTS
     again = tracker.roles(2, S1, 11, dict.fromkeys(range(SLOTS), 2))
@@ -24,7 +23,7 @@ def test_slots_that_move_one_by_one_are_not_all_told_of_each_time() -> None:
     assert [taken.slot for taken in only(Promote, actions)] == list(range(SLOTS))
     beats = only(SendHeartbeat, actions)
     assert len(beats) <= 2 * 1000 // 50
-    # Until they are acknowledged, all are told of again, but only so often.
+    # Unacknowledged terms are resent, but at a limited rate.
     tracker.acked(1010, S1, beats[-1].sequence)
     assert len(tracker.authority.terms) == SLOTS
 
@@ -37,25 +36,27 @@ def test_slots_that_are_asked_back_one_by_one_are_released_once_each() -> None:
         now = 2 + slot // 10
         actions += tracker.release_requested(now, S1, slot, 1, 10_000, "")
         actions += tracker.stopped(now, slot, 1)
-    assert [given.slot for given in only(SendReleased, actions)] == list(range(SLOTS))
+    assert [release.slot for release in only(SendReleased, actions)] == list(range(SLOTS))
     assert not tracker.authority.terms
 
 
 async def test_releases_travel_together_and_do_not_overrun_the_stream() -> None:
-    """A message for each would fill the stream's queue, end the stream, and begin again."""
+    """One message per slot would fill the stream's queue and drop the stream, again and again."""
     async with (
         # One node: unlike real ones, these do not repeat release requests on another stream.
-        Cluster(nodes=1, slots=SLOTS, heartbeat_ms=3000, lease_ms=60_000) as cluster,
+        FakeCluster(nodes=1, slots=SLOTS, heartbeat_ms=3000, lease_ms=60_000) as cluster,
         coord.Member("payments", "a", endpoints=cluster.endpoints) as member,
     ):
         await member.until_primary(SLOTS - 1)
         cluster.grant = lambda avoid=b"": None  # type: ignore[method-assign]
-        began = time.monotonic()
+        started = time.monotonic()
         for slot in range(SLOTS):
-            cluster.ask_release(slot)
+            cluster.request_release(slot)
         await cluster.until(lambda: not cluster.owners)
-        told = [message for _, kind, message in cluster.heard if kind == "released"]
-        assert sum(len(message.slot_terms) for message in told) >= SLOTS
-        intervals = 1 + (time.monotonic() - began) * 1000 / (GATHER_MS - 1)  # Whole ms are read.
-        assert sum(len(message.slot_terms) < RELEASED_MAX for message in told) <= intervals
-        assert max(len(message.slot_terms) for message in told) <= RELEASED_MAX
+        messages = [message for _, kind, message in cluster.received if kind == "released"]
+        assert sum(len(message.slot_terms) for message in messages) >= SLOTS
+        intervals = 1 + (time.monotonic() - started) * 1000 / (
+            RELEASE_BATCH_MS - 1
+        )  # Whole ms are read.
+        assert sum(len(message.slot_terms) < RELEASED_MAX for message in messages) <= intervals
+        assert max(len(message.slot_terms) for message in messages) <= RELEASED_MAX

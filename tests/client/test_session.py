@@ -1,19 +1,23 @@
-"""coord.client.session: how a lease runs, and what a member takes up under it.
+"""coord.client.session: the lease rules, releases and the end of a session.
 
-A lease of 3000 ms, 1 % drift: it runs 2970 ms from when an acknowledged heartbeat was sent.
+The lease is 3000 ms with 1 % drift, so it lasts 2970 ms from when an acknowledged heartbeat was
+sent.
 """
 
 from coord.client.session import (
     REMEMBERED_HEARTBEATS,
+    STOP_TIMEOUT_MS,
     Demote,
     LeaseTracker,
     LogWarning,
     Promote,
+    Reopen,
+    SendClose,
     SendHeartbeat,
     SendReleased,
     WarnAtRisk,
 )
-from tests.client.keepers import S1, S2, only, open_session, primary, sequence, standby
+from tests.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
 # ---- the lease ----
 
@@ -27,16 +31,16 @@ def test_opening_a_session_starts_no_lease() -> None:
 
 def test_the_first_acknowledged_heartbeat_starts_it_and_the_slot_is_taken_up() -> None:
     tracker = LeaseTracker()
-    beat = sequence(open_session(tracker, 0))
+    heartbeat = sequence(open_session(tracker, 0))
     tracker.roles(1, S1, 10, {0: 7})
-    assert only(Promote, tracker.acked(2, S1, beat)) == [Promote(0, 7)]
+    assert only(Promote, tracker.acked(2, S1, heartbeat)) == [Promote(0, 7)]
     assert tracker.is_primary(0, 2)
 
 
 def test_the_lease_runs_from_when_the_heartbeat_was_sent() -> None:
     tracker = primary(0)
-    beat = sequence(tracker.tick(1000))
-    tracker.acked(2900, S1, beat)  # the ack took 1900 ms
+    heartbeat = sequence(tracker.tick(1000))
+    tracker.acked(2900, S1, heartbeat)  # the ack took 1900 ms
     assert tracker.is_primary(0, 1000 + 2969)
     assert not tracker.is_primary(0, 1000 + 2970)
 
@@ -64,22 +68,26 @@ def test_an_ack_counts_for_its_own_session_only() -> None:
 def test_sequences_never_repeat() -> None:
     tracker, seen = standby(0), []
     for now in range(1, 20_000, 250):
-        seen += [beat.sequence for beat in only(SendHeartbeat, tracker.tick(now))]
+        seen += [heartbeat.sequence for heartbeat in only(SendHeartbeat, tracker.tick(now))]
         if now % 1000 == 1:
-            seen += [beat.sequence for beat in only(SendHeartbeat, tracker.stream_lost(now))]
+            seen += [
+                heartbeat.sequence for heartbeat in only(SendHeartbeat, tracker.stream_lost(now))
+            ]
     tracker.closed(20_000, S1, "expired", "")
-    seen += [beat.sequence for beat in only(SendHeartbeat, open_session(tracker, 20_001, S2))]
+    seen += [
+        heartbeat.sequence for heartbeat in only(SendHeartbeat, open_session(tracker, 20_001, S2))
+    ]
     assert seen == sorted(set(seen))
 
 
 def test_send_times_are_remembered_for_a_bounded_number_of_heartbeats() -> None:
     tracker = standby(0)
-    beats = [sequence(tracker.stream_lost(now)) for now in range(REMEMBERED_HEARTBEATS + 1)]
-    tracker.acked(100, S1, beats[0])
+    sequences = [sequence(tracker.stream_lost(now)) for now in range(REMEMBERED_HEARTBEATS + 1)]
+    tracker.acked(100, S1, sequences[0])
     assert len(tracker._sent) == REMEMBERED_HEARTBEATS
 
 
-# ---- running out ----
+# ---- expiry ----
 
 
 def test_when_the_lease_has_run_out_work_stops_and_the_term_is_reported() -> None:
@@ -92,9 +100,9 @@ def test_when_the_lease_has_run_out_work_stops_and_the_term_is_reported() -> Non
 
 def test_a_term_that_ran_out_is_lost_even_if_an_ack_comes_late() -> None:
     tracker = primary(0)
-    beat = sequence(tracker.tick(2900))
-    # Nobody looked at the clock between: the ack is the first to be handled after the deadline.
-    assert only(Demote, tracker.acked(3100, S1, beat))
+    heartbeat = sequence(tracker.tick(2900))
+    # There was no tick in between: the ack is the first event after the deadline.
+    assert only(Demote, tracker.acked(3100, S1, heartbeat))
     tracker.stopped(3101, 0, 7)
     assert not only(Promote, tracker.roles(3102, S1, 11, {0: 7}))
     assert not tracker.is_primary(0, 3102)
@@ -102,14 +110,14 @@ def test_a_term_that_ran_out_is_lost_even_if_an_ack_comes_late() -> None:
 
 def test_after_that_a_new_grant_is_taken_up() -> None:
     tracker = primary(0)
-    beat = sequence(tracker.tick(2900))
-    tracker.acked(3100, S1, beat)
+    heartbeat = sequence(tracker.tick(2900))
+    tracker.acked(3100, S1, heartbeat)
     tracker.stopped(3101, 0, 7)
     assert only(Promote, tracker.roles(3200, S1, 12, {0: 8})) == [Promote(0, 8)]
 
 
 def test_being_asked_is_enough_to_notice_the_deadline() -> None:
-    """The process may have been frozen: no tick came, and still the answer is no."""
+    """A frozen process gets no tick, and still must not be primary."""
     tracker = primary(0)
     assert not tracker.is_primary(0, 60_000)
 
@@ -146,8 +154,8 @@ def test_heartbeats_leave_at_their_interval() -> None:
     tracker = standby(0)
     assert tracker.wake_at() == 1000
     assert not only(SendHeartbeat, tracker.tick(999))
-    beat = only(SendHeartbeat, tracker.tick(1000))
-    assert [one.hedge for one in beat] == [False]
+    heartbeat = only(SendHeartbeat, tracker.tick(1000))
+    assert [one.hedge for one in heartbeat] == [False]
 
 
 def test_a_heartbeat_without_an_ack_after_half_an_interval_is_hedged() -> None:
@@ -175,7 +183,7 @@ def test_a_taken_term_is_told_at_once_and_until_it_is_acknowledged() -> None:
     assert only(SendHeartbeat, tracker.tick(2010))[0].taken == ()
 
 
-# ---- what a broken connection means ----
+# ---- broken connections ----
 
 
 def test_a_lost_stream_takes_nothing_away_and_a_heartbeat_leaves_at_once() -> None:
@@ -190,8 +198,8 @@ def test_a_coordinator_without_a_leader_is_ridden_out() -> None:
     tracker = primary(0)
     for now in range(100, 2900, 100):
         assert not only(Demote, tracker.tick(now) + tracker.stream_lost(now))
-    beat = sequence(tracker.stream_lost(2900))
-    tracker.acked(2960, S1, beat)
+    heartbeat = sequence(tracker.stream_lost(2900))
+    tracker.acked(2960, S1, heartbeat)
     assert tracker.is_primary(0, 2970)
 
 
@@ -240,3 +248,172 @@ def test_many_slots_come_and_go_one_by_one() -> None:
     assert [lost.slot for lost in only(Demote, actions)] == [0]
     assert only(Promote, actions) == [Promote(4, 9)]
     assert tracker.authority.terms == {3: 8, 4: 9}
+
+
+# ---- giving up ----
+
+
+def test_a_requested_slot_is_released_after_the_work_has_stopped() -> None:
+    tracker = primary(0)
+    actions = tracker.release_requested(10, S1, 0, 7, 5000, "switchover to b")
+    assert only(Demote, actions) == [Demote(0, 7, "switchover to b")]
+    assert not only(SendReleased, actions)
+    assert not tracker.is_primary(0, 10)
+    assert only(SendReleased, tracker.stopped(20, 0, 7)) == [SendReleased(S1, 0, 7, False)]
+
+
+def test_a_released_term_is_never_taken_up_again() -> None:
+    tracker = primary(0)
+    tracker.release_requested(10, S1, 0, 7, 5000, "")
+    tracker.stopped(20, 0, 7)
+    assert not only(Promote, tracker.roles(30, S1, 15, {0: 7}))
+    assert not tracker.is_primary(0, 30)
+
+
+def test_a_release_is_said_again_until_the_roles_show_that_it_was_heard() -> None:
+    tracker = primary(0)
+    tracker.release_requested(10, S1, 0, 7, 5000, "")
+    tracker.stopped(20, 0, 7)
+    assert only(SendReleased, tracker.stream_lost(30)) == [SendReleased(S1, 0, 7, False)]
+    tracker.roles(40, S1, 15, {})
+    assert not only(SendReleased, tracker.stream_lost(50))
+
+
+def test_a_request_of_long_ago_does_not_silence_a_later_release() -> None:
+    """Otherwise the coordinator waits forever, and the slot has no primary."""
+    tracker = primary(0, term=7)
+    tracker.tick(2970)  # The lease has run out.
+    tracker.stopped(2980, 0, 7)
+    assert not tracker.release_requested(2990, S1, 0, 3, 5000, "")
+    tracker.roles(3000, S1, 20, {0: 7})
+    assert only(SendReleased, tracker.stream_lost(3010)) == [SendReleased(S1, 0, 7, False)]
+
+
+def test_a_request_for_a_term_that_was_never_taken_up_is_answered_at_once() -> None:
+    tracker = standby(0)
+    assert only(SendReleased, tracker.release_requested(1, S1, 0, 7, 5000, ""))
+    assert not only(Promote, tracker.roles(2, S1, 10, {0: 7}))
+
+
+def test_a_second_request_while_the_work_is_stopping_changes_nothing() -> None:
+    tracker = primary(0)
+    tracker.release_requested(10, S1, 0, 7, 5000, "")
+    assert not tracker.release_requested(11, S1, 0, 7, 5000, "")
+
+
+def test_a_request_to_another_session_is_ignored() -> None:
+    tracker = primary(0)
+    tracker.release_requested(10, S2, 0, 7, 5000, "")
+    assert tracker.is_primary(0, 10)
+
+
+def test_stepping_down_says_so() -> None:
+    tracker = primary(0)
+    assert only(Demote, tracker.step_down(10, 0))
+    assert only(SendReleased, tracker.stopped(20, 0, 7)) == [SendReleased(S1, 0, 7, True)]
+
+
+def test_stepping_down_before_the_lease_runs_gives_the_grant_back() -> None:
+    tracker = LeaseTracker()
+    heartbeat = sequence(open_session(tracker, 0))
+    tracker.roles(1, S1, 10, {0: 7})
+    assert only(SendReleased, tracker.step_down(2, 0)) == [SendReleased(S1, 0, 7, True)]
+    assert not only(Promote, tracker.acked(3, S1, heartbeat))
+
+
+def test_work_that_does_not_stop_costs_the_session() -> None:
+    """Otherwise a stuck member would keep the slot."""
+    tracker = primary(0)
+    tracker.release_requested(10, S1, 0, 7, 5000, "")
+    assert only(SendHeartbeat, tracker.tick(5009))
+    assert not only(SendHeartbeat, tracker.tick(5010) + tracker.tick(9000))
+    assert tracker.wake_at() is None
+    assert only(SendHeartbeat, tracker.stopped(9100, 0, 7))
+
+
+# ---- the end of a session, and the next one ----
+
+
+def test_the_end_of_the_session_ends_all_work_and_then_a_new_one_is_asked_for() -> None:
+    tracker = primary(0)
+    actions = tracker.closed(10, S1, "expired", "")
+    assert only(Demote, actions) == [Demote(0, 7, "the session ended: expired")]
+    assert not only(Reopen, actions)
+    actions = tracker.stopped(20, 0, 7)
+    assert only(Reopen, actions)
+    assert not only(SendReleased, actions)
+
+
+def test_a_standby_asks_for_a_new_session_at_once() -> None:
+    assert only(Reopen, standby(0).closed(10, S1, "expired", ""))
+
+
+def test_a_refused_session_says_goodbye_to_spare_the_others_its_lease() -> None:
+    tracker = primary(0)
+    tracker.closed(10, S1, "refused", "removed by an operator")
+    assert only(SendClose, tracker.stopped(20, 0, 7)) == [SendClose(S1)]
+
+
+def test_late_messages_of_an_ended_session_are_ignored() -> None:
+    tracker = standby(0)
+    heartbeat = sequence(tracker.tick(1000))
+    tracker.closed(1010, S1, "expired", "")
+    open_session(tracker, 1020, S2)
+    assert not open_session(tracker, 1021, S1)
+    tracker.acked(1030, S1, heartbeat)
+    assert not only(Promote, tracker.roles(1040, S1, 99, {0: 7}))
+    assert not only(Promote, tracker.roles(1040, S2, 50, {0: 8}))  # no lease runs yet
+    assert not tracker.closed(1050, S1, "expired", "")
+
+
+def test_a_new_session_takes_the_old_ones_place() -> None:
+    tracker = primary(0)
+    assert only(Demote, open_session(tracker, 10, S2))
+    assert tracker.session == S2
+    assert not only(Reopen, tracker.stopped(11, 0, 7))
+
+
+def test_a_new_sessions_lease_does_not_start_with_the_old_ones() -> None:
+    tracker = primary(0)
+    tracker.closed(10, S1, "closed", "")
+    tracker.stopped(10, 0, 7)
+    heartbeat = sequence(open_session(tracker, 20, S2))
+    assert not only(Promote, tracker.roles(21, S2, 30, {0: 8}))
+    assert only(Promote, tracker.acked(22, S2, heartbeat)) == [Promote(0, 8)]
+
+
+# ---- leaving ----
+
+
+def test_leaving_stops_the_work_then_says_goodbye() -> None:
+    tracker = primary(0)
+    actions = tracker.leave(10)
+    assert only(Demote, actions)
+    assert not only(SendClose, actions)
+    actions = tracker.stopped(20, 0, 7)
+    assert only(SendClose, actions) == [SendClose(S1)]
+    assert not only(SendReleased, actions)  # Close releases all slots
+
+
+def test_after_the_goodbye_nothing_is_sent_or_taken_up() -> None:
+    tracker = standby(0)
+    heartbeat = sequence(tracker.tick(1000))
+    assert only(SendClose, tracker.leave(1010))
+    tracker.acked(1020, S1, heartbeat)
+    assert not tracker.roles(1030, S1, 99, {0: 8})
+    assert not tracker.tick(60_000)
+    assert not tracker.closed(60_001, S1, "closed", "")
+    assert tracker.wake_at() is None
+
+
+def test_a_session_that_opens_while_leaving_is_closed() -> None:
+    tracker = LeaseTracker()
+    tracker.leave(0)
+    assert only(SendClose, open_session(tracker, 10)) == [SendClose(S1)]
+
+
+def test_work_may_take_as_long_to_stop_as_releases_may() -> None:
+    tracker = primary(0)
+    tracker.step_down(0, 0)
+    assert only(SendHeartbeat, tracker.tick(STOP_TIMEOUT_MS - 1))
+    assert not only(SendHeartbeat, tracker.tick(STOP_TIMEOUT_MS + 1000))

@@ -1,4 +1,4 @@
-"""coord.client.sync: the same without asyncio, and with threads."""
+"""coord.client.sync: the blocking API."""
 
 import inspect
 import os
@@ -10,73 +10,73 @@ import pytest
 import coord
 from coord.client import sync
 from coord.errors import AlreadyExists, Unavailable
-from tests.client.cluster import Cluster
+from tests.client.fake_cluster import FakeCluster
 
 
-def member(cluster: Cluster, name: str = "a", **options) -> coord.sync.Member:
+def member(cluster: FakeCluster, name: str = "a", **options) -> coord.sync.Member:
     return coord.sync.Member("payments", name, endpoints=cluster.endpoints, **options)
 
 
-def test_a_member_serves_and_leaves_without_asyncio(cluster_aside: Cluster) -> None:
-    pages = []
+def test_a_member_serves_and_leaves_without_asyncio(threaded_cluster: FakeCluster) -> None:
+    events = []
     with member(
-        cluster_aside,
-        on_promote=lambda tenure: pages.append(("promoted", tenure.term)),
-        on_demote=lambda tenure: pages.append(("demoted", tenure.term)),
+        threaded_cluster,
+        on_promote=lambda grant: events.append(("promoted", grant.term)),
+        on_demote=lambda grant: events.append(("demoted", grant.term)),
     ) as first:
-        tenure = first.until_primary()
+        grant = first.until_primary()
         assert first.is_primary()
-        assert first.terms() == {0: tenure.term}
+        assert first.terms() == {0: grant.term}
         first.report("degraded", "slow disk")
         first.step_down()
         first.until_primary()
-    assert pages == [("promoted", 1), ("demoted", 1), ("promoted", 2), ("demoted", 2)]
+    assert events == [("promoted", 1), ("demoted", 1), ("promoted", 2), ("demoted", 2)]
     assert not first.is_primary()
 
 
-def test_callbacks_may_block(cluster_aside: Cluster) -> None:
+def test_callbacks_may_block(threaded_cluster: FakeCluster) -> None:
     """Heartbeats go on meanwhile, in another thread."""
     sent = []
 
-    def slow(tenure: coord.Grant) -> None:
-        before, ends = cluster_aside.count("beats"), time.monotonic() + 60
-        while cluster_aside.count("beats") < before + 3:
-            assert time.monotonic() < ends
+    def slow(grant: coord.Grant) -> None:
+        before, deadline = threaded_cluster.count("beats"), time.monotonic() + 60
+        while threaded_cluster.count("beats") < before + 3:
+            assert time.monotonic() < deadline
             time.sleep(0.01)
         sent.append(threading.current_thread().name)
 
-    with member(cluster_aside, on_promote=slow) as first:
+    with member(threaded_cluster, on_promote=slow) as first:
         first.until_primary()
         first.step_down()
     assert "callbacks" in sent[0]
 
 
-def test_errors_come_to_the_caller(cluster_aside: Cluster) -> None:
-    with member(cluster_aside):
-        with pytest.raises(AlreadyExists), member(cluster_aside):
+def test_errors_come_to_the_caller(threaded_cluster: FakeCluster) -> None:
+    with member(threaded_cluster):
+        with pytest.raises(AlreadyExists), member(threaded_cluster):
             pass
-        with pytest.raises(TimeoutError), member(cluster_aside, "b") as standby:
+        with pytest.raises(TimeoutError), member(threaded_cluster, "b") as standby:
             standby.until_primary(timeout_ms=50)
 
 
 def test_when_the_background_thread_is_stuck_the_deadline_still_ends_authority(
-    cluster_aside: Cluster,
+    threaded_cluster: FakeCluster,
 ) -> None:
-    cluster_aside.lease_ms = 1000
+    threaded_cluster.lease_ms = 1000
     released = threading.Event()
-    with member(cluster_aside) as first:
+    with member(threaded_cluster) as first:
         first.until_primary()
         assert first._thread is not None
         first._thread._loop.call_soon_threadsafe(released.wait)
-        ends = time.monotonic() + 60
+        deadline = time.monotonic() + 60
         while first.is_primary():
-            assert time.monotonic() < ends
+            assert time.monotonic() < deadline
             time.sleep(0.01)
         released.set()
 
 
-def test_a_forked_child_is_never_primary(cluster_aside: Cluster) -> None:
-    with member(cluster_aside) as first:
+def test_a_forked_child_is_never_primary(threaded_cluster: FakeCluster) -> None:
+    with member(threaded_cluster) as first:
         first.until_primary()
         child = os.fork()
         if child == 0:
@@ -94,10 +94,10 @@ def test_a_forked_child_is_never_primary(cluster_aside: Cluster) -> None:
         assert first.is_primary()
 
 
-def test_a_client_needs_no_asyncio_either(cluster_aside: Cluster) -> None:
+def test_a_client_needs_no_asyncio_either(threaded_cluster: FakeCluster) -> None:
     with (
-        member(cluster_aside, address="a:9000") as first,
-        coord.sync.Client(cluster_aside.endpoints) as client,
+        member(threaded_cluster, address="a:9000") as first,
+        coord.sync.Client(threaded_cluster.endpoints) as client,
     ):
         term = first.until_primary().term
         assert client.primary("payments") == coord.Primary("a", "a:9000", term)
@@ -109,13 +109,13 @@ def test_a_client_needs_no_asyncio_either(cluster_aside: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "skin"),
+    ("options", "cls"),
     [(sync.MemberOptions, coord.Member), (sync.ClientOptions, coord.Client)],
 )
-def test_both_skins_take_the_same_options(options: type, skin: type) -> None:
+def test_both_skins_take_the_same_options(options: type, cls: type) -> None:
     taken = {
         name
-        for name, parameter in inspect.signature(skin).parameters.items()
+        for name, parameter in inspect.signature(cls).parameters.items()
         if parameter.kind is parameter.KEYWORD_ONLY and not name.startswith("on_")
     }
     assert set(options.__annotations__) == taken

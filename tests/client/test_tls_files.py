@@ -1,4 +1,4 @@
-"""A member connects to a further node when its lease is at risk: that must not need the disk."""
+"""A member opens another channel when its lease is at risk, so that must not need the disk."""
 
 import asyncio
 import threading
@@ -13,19 +13,19 @@ from tests.agent.conftest import eventually
 ENDPOINTS = ["127.0.0.1:1", "127.0.0.1:2"]  # Never called: channels connect lazily.
 
 
-def nodes_with(tls):
-    return stream.Nodes(
+def pool_with(tls):
+    return stream.ChannelPool(
         ENDPOINTS, tls=tls, token=None, clock=SystemClock(), rng=SystemRandomSource()
     )
 
 
 async def test_a_further_channel_needs_no_files(tmp_path):
     (tmp_path / "ca").write_text("ca")
-    nodes = nodes_with(Tls(ca=tmp_path / "ca"))
-    first = nodes.channel(ENDPOINTS[0])
+    pool = pool_with(Tls(ca=tmp_path / "ca"))
+    first = pool.channel(ENDPOINTS[0])
     (tmp_path / "ca").unlink()
-    assert nodes.channel(ENDPOINTS[1]) is not first
-    await nodes.close()
+    assert pool.channel(ENDPOINTS[1]) is not first
+    await pool.close()
 
 
 async def test_renewed_files_are_read_in_the_background(monkeypatch):
@@ -45,11 +45,11 @@ async def test_renewed_files_are_read_in_the_background(monkeypatch):
     monkeypatch.setattr(Tls, "credentials", credentials)
     monkeypatch.setattr(grpc.aio, "secure_channel", secure_channel)
     monkeypatch.setattr(stream, "TLS_RELOAD_S", 0.01)
-    before, nodes = asyncio.all_tasks(), nodes_with(Tls(ca="ca"))
-    nodes.channel(ENDPOINTS[0])
+    before, pool = asyncio.all_tasks(), pool_with(Tls(ca="ca"))
+    pool.channel(ENDPOINTS[0])
     await eventually(lambda: len(threads) > 3)
-    nodes.channel(ENDPOINTS[1])
-    await nodes.close()
+    pool.channel(ENDPOINTS[1])
+    await pool.close()
     assert used == ["old", "renewed"]
     assert threading.get_ident() not in threads[1:]
     assert asyncio.all_tasks() == before

@@ -28,12 +28,12 @@ http = "127.0.0.1:9"
 [security]
 insecure = true
 """
-"""The least that is right. What a test adds begins at line 20."""
+"""The smallest valid file. Text that a test appends starts at line 20."""
 
 
 @pytest.fixture
-def loaded(tmp_path: Path) -> Callable[..., Config]:
-    """`loaded(more, old, new, ...)`: the base with `more` behind it, and each `old` made `new`."""
+def load_config(tmp_path: Path) -> Callable[..., Config]:
+    """`load_config(more, old, new, ...)` loads BASE + `more`, with each `old` replaced by `new`."""
 
     def load_text(more: str = "", *changes: str) -> Config:
         text = BASE + more

@@ -1,4 +1,4 @@
-"""coord.config.load: a file is right, or every mistake is told at once."""
+"""coord.config.load: a file is either valid, or all of its errors are reported."""
 
 import tomllib
 from collections.abc import Callable
@@ -21,10 +21,10 @@ Loader = Callable[..., Config]
 SAMPLE = Path(__file__).parents[2] / "cluster.toml"
 
 
-def refused(loaded: Loader, *given: str) -> list[str]:
-    """Line, key, message, suggestion of each finding, as people read them."""
+def load_errors(load_config: Loader, *arguments: str) -> list[str]:
+    """The formatted findings of a file that is rejected."""
     with pytest.raises(ConfigError) as raised:
-        loaded(*given)
+        load_config(*arguments)
     lines = [format_finding(finding) for finding in raised.value.findings]
     assert lines
     assert all(line in raised.value.message for line in lines)
@@ -42,7 +42,7 @@ def test_the_sample_is_three_nodes_on_loopback_with_one_group() -> None:
 
 
 def test_what_the_sample_has_commented_out_is_right_too() -> None:
-    """Keys behind a # show their defaults: taken in, they are accepted, and change nothing."""
+    """Commented-out keys show their defaults: uncommented, they are valid and change nothing."""
     secure = ("ca", "cert", "key", "require_client_cert", "token")
     lines = []
     for line in SAMPLE.read_text().splitlines():
@@ -50,24 +50,24 @@ def test_what_the_sample_has_commented_out_is_right_too() -> None:
         is_key = line.startswith("# ") and " = " in line and key.isidentifier()
         is_key |= line.startswith("# [")
         lines.append(line.removeprefix("# ") if is_key and key not in secure else line)
-    shown = parse("\n".join(lines), SAMPLE)
-    known = load(SAMPLE)
-    assert shown.timing == type(known.timing)(heartbeat_ms=1000)
-    assert shown.storage == known.storage
-    spec = shown.groups[0][1]
-    unlike = {
+    uncommented = parse("\n".join(lines), SAMPLE)
+    sample = load(SAMPLE)
+    assert uncommented.timing == type(sample.timing)(heartbeat_ms=1000)
+    assert uncommented.storage == sample.storage
+    spec = uncommented.groups[0][1]
+    different = {
         field.name
         for field in fields(spec)
         if getattr(spec, field.name) != getattr(GroupSpec(), field.name)
     }
-    assert unlike == {"lease_ms", "objective_ms", "drill_every_ms"}
+    assert different == {"lease_ms", "objective_ms", "drill_every_ms"}
     assert set(tomllib.loads("\n".join(lines))["group"][0]) >= {
         field.name.removesuffix("_ms") for field in fields(GroupSpec)
     }
 
 
-def test_every_setting_arrives(loaded: Loader) -> None:
-    config = loaded(
+def test_every_setting_arrives(load_config: Loader) -> None:
+    config = load_config(
         """
         [timing]
         heartbeat = "500ms"
@@ -116,24 +116,24 @@ def test_every_setting_arrives(loaded: Loader) -> None:
     assert config.settings.drift_ppm == 5000
 
 
-def test_a_cluster_without_an_id_goes_by_its_name(loaded: Loader) -> None:
-    assert loaded().cluster.id == "test"
-    assert loaded("", 'name = "test"', 'name = "test"\nid = "t-2"').cluster.id == "t-2"
+def test_a_cluster_without_an_id_goes_by_its_name(load_config: Loader) -> None:
+    assert load_config().cluster.id == "test"
+    assert load_config("", 'name = "test"', 'name = "test"\nid = "t-2"').cluster.id == "t-2"
 
 
-def test_nodes_answer_dns_only_where_they_are_told_to(loaded: Loader) -> None:
-    told = loaded("", 'http = "127.0.0.1:3"', 'http = "127.0.0.1:3"\ndns = "127.0.0.1:7053"')
-    assert [node.dns for node in told.nodes] == ["127.0.0.1:7053", "", ""]
+def test_nodes_answer_dns_only_where_they_are_told_to(load_config: Loader) -> None:
+    config = load_config("", 'http = "127.0.0.1:3"', 'http = "127.0.0.1:3"\ndns = "127.0.0.1:7053"')
+    assert [node.dns for node in config.nodes] == ["127.0.0.1:7053", "", ""]
 
 
-def test_an_unknown_node_is_told_with_the_known_ones(loaded: Loader) -> None:
+def test_an_unknown_node_is_told_with_the_known_ones(load_config: Loader) -> None:
     with pytest.raises(ConfigError, match="no node 'n4'; it has: n1, n2, n3"):
-        loaded().node("n4")
+        load_config().node("n4")
 
 
-def test_all_mistakes_are_told_at_once_in_order(loaded: Loader) -> None:
-    assert refused(
-        loaded,
+def test_all_mistakes_are_told_at_once_in_order(load_config: Loader) -> None:
+    assert load_errors(
+        load_config,
         '[timing]\nheartbeat = 3\nheartbeet = "1s"\n[[group]]\nname = "a b"\nfailback = "newer"\n',
         '"127.0.0.1:5"',
         '"127.0.0.1"',
@@ -142,11 +142,9 @@ def test_all_mistakes_are_told_at_once_in_order(loaded: Loader) -> None:
         'line 21: timing.heartbeat: must be a duration in quotes, such as "3s", not 3',
         "line 22: timing.heartbeet: unknown key; did you mean 'heartbeat'?",
         "line 24: group[#1].name: 'a b' is not a valid name: "
-        "1 to 128 letters, digits or . _ : @ -, the "
-        "first a letter or digit",
+        "1 to 128 letters, digits or . _ : @ -, the first a letter or digit",
         "line 25: group[#1].failback: 'newer' is not one of: never, when_healthy; "
-        "did you mean "
-        "'never'?",
+        "did you mean 'never'?",
     ]
 
 
@@ -178,14 +176,14 @@ def test_all_mistakes_are_told_at_once_in_order(loaded: Loader) -> None:
         ("127.0.0.1:4", "0.0.0.0:4", "other hosts cannot connect to 0.0.0.0"),
         ('"127.0.0.1:4"', "4", "must be an address in quotes"),
         ('peer = "127.0.0.1:4"', "", "line 8: node[n2].peer: is missing"),
-        ("127.0.0.1:4", "10.0.0.1:4", "line 19: security.insecure: is for loopback only, and 10.0"),
-        ("insecure = true", "", "line 18: security.ca: is missing: nodes must be able to prove"),
+        ("127.0.0.1:4", "10.0.0.1:4", "line 19: security.insecure: is for loopback only, but any"),
+        ("insecure = true", "", "line 18: security.ca: is missing: nodes need certificates"),
         ("insecure = true", 'insecure = "yes"', "'yes' is not one of: true, false, 'really'"),
         ("insecure = true", 'insecure = true\nca = "a"', "cannot be combined with certificates"),
     ],
 )
-def test_a_wrong_cluster_is_refused(loaded: Loader, old: str, new: str, message: str) -> None:
-    assert any(message in line for line in refused(loaded, "", old, new))
+def test_a_wrong_cluster_is_refused(load_config: Loader, old: str, new: str, message: str) -> None:
+    assert any(message in line for line in load_errors(load_config, "", old, new))
 
 
 @pytest.mark.parametrize(
@@ -209,7 +207,7 @@ def test_a_wrong_cluster_is_refused(loaded: Loader, old: str, new: str, message:
         ('storage = "data"', "storage: must be a section: [storage]"),
         ('[group]\nname = "a"', "group: must be sections with two brackets: [[group]]"),
         ("group = [1]", "must be sections with two brackets, not a list"),
-        ('[[group]]\nname = "a"\n[[group]]\nname = "a"', "line 23: group[a].name: there are two"),
+        ('[[group]]\nname = "a"\n[[group]]\nname = "a"', "line 23: group[a].name: duplicate"),
         ('[[group]]\nname = "a"\nslots = 0', "line 22: group[a].slots: must be 1 to 20000, not 0"),
         ('[[group]]\nname = "a"\nmax_moves = 5000000000', "max_moves: must be 0 to 4294967295"),
         ('[[group]]\nname = "a"\nlease = "5ms"', "line 22: group[a].lease: lease must be 200 ms"),
@@ -218,11 +216,11 @@ def test_a_wrong_cluster_is_refused(loaded: Loader, old: str, new: str, message:
         ('[[group]]\nname = "a"\nslots = 1' + "0" * 5000, "digits"),
     ],
 )
-def test_a_wrong_value_is_refused(loaded: Loader, more: str, message: str) -> None:
+def test_a_wrong_value_is_refused(load_config: Loader, more: str, message: str) -> None:
     if more.startswith(("storage =", "group =")):
-        lines = refused(loaded, "", "[cluster]", f"{more}\n[cluster]")
+        lines = load_errors(load_config, "", "[cluster]", f"{more}\n[cluster]")
     else:
-        lines = refused(loaded, more)
+        lines = load_errors(load_config, more)
     assert any(message in line for line in lines), lines
 
 
@@ -231,24 +229,24 @@ def test_no_node_at_all_is_an_error(tmp_path: Path) -> None:
         parse('[cluster]\nname = "a"\n[security]\ninsecure = true', tmp_path / "c.toml")
 
 
-def test_an_even_number_of_nodes_is_allowed_and_doubted(loaded: Loader) -> None:
+def test_an_even_number_of_nodes_is_allowed_and_doubted(load_config: Loader) -> None:
     fourth = '[[node]]\nname = "n4"\npeer = "[::1]:1"\napi = "[::1]:2"\nhttp = "[::1]:3"'
-    (warning,) = loaded(fourth).warnings
+    (warning,) = load_config(fourth).warnings
     assert format_finding(warning) == (
         "line 3: node: 4 nodes survive no more failures than 3 do; 5 would survive one more"
     )
 
 
-def test_plain_text_beyond_loopback_must_be_said_twice(loaded: Loader) -> None:
-    far = ("127.0.0.1:4", "node-2.example:4", "insecure = true", 'insecure = "really"')
-    config = loaded("", *far)
+def test_plain_text_beyond_loopback_must_be_said_twice(load_config: Loader) -> None:
+    remote = ("127.0.0.1:4", "node-2.example:4", "insecure = true", 'insecure = "really"')
+    config = load_config("", *remote)
     assert config.security.insecure
     assert "anyone who reaches a node" in config.warnings[0].message
 
 
-def test_certificates_are_looked_for_beside_the_file(loaded: Loader, tmp_path: Path) -> None:
+def test_certificates_are_looked_for_beside_the_file(load_config: Loader, tmp_path: Path) -> None:
     files = 'ca = "ca.crt"\ncert = "{node}.crt"\nkey = "/etc/key"'
-    security = loaded("", "insecure = true", files).security
+    security = load_config("", "insecure = true", files).security
     assert security.cert == tmp_path / "{node}.crt"
     assert security.key == Path("/etc/key")
     assert not security.insecure
@@ -287,14 +285,15 @@ def test_a_file_from_windows_is_read(tmp_path: Path) -> None:
     assert load(file).nodes == load(SAMPLE).nodes
 
 
-def test_peers_agree_on_what_would_be_dangerous_only(loaded: Loader) -> None:
-    digest = config_digest(loaded())
+def test_peers_agree_on_what_would_be_dangerous_only(load_config: Loader) -> None:
+    digest = config_digest(load_config())
     assert (
-        config_digest(loaded('[timing]\nlease_default = "5s"', "127.0.0.1:1", "[::1]:1")) == digest
+        config_digest(load_config('[timing]\nlease_default = "5s"', "127.0.0.1:1", "[::1]:1"))
+        == digest
     )
-    assert config_digest(loaded('[timing]\nmax_clock_drift = "2%"')) != digest
-    assert config_digest(loaded("", '"n2"', '"n4"')) != digest
-    assert config_digest(loaded("", '"test"', '"prod"')) != digest
+    assert config_digest(load_config('[timing]\nmax_clock_drift = "2%"')) != digest
+    assert config_digest(load_config("", '"n2"', '"n4"')) != digest
+    assert config_digest(load_config("", '"test"', '"prod"')) != digest
 
 
 BASE = SAMPLE.read_text()
@@ -318,20 +317,20 @@ LINES = st.one_of(
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(LINES, max_size=8), st.integers(0, 60), st.text(max_size=5))
-def test_nothing_but_a_config_error_ever_comes(more: list[str], place: int, rubbish: str) -> None:
+def test_nothing_but_a_config_error_ever_comes(more: list[str], index: int, garbage: str) -> None:
     lines = BASE.splitlines()
-    lines[place:place] = more
-    for text in ("\n".join(lines), "\n".join(more), rubbish):
+    lines[index:index] = more
+    for text in ("\n".join(lines), "\n".join(more), garbage):
         with suppress(ConfigError):
             assert isinstance(parse(text, SAMPLE), Config)
 
 
-def test_callers_are_read_with_every_mistake_told(loaded: Loader) -> None:
+def test_callers_are_read_with_every_mistake_told(load_config: Loader) -> None:
     good = '[[access]]\nname = "gateway"\nrole = "member"\ngroups = ["payments"]\n'
-    [entry] = loaded(good).security.access
+    [entry] = load_config(good).security.access
     assert (entry.name, entry.role, entry.groups) == ("gateway", Role.MEMBER, ("payments",))
-    found = refused(
-        loaded,
+    found = load_errors(
+        load_config,
         '[[access]]\nname = "*"\nrole = "admin"\n'
         '[[access]]\nname = "a"\ngroups = ["payments"]\ntoken = "secret"\n'
         '[[access]]\nname = "a"\n[client]\ncert = "a.crt"\n',
@@ -339,14 +338,14 @@ def test_callers_are_read_with_every_mistake_told(loaded: Loader) -> None:
     assert [line.partition(": ")[2].partition(";")[0] for line in found] == [
         'access[#1].role: the "*" entry must be a viewer and cannot have a token',
         "access[a].groups: applies only to members",
-        'access[a].token: must be "sha256:" and 64 digits: the token itself must not stand in '
+        'access[a].token: must be "sha256:" and 64 hex digits: do not put the token itself in '
         "this file",
         "access[a].name: duplicate name 'a'",
         "client.cert: cannot be used alone: set both `cert` and `key`",
     ]
 
 
-def test_an_entry_that_nobody_can_use_is_told(loaded: Loader) -> None:
+def test_an_entry_that_nobody_can_use_is_told(load_config: Loader) -> None:
     files = 'ca = "a"\ncert = "b"\nkey = "c"\nrequire_client_cert = false'
-    config = loaded('[[access]]\nname = "anna"\n', "insecure = true", files)
+    config = load_config('[[access]]\nname = "anna"\n', "insecure = true", files)
     assert "'anna' cannot authenticate" in config.warnings[0].message

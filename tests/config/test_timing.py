@@ -1,4 +1,4 @@
-"""coord.config.timing: the numbers behind the promises."""
+"""coord.config.timing: the timing constraints and failover times."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from coord.config import Config, Timing, analyze_timing, check, load, timing
 from coord.config.schema import Latencies
-from coord.config.timing import Line
+from coord.config.timing import Constraint
 from coord.core.ids import GroupName
 from coord.core.state import GroupSpec
 from coord.engine.settings import EngineSettings
 from coord.errors import ConfigError
-from coord.node import heartbeats as batch
+from coord.node import heartbeats
 
 Loader = Callable[..., Config]
 
@@ -26,7 +26,7 @@ def lease(ms: int, **more: int) -> list[tuple[GroupName, GroupSpec]]:
     return [(GroupName("fast"), GroupSpec(lease_ms=ms, **more))]
 
 
-def named(name: str, lines: tuple[Line, ...]) -> Line:
+def find_constraint(name: str, lines: tuple[Constraint, ...]) -> Constraint:
     return [line for line in lines if line.name == name][-1]
 
 
@@ -35,8 +35,8 @@ def test_the_assumed_times_are_those_that_nodes_work_by() -> None:
     assert engine.append_period_ms == timing.append_period_ms(engine.election_min_ms)
     assert SAMPLE.timing.election_min_ms == engine.election_min_ms
     assert SAMPLE.timing.election_max_ms == engine.election_max_ms
-    assert batch.WINDOW_SHARE == timing.WINDOW_SHARE
-    assert (batch.WINDOW_MIN_MS, batch.WINDOW_MAX_MS) == (
+    assert heartbeats.WINDOW_SHARE == timing.WINDOW_SHARE
+    assert (heartbeats.WINDOW_MIN_MS, heartbeats.WINDOW_MAX_MS) == (
         timing.WINDOW_MIN_MS,
         timing.WINDOW_MAX_MS,
     )
@@ -44,13 +44,13 @@ def test_the_assumed_times_are_those_that_nodes_work_by() -> None:
 
 def test_the_sample_s_numbers() -> None:
     found = check(SAMPLE, SAMPLE.groups)
-    primary = named("one primary", found.lines)
+    primary = find_constraint("one primary", found.lines)
     assert (primary.left, primary.relation, primary.right) == (
         "the primary steps down after 2970 ms",
         "<=",
         "failover starts after 3030 ms",
     )
-    dies = named("coordinator dies", found.lines)
+    dies = find_constraint("coordinator dies", found.lines)
     assert dies.left == "election 450 + heartbeat 1000 + ack 95 = 1545 ms"
     assert dies.right == "lease - drift 2970 ms"
     assert found.overlap_ms == 0
@@ -69,13 +69,13 @@ def test_two_members_never_both_believe(lease_ms: int, drift_ppm: int) -> None:
     config = replace(SAMPLE, timing=Timing(max_clock_drift_ppm=drift_ppm))
     found = analyze_timing(config, lease(lease_ms))
     assert found.overlap_ms == 0
-    assert named("one primary", found.lines).ok
+    assert find_constraint("one primary", found.lines).ok
 
 
 def test_if_nodes_waited_too_short_nothing_would_start(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timing, "expiry_wait_ms", lambda ttl_ms, drift_ppm: ttl_ms)
     assert analyze_timing(SAMPLE, ()).overlap_ms == 30
-    with pytest.raises(ConfigError, match="nobody is replaced while it may still believe"):
+    with pytest.raises(ConfigError, match="a primary stops before it is replaced"):
         check(SAMPLE, ())
 
 
@@ -92,7 +92,9 @@ def test_shorter_elections_allow_a_lease_of_300_ms() -> None:
     found = check(quick, lease(300))
     assert (found.process_died_ms, found.host_died_ms) == (50, 150)
     assert found.delays[1].crash_with_leader_ms == 350
-    assert named("coordinator stalls", analyze_timing(quick, lease(100)).lines).ok is False
+    assert (
+        find_constraint("coordinator stalls", analyze_timing(quick, lease(100)).lines).ok is False
+    )
 
 
 def test_an_objective_that_a_lease_cannot_keep_is_refused() -> None:
@@ -111,17 +113,17 @@ def test_slower_machines_give_another_verdict() -> None:
     ("key", "value", "message"),
     [
         ("election_min", "70ms", "append 17 + busy 40 + fsync 10 + round trip 5 = 72 ms must be"),
-        ("election_max", "200ms", "must be < election_max 200 ms, so that one node asks"),
+        ("election_max", "200ms", "must be < election_max 200 ms, so that one node usually"),
         ("election_max", "2s", "election 2050 + heartbeat 1000 + ack 95 = 3145 ms must be"),
         ("heartbeat", "1500ms", "2 * heartbeat 1500 = 3000 ms must be < lease - drift 2970 ms"),
         ("max_clock_drift", "500ppm", "1000 ppm must be <= 500 ppm"),
     ],
 )
 def test_a_file_whose_times_do_not_fit_is_refused_at_the_line(
-    loaded: Loader, key: str, value: str, message: str
+    load_config: Loader, key: str, value: str, message: str
 ) -> None:
     with pytest.raises(ConfigError) as raised:
-        loaded(f'[timing]\n{key} = "{value}"')
+        load_config(f'[timing]\n{key} = "{value}"')
     found = [finding for finding in raised.value.findings if message in finding.message]
     assert found, raised.value.message
     assert found[0].line in (20, 21)
@@ -135,14 +137,14 @@ election_max = "70ms"
 """
 
 
-def test_a_very_short_lease_needs_machines_that_are_said_to_be_quick(loaded: Loader) -> None:
+def test_a_very_short_lease_needs_machines_that_are_said_to_be_quick(load_config: Loader) -> None:
     with pytest.raises(ConfigError, match="busy 40"):
-        loaded(QUICK)
-    said = 'assume_round_trip = "1ms"\nassume_fsync = "2ms"\nassume_busy = "20ms"\n'
-    config = loaded(f'{QUICK}{said}[[group]]\nname = "a"')
+        load_config(QUICK)
+    assumptions = 'assume_round_trip = "1ms"\nassume_fsync = "2ms"\nassume_busy = "20ms"\n'
+    config = load_config(f'{QUICK}{assumptions}[[group]]\nname = "a"')
     assert check(config, config.groups).delays[0].crash_with_leader_ms == 145
 
 
-def test_distant_regions_are_refused_the_usual_elections(loaded: Loader) -> None:
+def test_distant_regions_are_refused_the_usual_elections(load_config: Loader) -> None:
     with pytest.raises(ConfigError, match="round trip 150 = 250 ms must be < election_min"):
-        loaded('[timing]\nassume_round_trip = "150ms"')
+        load_config('[timing]\nassume_round_trip = "150ms"')

@@ -1,4 +1,4 @@
-"""coord.config.certs and tls: who a node is, and why it sometimes cannot prove it."""
+"""coord.config.certs and coord.config.tls: issuing, loading and checking certificates."""
 
 import ssl
 import stat
@@ -28,23 +28,23 @@ def folder(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def config(loaded: Loader) -> Config:
-    return loaded("", "insecure = true", FILES)
+def config(load_config: Loader) -> Config:
+    return load_config("", "insecure = true", FILES)
 
 
-def proven(config: Config, name: str) -> Identity:
+def require_identity(config: Config, name: str) -> Identity:
     found = load_identity(config, name)
     assert found is not None
     return found
 
 
-def shake(
-    caller: ssl.SSLContext, called: ssl.SSLContext, name: str
+def handshake(
+    client_context: ssl.SSLContext, server_context: ssl.SSLContext, name: str
 ) -> tuple[ssl.SSLObject, ssl.SSLObject]:
     """A whole TLS handshake in memory. Raises ssl.SSLError as either side would."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = caller.wrap_bio(back, there, server_hostname=name)
-    server = called.wrap_bio(there, back, server_side=True)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = client_context.wrap_bio(to_client, to_server, server_hostname=name)
+    server = server_context.wrap_bio(to_server, to_client, server_side=True)
     for _ in range(4):
         for side in (client, server):
             try:
@@ -56,41 +56,41 @@ def shake(
 
 def test_two_nodes_know_each_other_by_name(config: Config, folder: Path) -> None:
     issue(folder, "n2", hosts=HOSTS)
-    called, _ = proven(config, "n1").peer_contexts()
-    _, calling = proven(config, "n2").peer_contexts()
-    _, server = shake(calling, called, "n1")
+    server_context, _ = require_identity(config, "n1").peer_contexts()
+    _, client_context = require_identity(config, "n2").peer_contexts()
+    _, server = handshake(client_context, server_context, "n1")
     certificate = server.getpeercert()
     assert certificate
     assert ("DNS", "n2") in certificate["subjectAltName"]
 
 
 def test_a_node_that_answers_under_another_name_is_refused(config: Config, folder: Path) -> None:
-    called, calling = proven(config, "n1").peer_contexts()
+    server_context, client_context = require_identity(config, "n1").peer_contexts()
     with pytest.raises(ssl.SSLCertVerificationError, match="n3"):
-        shake(calling, called, "n3")
+        handshake(client_context, server_context, "n3")
 
 
 def test_a_stranger_s_certificate_is_refused(config: Config, folder: Path, tmp_path: Path) -> None:
     create_authority(tmp_path / "other")
     cert, key = issue(tmp_path / "other", "n2")
-    stranger = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    stranger.check_hostname = False
-    stranger.verify_mode = ssl.CERT_NONE
-    called, _ = proven(config, "n1").peer_contexts()
+    untrusted = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    untrusted.check_hostname = False
+    untrusted.verify_mode = ssl.CERT_NONE
+    server_context, _ = require_identity(config, "n1").peer_contexts()
     with pytest.raises(ssl.SSLError):
-        shake(stranger, called, "n1")
-    stranger.load_cert_chain(cert, key)
+        handshake(untrusted, server_context, "n1")
+    untrusted.load_cert_chain(cert, key)
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake(stranger, called, "n1")
+        handshake(untrusted, server_context, "n1")
 
 
 def test_a_client_s_certificate_cannot_pass_for_a_node(config: Config, folder: Path) -> None:
     cert, key = issue(folder, "n2", kind="client")
-    caller = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    caller.load_verify_locations(folder / "ca.crt")
-    caller.load_cert_chain(cert, key)
-    called, _ = proven(config, "n1").peer_contexts()
-    _, server = shake(caller, called, "n1")
+    client_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client_context.load_verify_locations(folder / "ca.crt")
+    client_context.load_cert_chain(cert, key)
+    server_context, _ = require_identity(config, "n1").peer_contexts()
+    _, server = handshake(client_context, server_context, "n1")
     certificate = server.getpeercert()
     assert certificate
     assert certificate["subjectAltName"] == (("URI", "coord:client:n2"),)
@@ -101,8 +101,8 @@ def test_keys_are_for_their_owner_only(folder: Path) -> None:
         assert stat.S_IMODE((folder / key).stat().st_mode) == 0o600
 
 
-def test_an_insecure_node_needs_no_files(loaded: Loader) -> None:
-    assert load_identity(loaded(), "n1") is None
+def test_an_insecure_node_needs_no_files(load_config: Loader) -> None:
+    assert load_identity(load_config(), "n1") is None
 
 
 def test_a_missing_file_is_named(config: Config, folder: Path) -> None:
@@ -135,7 +135,7 @@ def test_files_that_are_something_else_are_told(folder: Path) -> None:
 def test_a_certificate_has_its_time(folder: Path) -> None:
     ca, cert, key = ((folder / name).read_bytes() for name in ("ca.crt", "n1.crt", "n1.key"))
     late = datetime.now(UTC) + timedelta(days=900)
-    assert [fault[:17] for fault in find_problems(ca, cert, key, names=["n1"], now=late)] == [
+    assert [problem[:17] for problem in find_problems(ca, cert, key, names=["n1"], now=late)] == [
         "`cert` expired on"
     ]
     early = datetime.now(UTC) - timedelta(days=1)
@@ -150,7 +150,7 @@ def test_nothing_is_overwritten(folder: Path) -> None:
 
 
 def test_issuing_needs_an_authority_and_a_name(folder: Path, tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="make one with `coordctl certs init`"):
+    with pytest.raises(ConfigError, match="create one with `coordctl certs init`"):
         issue(tmp_path / "nowhere", "n1")
     for name in ("ca", "../n1", ""):
         with pytest.raises(ConfigError, match="cannot name a certificate"):

@@ -74,18 +74,18 @@ def test_writers_at_the_same_time_never_bring_an_older_term_back(tmp_path: Path)
 
 
 class Store:
-    """An object store in memory, in which others may be quicker."""
+    """An in-memory object store. `before_put` simulates a concurrent writer."""
 
     def __init__(self) -> None:
         self.objects: dict[str, tuple[int, int, bytes]] = {}
-        self.meanwhile: Callable[[], None] = lambda: None
+        self.before_put: Callable[[], None] = lambda: None
 
     def look(self, name: str) -> tuple[str, int] | None:
-        known = self.objects.get(name)
-        return known and (str(known[0]), known[1])
+        stored = self.objects.get(name)
+        return stored and (str(stored[0]), stored[1])
 
     def put(self, name: str, data: bytes, term: int, expected: str | None) -> bool:
-        self.meanwhile()
+        self.before_put()
         version = self.objects[name][0] if name in self.objects else None
         if expected != (None if version is None else str(version)):
             return False
@@ -108,10 +108,10 @@ def test_a_newer_primary_between_look_and_write_is_noticed() -> None:
     guard = ObjectGuard(store, "state")
 
     def newer() -> None:
-        store.meanwhile = lambda: None
+        store.before_put = lambda: None
         guard.write(8, b"newer")
 
-    store.meanwhile = newer
+    store.before_put = newer
     with pytest.raises(StaleTerm):
         guard.write(7, b"late")
     assert store.objects["state"][2] == b"newer"
@@ -174,10 +174,10 @@ def test_advancing_an_object_keeps_the_old_primarys_last_write():
     guard.write(7, b"first")
 
     def old_primary():
-        store.meanwhile = lambda: None
+        store.before_put = lambda: None
         guard.write(7, b"last")
 
-    store.meanwhile = old_primary
+    store.before_put = old_primary
     assert guard.advance(8, lambda: store.objects["state"][2]) == b"last"
     assert store.objects["state"][1:] == (8, b"last")
 

@@ -31,7 +31,7 @@ def program(name: str) -> str:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[str]:
-    """How to connect to a server of its own, on a socket in a folder of its own."""
+    """The connection string of a private server on a Unix socket."""
     # PostgreSQL refuses to run as root; its package brings a user for it.
     user = "postgres" if os.geteuid() == 0 else None
     folder = Path(tempfile.mkdtemp(prefix="coord-postgres-"))
@@ -105,17 +105,17 @@ def test_one_primarys_transactions_run_side_by_side(connect) -> None:
 
 
 def test_a_new_primary_waits_for_the_old_ones_transactions(connect) -> None:
-    old, new, looking = connect(), connect(), connect()
+    old, new, monitor = connect(), connect(), connect()
     GUARD.advance(old, 7)
     taking_over = threading.Thread(target=pay, args=(new, 8, "second"))
     with GUARD.writing(old, 7):
         taking_over.start()
         waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
-        while looking.execute(waiting).fetchone() != (1,):
+        while monitor.execute(waiting).fetchone() != (1,):
             assert taking_over.is_alive(), "the new primary did not wait"
         old.execute("INSERT INTO ledger VALUES ('first')")
     taking_over.join(TIMEOUT_S)
-    assert payments(looking) == ["first", "second"]
+    assert payments(monitor) == ["first", "second"]
 
 
 def test_a_frozen_primary_does_not_hold_the_new_one_up_for_ever(connect) -> None:

@@ -24,14 +24,14 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
     settings = ["--port", "0", "--unixsocket", "socket", "--save", "", "--daemonize", "no"]
     process = subprocess.Popen([server, *settings], cwd=folder, stdout=subprocess.DEVNULL)
     found = redis.Redis(unix_socket_path=str(folder / "socket"))
-    ends = time.monotonic() + TIMEOUT_S
+    deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:
             found.ping()
             break
         except redis.ConnectionError:
             assert process.poll() is None
-            assert time.monotonic() < ends
+            assert time.monotonic() < deadline
             time.sleep(0.01)
     yield found
     found.close()
@@ -46,8 +46,8 @@ def guard(client: redis.Redis) -> RedisGuard:
 
 
 def test_commands_run_under_a_term_and_answer(guard: RedisGuard) -> None:
-    told = guard.write(7, ("SET", "balance", 250), ("INCRBY", "balance", 5), ("GET", "nothing"))
-    assert told == [b"OK", 255, None]
+    results = guard.write(7, ("SET", "balance", 250), ("INCRBY", "balance", 5), ("GET", "nothing"))
+    assert results == [b"OK", 255, None]
 
 
 def test_a_write_under_an_older_term_is_refused_and_leaves_nothing(

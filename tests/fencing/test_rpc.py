@@ -27,30 +27,30 @@ def service(**methods: Any) -> grpc.GenericRpcHandler:
     return grpc.method_handlers_generic_handler("shop.Ledger", handlers)
 
 
-async def asked(channel: grpc.aio.Channel, method: str, told: dict[str, str]) -> bytes:
-    """Raises the error that the service told."""
+async def call_ledger(channel: grpc.aio.Channel, method: str, metadata: dict[str, str]) -> bytes:
+    """Raises the CoordError that the service returned."""
     call = channel.unary_unary(f"/shop.Ledger/{method}")
     try:
-        answer: bytes = await call(b"17", metadata=tuple(told.items()))
+        response: bytes = await call(b"17", metadata=tuple(metadata.items()))
     except grpc.aio.AioRpcError as failure:
         raise error_of(failure) from None
-    return answer
+    return response
 
 
 async def check(port: int) -> None:
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
-        assert await asked(channel, "Pay", headers(8)) == b"17"
+        assert await call_ledger(channel, "Pay", headers(8)) == b"17"
         with pytest.raises(StaleTerm, match="it has seen term 8") as refused:
-            await asked(channel, "Pay", headers(7))
+            await call_ledger(channel, "Pay", headers(7))
         assert refused.value.facts["newest"] == "8"
         with pytest.raises(InvalidArgument, match="x-coord-term"):
-            await asked(channel, "Pay", {})
-        assert await asked(channel, "Get", {}) == b"17"
+            await call_ledger(channel, "Pay", {})
+        assert await call_ledger(channel, "Get", {}) == b"17"
         stream = channel.unary_stream("/shop.Ledger/PayAll")
-        told = tuple(headers(8).items())
-        assert [answer async for answer in stream(b"17", metadata=told)] == [b"17", b"17"]
+        metadata = tuple(headers(8).items())
+        assert [response async for response in stream(b"17", metadata=metadata)] == [b"17", b"17"]
         with pytest.raises(grpc.aio.AioRpcError):
-            [answer async for answer in stream(b"17", metadata=tuple(headers(7).items()))]
+            [response async for response in stream(b"17", metadata=tuple(headers(7).items()))]
 
 
 async def test_a_service_on_an_event_loop_refuses_stale_terms() -> None:

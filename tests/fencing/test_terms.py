@@ -1,4 +1,4 @@
-"""coord.fencing.terms: the rule itself, for a process that is the protected resource."""
+"""coord.fencing.terms: term checks in a service that is itself the resource."""
 
 import asyncio
 import doctest
@@ -37,41 +37,41 @@ async def test_each_slot_has_terms_of_its_own() -> None:
 
 
 async def test_a_newer_term_waits_for_the_older_ones_requests_under_way() -> None:
-    """Else they could still write after it."""
-    fences, pages = Fences("payments"), []
+    """Otherwise they could write after it."""
+    fences, events = Fences("payments"), []
     older = fences.admitted_task(0, 7)
     await older.__aenter__()
 
     async def newer() -> None:
         async with fences.admitted_task(0, 8):
-            pages.append("newer writes")
+            events.append("newer writes")
 
     waiting = asyncio.create_task(newer())
     await asyncio.sleep(0)  # `newer` runs until it must wait
     assert fences._fences[0].newest == 8
     with pytest.raises(StaleTerm):  # but no more of them begin
         await fences.admitted_task(0, 7).__aenter__()
-    pages.append("older writes")
+    events.append("older writes")
     await older.__aexit__(None, None, None)
     await waiting
-    assert pages == ["older writes", "newer writes"]
+    assert events == ["older writes", "newer writes"]
 
 
 def test_the_same_between_threads() -> None:
-    fences, pages = Fences("payments"), []
+    fences, events = Fences("payments"), []
 
     def newer() -> None:
         with fences.admitted(0, 8):
-            pages.append("newer writes")
+            events.append("newer writes")
 
     with fences.admitted(0, 7):
         waiting = threading.Thread(target=newer)
         waiting.start()
         while fences._fences[0].newest != 8:
             pass
-        pages.append("older writes")
+        events.append("older writes")
     waiting.join(TIMEOUT_S)
-    assert pages == ["older writes", "newer writes"]
+    assert events == ["older writes", "newer writes"]
 
 
 async def test_an_older_request_that_hangs_is_told_of() -> None:

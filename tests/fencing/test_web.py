@@ -20,21 +20,23 @@ async def shop(scope: Any, receive: Any, send: Any) -> None:
     await send({"type": "http.response.body", "body": b"done"})
 
 
-async def asked(app: TermMiddleware, method: str, told: dict[str, str]) -> tuple[int, bytes]:
+async def call_app(
+    app: TermMiddleware, method: str, request_headers: dict[str, str]
+) -> tuple[int, bytes]:
     sent: list[Any] = []
 
     async def send(message: Any) -> None:
         sent.append(message)
 
-    raw = [(name.encode(), value.encode()) for name, value in told.items()]
+    raw = [(name.encode(), value.encode()) for name, value in request_headers.items()]
     await app({"type": "http", "method": method, "headers": raw}, None, send)  # type: ignore[arg-type]
     return sent[0]["status"], sent[1]["body"]
 
 
 async def test_asgi_requests_of_an_older_primary_get_a_conflict() -> None:
     app = TermMiddleware(shop, Fences("payments"))
-    assert await asked(app, "POST", headers(8)) == (200, b"done")
-    status, body = await asked(app, "POST", headers(7))
+    assert await call_app(app, "POST", headers(8)) == (200, b"done")
+    status, body = await call_app(app, "POST", headers(7))
     assert status == 409
     assert json.loads(body)["reason"] == "STALE_TERM"
     assert json.loads(body)["facts"]["newest"] == "8"
@@ -42,8 +44,8 @@ async def test_asgi_requests_of_an_older_primary_get_a_conflict() -> None:
 
 async def test_asgi_writes_need_a_term_and_reads_do_not() -> None:
     app = TermMiddleware(shop, Fences("payments"))
-    assert (await asked(app, "POST", {}))[0] == 400
-    assert (await asked(app, "GET", {}))[0] == 200
+    assert (await call_app(app, "POST", {}))[0] == 400
+    assert (await call_app(app, "GET", {}))[0] == 200
 
 
 async def test_asgi_lifespan_passes() -> None:
@@ -64,8 +66,8 @@ class Quiet(WSGIRequestHandler):
         pass
 
 
-class Page:
-    """An answer that notes when it was closed."""
+class Body:
+    """A response body that records when it is closed."""
 
     def __init__(self, closed: list[str]) -> None:
         self.closed = closed
@@ -83,7 +85,7 @@ def wsgi() -> Iterator[tuple[WSGIServer, list[str]]]:
 
     def shop(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         start_response("200 OK", [("Content-Length", "4")])
-        return Page(closed)
+        return Body(closed)
 
     app = WsgiTermMiddleware(shop, Fences("payments"))
     server = make_server("127.0.0.1", 0, app, handler_class=Quiet)
@@ -98,19 +100,22 @@ def wsgi() -> Iterator[tuple[WSGIServer, list[str]]]:
 def test_wsgi_requests_of_an_older_primary_get_a_conflict(wsgi: Any) -> None:
     server, closed = wsgi
 
-    def ask(method: str, told: dict[str, str]) -> tuple[int, bytes]:
+    def request_status(method: str, request_headers: dict[str, str]) -> tuple[int, bytes]:
         connection = http.client.HTTPConnection("127.0.0.1", server.server_port)
-        connection.request(method, "/", headers=told)
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        connection.request(method, "/", headers=request_headers)
+        response = connection.getresponse()
+        return response.status, response.read()
 
-    assert ask("POST", headers(8)) == (200, b"done")
-    status, body = ask("POST", headers(7))
+    assert request_status("POST", headers(8)) == (200, b"done")
+    status, body = request_status("POST", headers(7))
     assert closed == ["closed"]  # before the server took the next request
     assert (status, json.loads(body)["reason"]) == (409, "STALE_TERM")
-    assert ask("PUT", {})[0] == 400
-    assert ask("GET", {}) == (200, b"done")
-    assert ask("POST", headers(8)) == (200, b"done")  # the first one's place was given back
+    assert request_status("PUT", {})[0] == 400
+    assert request_status("GET", {}) == (200, b"done")
+    assert request_status("POST", headers(8)) == (
+        200,
+        b"done",
+    )  # the first request has left the fence
 
 
 def test_wsgi_workers_that_may_not_share_terms_refuse_writes():

@@ -5,8 +5,8 @@ import pytest
 
 
 @pytest.fixture
-def former(tmp_path):
+def previous_release(tmp_path):
     """A directory with the previous release's `coord` package."""
     with tarfile.open(Path(__file__).parent / "previous/coord.tar.xz") as archive:
-        archive.extractall(tmp_path / "former", filter="data")
-    return tmp_path / "former"
+        archive.extractall(tmp_path / "previous", filter="data")
+    return tmp_path / "previous"

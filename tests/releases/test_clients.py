@@ -1,4 +1,4 @@
-"""The previous release's SDK, coordctl and agent beside this release."""
+"""The previous release's SDK, coordctl and agent against this release."""
 
 import asyncio
 import os
@@ -13,7 +13,7 @@ import pytest
 import coord
 from coord.daemon.local import LocalCluster, spawn
 from tests.agent.conftest import WRITER, AgentGroup, eventually
-from tests.releases.test_upgrade import running
+from tests.releases.test_upgrade import run_from
 
 OLD_SERVICE = """
 import asyncio, os, coord
@@ -37,7 +37,7 @@ PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 
 async def python(installation, cluster, *arguments):
     return await spawn(
-        *(*running(installation).enter, sys.executable, *arguments),
+        *(*run_from(installation).enter, sys.executable, *arguments),
         log=cluster.folder / "clients.log",
         pipe=True,
         endpoints=cluster.endpoints,
@@ -50,16 +50,16 @@ async def succeeds(installation, cluster, *arguments):
     assert process.returncode == 0, (cluster.folder / "clients.log").read_text()
 
 
-async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, former):
+async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, previous_release):
     async with asyncio.timeout(100), LocalCluster(tmp_path / "cluster") as cluster:
-        old = await python(former, cluster, "-c", OLD_SERVICE)
+        old = await python(previous_release, cluster, "-c", OLD_SERVICE)
         try:
             assert await old.stdout.readline() == b"promoted 1\n"
             async with coord.Member("payments", "new", endpoints=cluster.endpoints) as new:
-                await succeeds(former, cluster, "-c", COORDCTL, "switchover", "payments")
+                await succeeds(previous_release, cluster, "-c", COORDCTL, "switchover", "payments")
                 assert await old.stdout.readline() == b"demoted 1\n"
                 assert (await new.until_primary()).term == 2
-                await succeeds(former, cluster, "-c", COORDCTL, "status")
+                await succeeds(previous_release, cluster, "-c", COORDCTL, "status")
             assert await old.stdout.readline() == b"promoted 3\n"
         finally:
             old.kill()
@@ -67,7 +67,9 @@ async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, former):
 
 
 @pytest.mark.parametrize("fault", ["frozen agent", "stopped service"])
-async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(tmp_path, former, fault):
+async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
+    tmp_path, previous_release, fault
+):
     settings = '[[group]]\nname = "g"\nlease = "6s"\n'
     async with LocalCluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster:
         hosts = AgentGroup(tmp_path, cluster.endpoints, "g")
@@ -79,14 +81,16 @@ async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(tmp_p
         agent = ("-m", "coord.agent.main", "--config", str(config))
         program = ("--", sys.executable, "-ISc", WRITER, str(hosts.book))
         try:
-            a = hosts.watch("a", config.parent, await python(former, cluster, *agent, *program))
+            a = hosts.watch(
+                "a", config.parent, await python(previous_release, cluster, *agent, *program)
+            )
             before = await a.until(role="primary")
             b = await hosts.agent("b", PRIMARY_ONLY)
             await b.until(role="standby")
 
-            shutil.rmtree(former / "coord")
-            shutil.copytree(Path(coord.__file__).parent, former / "coord")
-            await succeeds(former, cluster, *agent, "reload")
+            shutil.rmtree(previous_release / "coord")
+            shutil.copytree(Path(coord.__file__).parent, previous_release / "coord")
+            await succeeds(previous_release, cluster, *agent, "reload")
             after = await a.until(role="primary")
             assert after["agent"] != before["agent"]
             # The program outlives the last deadline that the old agent gave its guardian.

@@ -1,6 +1,6 @@
-"""This release and the one before it understand each other's messages, logs and snapshots.
+"""This release and the previous one can read each other's messages, logs and snapshots.
 
-`previous/` was written by the former release; see record.py.
+record.py wrote `previous/` from the previous release.
 """
 
 import shutil
@@ -16,14 +16,14 @@ from google.protobuf.message import Message
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.core.nodes import FEATURE_LEVEL
 from coord.store.v1 import command_pb2, peer_pb2, record_pb2
-from tests.releases.reading import state_on
+from tests.releases.replay import replay_state
 
 ROOT = Path(__file__).parents[2]
 PREVIOUS = Path(__file__).parent / "previous"
 PREVIOUS_LEVEL = 2
 """The FEATURE_LEVEL of the release in `previous/`."""
 DEPTH = 4
-"""So deep are messages within messages filled; a group in a command in an envelope is 3."""
+"""How deep nested messages are filled. A group in a command in an envelope has depth 3."""
 
 OLD = descriptor_pool.DescriptorPool()
 for file in descriptor_pb2.FileDescriptorSet.FromString(
@@ -35,7 +35,7 @@ MODULES = (admin_pb2, discovery_pb2, member_pb2, command_pb2, peer_pb2, record_p
 
 
 def messages(pool: Any) -> dict[str, Descriptor]:
-    """All of coord's, by name."""
+    """All of coord's message types, by name."""
     names = {module.DESCRIPTOR.name for module in MODULES} | {"coord/api/v1/types.proto"}
     found = {}
     for name in names:
@@ -47,14 +47,15 @@ def messages(pool: Any) -> dict[str, Descriptor]:
 BEFORE, NOW = messages(OLD), messages(NEW)
 
 
-def filled(kind: Descriptor, choice: int = 0, depth: int = DEPTH) -> Message:
-    """With a value in every field, each another one. `choice`: which one of a `oneof`."""
+def filled_message(kind: Descriptor, choice: int = 0, depth: int = DEPTH) -> Message:
+    """A message with a distinct value in every field. `choice` selects the field of each
+    `oneof`."""
     message = message_factory.GetMessageClass(kind)()
     left_out = {
         field.name
         for one in kind.oneofs
-        for place, field in enumerate(one.fields)
-        if place != choice % len(one.fields)
+        for index, field in enumerate(one.fields)
+        if index != choice % len(one.fields)
     }
     for field in kind.fields:
         if field.name not in left_out:
@@ -68,7 +69,7 @@ def _fill(message: Message, field: FieldDescriptor, choice: int, depth: int) -> 
         if field.message_type.GetOptions().map_entry:
             getattr(message, field.name)["name"] = "value"
         elif depth:
-            part = filled(field.message_type, choice, depth - 1)
+            part = filled_message(field.message_type, choice, depth - 1)
             here = getattr(message, field.name)
             (here.add() if field.is_repeated else here).CopyFrom(part)
         return
@@ -89,14 +90,14 @@ def choices(kind: Descriptor) -> range:
     return range(max((len(one.fields) for one in kind.oneofs), default=1))
 
 
-def passed_on(message: Message, through: Descriptor) -> Message:
-    """What its sender reads after a node of another release has read and written it."""
+def round_trip(message: Message, through: Descriptor) -> Message:
+    """The message after a node of the other release has parsed and serialized it."""
     other = message_factory.GetMessageClass(through).FromString(message.SerializeToString())
     return type(message).FromString(other.SerializeToString())
 
 
 def test_no_field_has_another_number_type_or_name() -> None:
-    """The same tool can be asked by hand, while one changes proto/."""
+    """Run the same `buf breaking` command while editing proto/."""
     done = subprocess.run(
         [
             *(Path(sys.executable).parent / "buf", "breaking", "proto"),
@@ -110,42 +111,41 @@ def test_no_field_has_another_number_type_or_name() -> None:
 
 
 def test_every_message_survives_a_node_of_the_other_release() -> None:
-    assert not BEFORE.keys() - NOW.keys(), "messages of the former release are gone"
+    assert not BEFORE.keys() - NOW.keys(), "messages of the previous release are gone"
     for sender, through in ((BEFORE, NOW), (NOW, BEFORE)):
         for name in BEFORE:
             for choice in choices(sender[name]):
-                message = filled(sender[name], choice)
-                assert passed_on(message, through[name]) == message, name
+                message = filled_message(sender[name], choice)
+                assert round_trip(message, through[name]) == message, name
 
 
 def test_the_new_release_reads_all_that_the_former_one_says() -> None:
-    """Nothing of it is an unknown field, which would be kept and not heeded."""
+    """No field becomes an unknown field, which would be preserved but ignored."""
     for name, kind in BEFORE.items():
         for choice in choices(kind):
-            message = filled(kind, choice)
+            message = filled_message(kind, choice)
             now = message_factory.GetMessageClass(NOW[name]).FromString(message.SerializeToString())
-            known = now.SerializeToString(deterministic=True)
+            complete = now.SerializeToString(deterministic=True)
             now.DiscardUnknownFields()  # type: ignore[attr-defined]
-            assert now.SerializeToString(deterministic=True) == known
+            assert now.SerializeToString(deterministic=True) == complete
 
 
 def test_what_the_log_holds_grows_only_with_the_feature_level() -> None:
-    """A node of the former release would pass over a new field, and its state would differ from the
-    others' from then on."""
+    """A node of the previous release would ignore a new field, and its state would diverge."""
     records = ("coord.store.v1.Command", "coord.store.v1.State")
     grown = [
         f"{name}.{field.name}"
-        for name in _reached(NOW, *records)
+        for name in _reachable(NOW, *records)
         for field in NOW[name].fields
         if name not in BEFORE or field.number not in BEFORE[name].fields_by_number
     ]
     assert not grown or FEATURE_LEVEL > PREVIOUS_LEVEL, (
-        f"{grown}: raise core.nodes.FEATURE_LEVEL, and let nobody write them into the log before "
+        f"{grown}: raise core.nodes.FEATURE_LEVEL, and do not write them to the log before "
         f"every node has reported that level (see State.feature_level)"
     )
 
 
-def _reached(kinds: dict[str, Descriptor], *names: str) -> set[str]:
+def _reachable(kinds: dict[str, Descriptor], *names: str) -> set[str]:
     found, open_ = set[str](), list(names)
     while open_:
         name = open_.pop()
@@ -157,12 +157,12 @@ def _reached(kinds: dict[str, Descriptor], *names: str) -> set[str]:
 
 
 def test_a_log_and_a_snapshot_of_the_former_release_give_the_same_state(tmp_path: Path) -> None:
-    """Also the same digest: nodes of both releases compare theirs. If only that differs, something
-    that events carry looks different now: a new field there wants `field(repr=False)`."""
+    """The digest must match too, because nodes of both releases compare it. If only the digest
+    differs, an event's repr has changed: a new field there needs `field(repr=False)`."""
     shutil.copytree(PREVIOUS / "disk", tmp_path / "disk")
     state = message_factory.GetMessageClass(BEFORE["coord.store.v1.State"])
     then = state.FromString((PREVIOUS / "state.binpb").read_bytes())
-    now = state.FromString(state_on(tmp_path / "disk"))
+    now = state.FromString(replay_state(tmp_path / "disk"))
     now.DiscardUnknownFields()
     assert now == then
     assert len(then.audit) > 10

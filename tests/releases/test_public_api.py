@@ -19,13 +19,14 @@ ENDPOINTS = ["127.0.0.1:1"]
 
 
 @pytest.fixture
-def previous(former):
+def previous(previous_release):
     """The previous release's description of its own API."""
     output = subprocess.check_output(
-        [sys.executable, "-P", public_api.__file__], env=os.environ | {"PYTHONPATH": str(former)}
+        [sys.executable, "-P", public_api.__file__],
+        env=os.environ | {"PYTHONPATH": str(previous_release)},
     )
     description = json.loads(output)
-    assert description["file"].startswith(str(former))
+    assert description["file"].startswith(str(previous_release))
     return description
 
 

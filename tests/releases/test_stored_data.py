@@ -13,19 +13,21 @@ from coord.daemon.local import LocalCluster, Place
 from tests.agent.conftest import eventually
 from tests.cluster.test_restore import as_new_cluster
 from tests.releases.test_clients import COORDCTL, succeeds
-from tests.releases.test_upgrade import coordctl, feature_level, running
+from tests.releases.test_upgrade import coordctl, feature_level, run_from
 
 SETTINGS = '[timing]\nlease_max = "3s"\n[[group]]\nname = "payments"\n'
 
 
-async def test_a_backup_of_the_previous_release_is_restored(tmp_path, former):
+async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_release):
     backup = str(tmp_path / "old.backup")
-    cluster = LocalCluster(tmp_path / "c", nodes=1, settings=SETTINGS, places=[running(former)])
+    cluster = LocalCluster(
+        tmp_path / "c", nodes=1, settings=SETTINGS, places=[run_from(previous_release)]
+    )
     async with asyncio.timeout(100), cluster:
         await coordctl(cluster, "group", "create", "shards", "--slots", "7")
         async with coord.Member("payments", "a", endpoints=cluster.endpoints) as a:
             await a.until_primary()
-            await succeeds(former, cluster, "-c", COORDCTL, "backup", "save", backup)
+            await succeeds(previous_release, cluster, "-c", COORDCTL, "backup", "save", backup)
         before = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
         await cluster.kill("n1")
 
@@ -42,7 +44,9 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, former):
 
 
 @pytest.mark.parametrize("stored_in", ["journal", "snapshot"])
-async def test_the_previous_release_refuses_data_of_a_higher_level(tmp_path, former, stored_in):
+async def test_the_previous_release_refuses_data_of_a_higher_level(
+    tmp_path, previous_release, stored_in
+):
     cluster = LocalCluster(tmp_path / "c", nodes=1)
     text = cluster.config.read_text()
     cluster.config.write_text(text.replace("[storage]", "[storage]\nsnapshot_every = 100"))
@@ -56,7 +60,7 @@ async def test_the_previous_release_refuses_data_of_a_higher_level(tmp_path, for
                 await admin.CreateGroup(admin_pb2.CreateGroupRequest(name=f"g{count}"))
         await cluster.kill("n1")
 
-        node.place = running(former)
+        node.place = run_from(previous_release)
         await cluster.start("n1")
         assert await asyncio.wait_for(node.process.wait(), 20) != 0
         assert "a newer" in (cluster.folder / "n1.log").read_text()

@@ -1,4 +1,4 @@
-"""Real nodes of the former release beside nodes of this one, upgraded one after the other."""
+"""A rolling upgrade of real nodes from the previous release to this one."""
 
 import asyncio
 import sys
@@ -16,23 +16,23 @@ from tests.agent.conftest import eventually
 TIMEOUT_S = 60
 
 
-def running(program: Path) -> Place:
-    """Python looks into its working directory first."""
-    return Place(enter=("/usr/bin/env", "-C", str(program)))
+def run_from(installation: Path) -> Place:
+    """Runs a process in `installation`, where Python then finds `coord` first."""
+    return Place(enter=("/usr/bin/env", "-C", str(installation)))
 
 
-async def coordctl(cluster: LocalCluster, *words: str, fails: bool = False) -> str:
+async def coordctl(cluster: LocalCluster, *arguments: str, fails: bool = False) -> str:
     log = cluster.folder / "coordctl.log"
     process = await spawn(
-        *(sys.executable, "-c", "from coord.cli.main import main; main()", *words),
+        *(sys.executable, "-c", "from coord.cli.main import main; main()", *arguments),
         log=log,
         pipe=True,
         endpoints=cluster.endpoints,
     )
     async with asyncio.timeout(TIMEOUT_S):
-        told, _ = await process.communicate()
+        output, _ = await process.communicate()
     assert bool(process.returncode) == fails, log.read_text()
-    return log.read_text() if fails else told.decode()
+    return log.read_text() if fails else output.decode()
 
 
 async def feature_level(cluster: LocalCluster) -> int:
@@ -41,8 +41,8 @@ async def feature_level(cluster: LocalCluster) -> int:
     return decode_state(backup.state).feature_level
 
 
-async def restarted(cluster: LocalCluster, name: str, place: Place) -> None:
-    """As `systemctl restart` does it, with another program."""
+async def restart_node(cluster: LocalCluster, name: str, place: Place) -> None:
+    """Restarts a node from another installation, as `systemctl restart` does after an upgrade."""
     await cluster.stop(name)
     cluster.nodes[name].place = place
     await cluster.start(name)
@@ -50,11 +50,11 @@ async def restarted(cluster: LocalCluster, name: str, place: Place) -> None:
 
 
 async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
-    tmp_path: Path, former: Path
+    tmp_path: Path, previous_release: Path
 ) -> None:
     cluster = LocalCluster(tmp_path / "cluster")
     for node in cluster.nodes.values():
-        node.place = running(former)
+        node.place = run_from(previous_release)
     demoted: list[coord.Grant] = []
     async with (
         cluster,
@@ -63,8 +63,8 @@ async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
         term = (await a.until_primary()).term
         for name in cluster.nodes:
             assert await feature_level(cluster) == 0
-            await restarted(cluster, name, Place())
-            # Old and new nodes agree on what is asked of them now, and have the same state.
+            await restart_node(cluster, name, Place())
+            # Old and new nodes apply the same commands and reach the same state.
             await coordctl(cluster, "group", "create", f"since-{name}")
             await coordctl(cluster, "verify", "--wait", "30s")
         assert await eventually(lambda: feature_level(cluster)) == FEATURE_LEVEL
@@ -75,9 +75,9 @@ async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
 
 
 async def test_what_an_older_node_cannot_follow_waits_for_it_and_later_refuses_it(
-    tmp_path: Path, former: Path
+    tmp_path: Path, previous_release: Path
 ) -> None:
-    level = former / "coord/core/nodes.py"
+    level = previous_release / "coord/core/nodes.py"
     text = level.read_text()
     level.write_text(text.replace("\nFEATURE_LEVEL = 2\n", "\nFEATURE_LEVEL = 1\n"))
     assert level.read_text() != text
@@ -85,16 +85,16 @@ async def test_what_an_older_node_cannot_follow_waits_for_it_and_later_refuses_i
     add = ("node", "add", *new, "--observer")
 
     cluster = LocalCluster(tmp_path / "cluster")
-    cluster.nodes["n3"].place = running(former)
+    cluster.nodes["n3"].place = run_from(previous_release)
     async with cluster:
-        told = await coordctl(cluster, *add, fails=True)
-        assert "n3 cannot apply membership changes: upgrade every node first" in told
+        output = await coordctl(cluster, *add, fails=True)
+        assert "n3 cannot apply membership changes: upgrade every node first" in output
 
-        await restarted(cluster, "n3", Place())
+        await restart_node(cluster, "n3", Place())
         await coordctl(cluster, *add)
 
         await cluster.stop("n3")
-        cluster.nodes["n3"].place = running(former)
+        cluster.nodes["n3"].place = run_from(previous_release)
         await cluster.start("n3")
         refused = "knows 1: upgrade"  # From a peer or from its own log, whichever is first.
         async with asyncio.timeout(TIMEOUT_S):

@@ -1,4 +1,4 @@
-"""Reads a data directory as a node does when it starts, and applies all that stands in it."""
+"""Replays a data directory as a starting node does."""
 
 from pathlib import Path
 
@@ -12,8 +12,8 @@ from coord.wire.commands import decode_command
 from coord.wire.states import decode_state, encode_state
 
 
-def state_on(folder: Path) -> bytes:
-    """The state after the last entry, as a snapshot of it would be written."""
+def replay_state(folder: Path) -> bytes:
+    """The state after the last entry, encoded as in a snapshot."""
     disk = MemoryDisk()
     for path in folder.iterdir():
         disk.append(path.name, path.read_bytes())

@@ -1,6 +1,7 @@
-"""Lease keepers in the states that tests begin with.
+"""Lease trackers in the states that tests start from.
 
-A lease of 3000 ms, 1 % drift: it runs 2970 ms from when an acknowledged heartbeat was sent.
+The lease is 3000 ms with 1 % drift, so it lasts 2970 ms from when an acknowledged heartbeat was
+sent.
 """
 
 from collections.abc import Sequence
@@ -25,19 +26,19 @@ def only(kind: type[Kind], actions: Sequence[Action]) -> list[Kind]:
 
 
 def sequence(actions: Sequence[Action]) -> int:
-    """The first heartbeat's among these actions."""
+    """The sequence number of the first heartbeat in `actions`."""
     return only(SendHeartbeat, actions)[0].sequence
 
 
 def standby(now: int = 0) -> LeaseTracker:
-    """With a lease that runs from `now`."""
+    """A standby whose lease starts at `now`."""
     tracker = LeaseTracker()
     tracker.acked(now, S1, sequence(open_session(tracker, now)))
     return tracker
 
 
 def primary(now: int = 0, term: int = 7) -> LeaseTracker:
-    """Owner of slot 0, with a lease that runs from `now`, and its taking over acknowledged."""
+    """The confirmed owner of slot 0, with a lease that starts at `now`."""
     tracker = standby(now)
     tracker.acked(now, S1, sequence(tracker.roles(now, S1, 10, {0: term})))
     assert tracker.is_primary(0, now)

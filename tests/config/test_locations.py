@@ -1,4 +1,4 @@
-"""coord.config.locations: where a key stands, whatever stands before it."""
+"""coord.config.locations: the line of each key, after any kind of value."""
 
 import tomllib
 

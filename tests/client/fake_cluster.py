@@ -1,4 +1,4 @@
-"""A coordinator in memory, behind real gRPC servers: one state, several nodes, the expiry rule."""
+"""A fake coordinator behind real gRPC servers: one in-memory state, several nodes, lease expiry."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -22,7 +22,7 @@ from coord.errors import AlreadyExists, CoordError, NotFound, Unavailable
 from coord.system import SystemRandomSource
 
 TIMEOUT_S = 60
-"""Only a hang takes longer, also on a loaded machine."""
+"""Exceeded only by a hang, even on a loaded machine."""
 
 Response = member_pb2.SessionResponse
 
@@ -34,32 +34,32 @@ def duration(ms: int) -> Duration:
 @dataclass(eq=False)
 class Session:
     id: bytes
-    wish: member_pb2.Open
+    open_request: member_pb2.Open
     deadline_s: float = 0
     sequence: int = 0
     health: int = 0
     taken: dict[int, int] = field(default_factory=dict)
 
 
-class Line:
+class ServerStream:
     """One Session stream, as a node sees it."""
 
     def __init__(self, node: "Node") -> None:
         self.node = node
         self.unsent: asyncio.Queue[Response | None] = asyncio.Queue()
 
-    def say(self, **kind: Any) -> None:
-        if not self.node.mute:
+    def send(self, **kind: Any) -> None:
+        if not self.node.unresponsive:
             self.unsent.put_nowait(Response(**kind))
 
 
-class Cluster:
-    """Grants a slot to the longest-lived session; expires by its own clock."""
+class FakeCluster:
+    """Grants slots to the oldest sessions, and expires sessions by its own clock."""
 
     def __init__(
         self, *, nodes: int = 3, lease_ms: int = 10_000, heartbeat_ms: int = 100, slots: int = 1
     ) -> None:
-        """A lease that no loaded machine misses; tests that wait for its end choose a shorter
+        """The default lease is long enough for a loaded machine. Tests of expiry pass a shorter
         one."""
         self.lease_ms = lease_ms
         self.heartbeat_ms = heartbeat_ms
@@ -67,12 +67,12 @@ class Cluster:
         self.index = 1
         self.terms = 0
         self.sessions: dict[bytes, Session] = {}
-        self.queued: dict[str, tuple[member_pb2.Open, Line]] = {}
+        self.queued: dict[str, tuple[member_pb2.Open, ServerStream]] = {}
         self.opened: dict[str, Session] = {}
-        self.lines: dict[bytes, Line] = {}
+        self.streams: dict[bytes, ServerStream] = {}
         self.owners: dict[int, tuple[int, Session]] = {}
         self.leaderless = False
-        self.heard: list[tuple[str, str, Any]] = []
+        self.received: list[tuple[str, str, Any]] = []
         """(node, kind, message) of everything that members sent."""
         self.nodes = [Node(self, f"n{number}") for number in range(1, nodes + 1)]
         self.changed = asyncio.Event()
@@ -81,76 +81,79 @@ class Cluster:
     def endpoints(self) -> list[str]:
         return [node.endpoint for node in self.nodes]
 
-    async def __aenter__(self) -> "Cluster":
+    async def __aenter__(self) -> "FakeCluster":
         for node in self.nodes:
             await node.start()
-        self.judge = asyncio.create_task(self._judge())
+        self.expiry_task = asyncio.create_task(self._expire_sessions())
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self.judge.cancel()
+        self.expiry_task.cancel()
         for node in self.nodes:
             await node.stop()
 
-    async def until(self, reached: Callable[[], object]) -> None:
-        """Waits for a state of the world."""
+    async def until(self, condition: Callable[[], object]) -> None:
+        """Polls until `condition` holds."""
         async with asyncio.timeout(TIMEOUT_S):
             while True:
-                if reached():
+                if condition():
                     return
                 await asyncio.sleep(0.002)
 
     def count(self, kind: str, node: str = "") -> int:
-        return sum(1 for where, what, _ in self.heard if what == kind and node in ("", where))
+        return sum(1 for where, what, _ in self.received if what == kind and node in ("", where))
 
     # The state.
 
-    def take(self, line: Line, request: member_pb2.SessionRequest) -> None:
+    def handle(self, stream: ServerStream, request: member_pb2.SessionRequest) -> None:
         kind = request.WhichOneof("kind")
         message = getattr(request, kind)
-        self.heard.append((line.node.name, kind, message))
-        if self.leaderless or line.node.mute:
+        self.received.append((stream.node.name, kind, message))
+        if self.leaderless or stream.node.unresponsive:
             return
-        getattr(self, f"_{kind}")(line, message)
+        getattr(self, f"_{kind}")(stream, message)
 
-    def open(self, wish: member_pb2.Open) -> Session | None:
+    def open(self, open_request: member_pb2.Open) -> Session | None:
         """None: queued behind the member's last session."""
-        if wish.group != "payments":
-            raise NotFound(f"there is no group '{wish.group}'")
-        if wish.request_id in self.opened:
-            return self.opened[wish.request_id]
-        live = next((s for s in self.sessions.values() if s.wish.member == wish.member), None)
-        if live is not None and wish.resume_token != live.id:
-            raise AlreadyExists(f"member '{wish.member}' is live elsewhere")
-        return None if live else self._begin(wish)
+        if open_request.group != "payments":
+            raise NotFound(f"there is no group '{open_request.group}'")
+        if open_request.request_id in self.opened:
+            return self.opened[open_request.request_id]
+        live = next(
+            (s for s in self.sessions.values() if s.open_request.member == open_request.member),
+            None,
+        )
+        if live is not None and open_request.resume_token != live.id:
+            raise AlreadyExists(f"member '{open_request.member}' is live elsewhere")
+        return None if live else self._start_session(open_request)
 
-    def _begin(self, wish: member_pb2.Open) -> Session:
-        session = Session(SystemRandomSource().token(16), wish)
+    def _start_session(self, open_request: member_pb2.Open) -> Session:
+        session = Session(SystemRandomSource().token(16), open_request)
         session.deadline_s = self._now() + self.lease_ms * 1.01 / 1000
-        self.sessions[session.id] = self.opened[wish.request_id] = session
+        self.sessions[session.id] = self.opened[open_request.request_id] = session
         return session
 
-    def _open(self, line: Line, wish: member_pb2.Open) -> None:
+    def _open(self, stream: ServerStream, open_request: member_pb2.Open) -> None:
         try:
-            session = self.open(wish)
+            session = self.open(open_request)
         except CoordError as error:
-            line.say(
+            stream.send(
                 open_failed=member_pb2.OpenFailed(
-                    reason=error.reason, message=error.message, request_id=wish.request_id
+                    reason=error.reason, message=error.message, request_id=open_request.request_id
                 )
             )
             return
         if session is None:
-            self.queued[wish.member] = (wish, line)
+            self.queued[open_request.member] = (open_request, stream)
         else:
-            self._tell_opened(line, session)
+            self._send_opened(stream, session)
 
-    def _tell_opened(self, line: Line, session: Session) -> None:
-        self.lines[session.id] = line
-        line.say(
+    def _send_opened(self, stream: ServerStream, session: Session) -> None:
+        self.streams[session.id] = stream
+        stream.send(
             opened=member_pb2.Opened(
-                group=session.wish.group,
-                member=session.wish.member,
+                group=session.open_request.group,
+                member=session.open_request.member,
                 session_id=session.id,
                 resume_token=session.id,
                 lease=duration(self.lease_ms),
@@ -160,30 +163,32 @@ class Cluster:
         )
         self.grant()
 
-    def _beats(self, line: Line, beats: member_pb2.Beats) -> None:
-        for beat in beats.beats:
-            session = self.sessions.get(beat.session_id)
+    def _beats(self, stream: ServerStream, beats: member_pb2.Beats) -> None:
+        for heartbeat in beats.beats:
+            session = self.sessions.get(heartbeat.session_id)
             if session is None:
-                line.say(closed=member_pb2.Closed(session_id=beat.session_id, cause="unknown"))
+                stream.send(
+                    closed=member_pb2.Closed(session_id=heartbeat.session_id, cause="unknown")
+                )
                 continue
-            if self.lines.get(session.id) is not line:
-                self.lines[session.id] = line
-                self.tell_roles(session)
+            if self.streams.get(session.id) is not stream:
+                self.streams[session.id] = stream
+                self.send_roles(session)
             session.deadline_s = self._now() + self.lease_ms * 1.01 / 1000
-            session.sequence = max(session.sequence, beat.sequence)
-            session.health = beat.health
-            session.taken.update({one.slot: one.term for one in beat.taken})
-            ack = member_pb2.Ack(session_id=session.id, sequence=beat.sequence)
-            line.say(acks=member_pb2.Acks(acks=[ack]))
+            session.sequence = max(session.sequence, heartbeat.sequence)
+            session.health = heartbeat.health
+            session.taken.update({one.slot: one.term for one in heartbeat.taken})
+            ack = member_pb2.Ack(session_id=session.id, sequence=heartbeat.sequence)
+            stream.send(acks=member_pb2.Acks(acks=[ack]))
 
-    def _released(self, line: Line, released: member_pb2.Released) -> None:
-        for given in released.slot_terms:
-            term, owner = self.owners.get(given.slot, (0, None))
-            if owner is not None and (term, owner.id) == (given.term, released.session_id):
-                self.vacate(given.slot)
+    def _released(self, stream: ServerStream, released: member_pb2.Released) -> None:
+        for entry in released.slot_terms:
+            term, owner = self.owners.get(entry.slot, (0, None))
+            if owner is not None and (term, owner.id) == (entry.term, released.session_id):
+                self.vacate(entry.slot)
         self.grant(avoid=released.session_id if released.stepping_down else b"")
 
-    def _close(self, line: Line, close: member_pb2.Close) -> None:
+    def _close(self, stream: ServerStream, close: member_pb2.Close) -> None:
         self.end(close.session_id, "closed")
 
     def end(self, session_id: bytes, cause: str) -> None:
@@ -193,12 +198,12 @@ class Cluster:
         for slot, (_, owner) in list(self.owners.items()):
             if owner is session:
                 self.vacate(slot)
-        if session_id in self.lines:
+        if session_id in self.streams:
             closed = member_pb2.Closed(session_id=session_id, cause=cause)
-            self.lines.pop(session_id).say(closed=closed)
-        if session.wish.member in self.queued:
-            wish, line = self.queued.pop(session.wish.member)
-            self._tell_opened(line, self._begin(wish))
+            self.streams.pop(session_id).send(closed=closed)
+        if session.open_request.member in self.queued:
+            open_request, stream = self.queued.pop(session.open_request.member)
+            self._send_opened(stream, self._start_session(open_request))
         self.grant()
 
     def vacate(self, slot: int) -> None:
@@ -206,53 +211,56 @@ class Cluster:
         del self.owners[slot]
 
     def grant(self, avoid: bytes = b"") -> None:
-        fit = list(self.sessions.values())
-        candidates = [session for session in fit if session.id != avoid] or fit
+        live = list(self.sessions.values())
+        candidates = [session for session in live if session.id != avoid] or live
         for slot in range(self.slots):
             if slot not in self.owners and candidates:
                 self.terms += 1
                 self.owners[slot] = (self.terms, candidates[slot % len(candidates)])
         self.index += 1
         for session in self.sessions.values():
-            self.tell_roles(session)
+            self.send_roles(session)
 
-    def tell_roles(self, session: Session) -> None:
-        if session.id in self.lines:
+    def send_roles(self, session: Session) -> None:
+        if session.id in self.streams:
             owned = [
                 member_pb2.SlotTerm(slot=slot, term=term)
                 for slot, (term, owner) in self.owners.items()
                 if owner is session
             ]
             roles = member_pb2.Roles(
-                session_id=session.id, index=self.index, owned=owned, slots=self.told()
+                session_id=session.id, index=self.index, owned=owned, slots=self.slots_to_proto()
             )
-            self.lines[session.id].say(roles=roles)
+            self.streams[session.id].send(roles=roles)
 
     def redirect(self, node: "Node") -> None:
-        """The node is about to stop."""
+        """Sends the Redirect of a node that is shutting down."""
         others = [other.endpoint for other in self.nodes if other is not node]
-        for line in node.lines:
-            line.say(redirect=member_pb2.Redirect(endpoints=others))
+        for stream in node.streams:
+            stream.send(redirect=member_pb2.Redirect(endpoints=others))
 
-    def ask_release(self, slot: int = 0) -> None:
+    def request_release(self, slot: int = 0) -> None:
         term, owner = self.owners[slot]
-        asked = member_pb2.ReleaseRequested(
+        request = member_pb2.ReleaseRequested(
             session_id=owner.id,
             slot_term=member_pb2.SlotTerm(slot=slot, term=term),
             timeout=duration(10_000),
             reason="an operator asked for it",
         )
-        self.lines[owner.id].say(release_requested=asked)
+        self.streams[owner.id].send(release_requested=request)
 
-    def told(self) -> list[types_pb2.Slot]:
+    def slots_to_proto(self) -> list[types_pb2.Slot]:
         return [
             types_pb2.Slot(
-                index=slot, term=term, owner=owner.wish.member, owner_address=owner.wish.address
+                index=slot,
+                term=term,
+                owner=owner.open_request.member,
+                owner_address=owner.open_request.address,
             )
             for slot, (term, owner) in sorted(self.owners.items())
         ]
 
-    async def _judge(self) -> None:
+    async def _expire_sessions(self) -> None:
         while True:
             await asyncio.sleep(0.01)
             if not self.leaderless:
@@ -265,13 +273,13 @@ class Cluster:
 
 
 class Node(member_pb2_grpc.MemberServiceServicer, discovery_pb2_grpc.DiscoveryServiceServicer):
-    def __init__(self, cluster: Cluster, name: str) -> None:
+    def __init__(self, cluster: FakeCluster, name: str) -> None:
         self.cluster = cluster
         self.name = name
         self.endpoint = "127.0.0.1:0"
-        self.mute = False
-        """Reads, and answers nothing: cut off from the others, or frozen."""
-        self.lines: set[Line] = set()
+        self.unresponsive = False
+        """Reads but never replies, like a partitioned or frozen node."""
+        self.streams: set[ServerStream] = set()
         self.watchers = 0
         self.server: grpc.aio.Server | None = None
 
@@ -290,32 +298,32 @@ class Node(member_pb2_grpc.MemberServiceServicer, discovery_pb2_grpc.DiscoverySe
             await server.stop(0)
 
     async def Session(self, requests: Any, context: Any) -> None:  # noqa: N802
-        line = Line(self)
-        self.lines.add(line)
-        writing = asyncio.create_task(self._write(line, context))
+        stream = ServerStream(self)
+        self.streams.add(stream)
+        writing = asyncio.create_task(self._write(stream, context))
         try:
             async for request in requests:
-                self.cluster.take(line, request)
+                self.cluster.handle(stream, request)
         finally:
-            self.lines.discard(line)
+            self.streams.discard(stream)
             writing.cancel()
 
-    async def _write(self, line: Line, context: Any) -> None:
-        while (response := await line.unsent.get()) is not None:
+    async def _write(self, stream: ServerStream, context: Any) -> None:
+        while (response := await stream.unsent.get()) is not None:
             await context.write(response)
 
     async def GetPrimary(self, request: Any, context: Any) -> Any:  # noqa: N802
         await self._check(request.group, context)
         slot = slot_for(request.key, self.cluster.slots) if request.key else request.slot
-        told = {one.index: one for one in self.cluster.told()}
-        return discovery_pb2.GetPrimaryResponse(slot=told.get(slot, types_pb2.Slot(index=slot)))
+        slots = {one.index: one for one in self.cluster.slots_to_proto()}
+        return discovery_pb2.GetPrimaryResponse(slot=slots.get(slot, types_pb2.Slot(index=slot)))
 
     async def ListMembers(self, request: Any, context: Any) -> Any:  # noqa: N802
         await self._check(request.group, context)
         owners = {owner.id for _, owner in self.cluster.owners.values()}
         members = [
             types_pb2.Member(
-                id=session.wish.member,
+                id=session.open_request.member,
                 role=types_pb2.ROLE_PRIMARY if session.id in owners else types_pb2.ROLE_STANDBY,
                 state="live",
                 health=session.health,
@@ -335,7 +343,7 @@ class Node(member_pb2_grpc.MemberServiceServicer, discovery_pb2_grpc.DiscoverySe
         self.watchers += 1
         while True:
             if self.cluster.index > index:
-                group = types_pb2.Group(name="payments", slots=self.cluster.told())
+                group = types_pb2.Group(name="payments", slots=self.cluster.slots_to_proto())
                 yield discovery_pb2.WatchResponse(
                     index=self.cluster.index, groups=[group], complete=index == 0
                 )
@@ -343,14 +351,14 @@ class Node(member_pb2_grpc.MemberServiceServicer, discovery_pb2_grpc.DiscoverySe
             await asyncio.sleep(0.005)
 
     async def _check(self, group: str, context: Any) -> None:
-        if self.cluster.leaderless or self.mute:
+        if self.cluster.leaderless or self.unresponsive:
             await fail(context, Unavailable(f"{self.name} knows of no majority"))
         if group != "payments":
             await fail(context, NotFound(f"there is no group '{group}'", group=group))
 
 
 async def fail(context: Any, error: CoordError) -> None:
-    """As real nodes tell errors."""
+    """Aborts the call with the same error details as a real node."""
     code = grpc.StatusCode[error.code]
     info = error_details_pb2.ErrorInfo(reason=error.reason, domain="coord", metadata=error.facts)
     status = status_pb2.Status(code=code.value[0], message=error.message)
