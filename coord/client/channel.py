@@ -86,7 +86,7 @@ def endpoints_or_default(given: Sequence[str] | None) -> list[str]:
     if not endpoints:
         raise InvalidArgument(
             f"no coord endpoints are configured: pass endpoints=['host:port', ...] or set "
-            f"{ENDPOINTS_VARIABLE}=host:port,... (`coordd dev` prints the line for its own)"
+            f"{ENDPOINTS_VARIABLE}=host:port,... (`coordd dev` prints its endpoints)"
         )
     for endpoint in endpoints:
         if not endpoint.rpartition(":")[2].isdigit() or endpoint.startswith(":"):

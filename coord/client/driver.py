@@ -70,6 +70,8 @@ CLOSE_TIMEOUT_MS = 1_000
 
 
 class SessionDriver:
+    """Runs one member: opens its sessions, sends its heartbeats and calls its callbacks."""
+
     def __init__(
         self,
         open_request: member_pb2.Open,
@@ -82,6 +84,7 @@ class SessionDriver:
         tracker: LeaseTracker | None = None,
     ) -> None:
         self._open_request = open_request
+        self._name = f"{open_request.group}/{open_request.member}"
         self._registration = registration
         self._pool = pool
         self._tracker = tracker or LeaseTracker()
@@ -229,13 +232,7 @@ class SessionDriver:
                 self._callbacks.demote(self._grant(slot, term, why))
             case WarnAtRisk(left_ms):
                 why = f"no recent heartbeat was acknowledged; the lease ends in {left_ms} ms"
-                self._log(
-                    logging.WARNING,
-                    "at risk: %s/%s: %s",
-                    self._open_request.group,
-                    self._open_request.member,
-                    why,
-                )
+                self._log(logging.WARNING, "at risk: %s: %s", self._name, why)
                 for slot, term in self.ownership.terms().items():
                     self._callbacks.at_risk(self._grant(slot, term, why))
             case SendReleased():
@@ -245,22 +242,10 @@ class SessionDriver:
                 self._pending_close = action
                 self._send_close(action)
             case Reopen(why):
-                self._log(
-                    logging.INFO,
-                    "rejoining: %s/%s: %s",
-                    self._open_request.group,
-                    self._open_request.member,
-                    why,
-                )
+                self._log(logging.INFO, "rejoining: %s: %s", self._name, why)
                 self._request_session()
             case LogWarning(text):
-                self._log(
-                    logging.WARNING,
-                    "%s/%s: %s",
-                    self._open_request.group,
-                    self._open_request.member,
-                    text,
-                )
+                self._log(logging.WARNING, "%s: %s", self._name, text)
             case _:
                 assert_never(action)
 
@@ -445,7 +430,7 @@ class SessionDriver:
         return Grant(self._open_request.group, slot, term, why)
 
     def _describe(self, slot: int, term: int) -> str:
-        return f"{self._open_request.group}/{self._open_request.member} slot {slot} term {term}"
+        return f"{self._name} slot {slot} term {term}"
 
 
 def _ms(duration: Duration) -> int:

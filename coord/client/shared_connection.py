@@ -108,13 +108,8 @@ class SharedConnection(SharedConnectionAliases):
 
     def _align_heartbeats(self) -> None:
         batches, self.batches_sent = self.batches_sent, 0
-        if (
-            batches
-            > BATCHES_PER_INTERVAL_MAX
-            * len(self._streams)
-            * ALIGN_EVERY_WINDOWS
-            // WINDOWS_PER_INTERVAL
-        ):
+        intervals = ALIGN_EVERY_WINDOWS // WINDOWS_PER_INTERVAL
+        if batches > BATCHES_PER_INTERVAL_MAX * len(self._streams) * intervals:
             for member in self._members:
                 member.send_heartbeat()
         self._schedule_alignment()

@@ -45,6 +45,7 @@ class Constraint:
     path: str
     """The key to change if it does not hold."""
     name: str
+    """Identifies the constraint in JSON output, so it does not change between releases."""
     left: str
     relation: str
     right: str

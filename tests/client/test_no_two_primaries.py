@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 from hypothesis import given, settings
@@ -284,6 +284,8 @@ def tracker_without(safeguard: str) -> Callable[[], Any]:
     assert source.count(code) == 1, f"expected exactly once in session.py: {code}"
     mutant = types.ModuleType(session.__name__)
     exec(compile(source.replace(code, replacement), "mutant", "exec"), mutant.__dict__)
+    # The simulation matches on the real action classes.
+    vars(mutant).update({action.__name__: action for action in get_args(Action)})
     tracker: Callable[[], Any] = mutant.LeaseTracker
     return tracker
 
