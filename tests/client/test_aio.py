@@ -61,7 +61,7 @@ async def test_the_first_member_becomes_primary_and_confirms_it_at_once() -> Non
         assert session.sequence == 2  # without waiting for the next heartbeat
 
 
-async def test_leaving_stops_the_work_and_spares_the_standby_the_lease() -> None:
+async def test_leaving_stops_the_work_and_hands_over_before_the_lease_ends() -> None:
     recorder = Recorder()
     async with FakeCluster(lease_ms=60_000) as cluster, Recorder().member(cluster, "b") as standby:
         async with recorder.member(cluster, "a") as first:
@@ -73,21 +73,21 @@ async def test_leaving_stops_the_work_and_spares_the_standby_the_lease() -> None
         assert (await standby.until_primary()).term == 3
 
 
-async def test_an_id_that_is_live_elsewhere_is_an_error_shown() -> None:
+async def test_joining_with_an_id_that_is_live_elsewhere_raises() -> None:
     async with FakeCluster() as cluster, Recorder().member(cluster):
         with pytest.raises(AlreadyExists, match="'a' is live elsewhere"):
             async with Recorder().member(cluster):
                 pass
 
 
-async def test_an_unknown_group_is_an_error_shown() -> None:
+async def test_joining_an_unknown_group_raises() -> None:
     async with FakeCluster() as cluster:
         with pytest.raises(NotFound, match="no group 'lunch'"):
             async with coord.Member("lunch", "a", endpoints=cluster.endpoints):
                 pass
 
 
-async def test_without_a_majority_joining_gives_up_after_the_time_given() -> None:
+async def test_joining_times_out_without_a_majority() -> None:
     async with FakeCluster() as cluster:
         cluster.leaderless = True
         with pytest.raises(Unavailable, match="within 300 ms"):
@@ -95,7 +95,7 @@ async def test_without_a_majority_joining_gives_up_after_the_time_given() -> Non
                 pass
 
 
-async def test_joining_goes_past_a_node_that_does_not_answer() -> None:
+async def test_joining_skips_an_unresponsive_node() -> None:
     async with FakeCluster() as cluster:
         await cluster.nodes[0].stop()
         cluster.nodes[1].unresponsive = True
@@ -104,7 +104,7 @@ async def test_joining_goes_past_a_node_that_does_not_answer() -> None:
             assert serving_node(cluster, "a") == "n3"
 
 
-def test_nodes_must_be_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_endpoints_are_required(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("COORD_ENDPOINTS", raising=False)
     with pytest.raises(InvalidArgument, match="COORD_ENDPOINTS"):
         coord.Member("payments", "a")
@@ -112,7 +112,7 @@ def test_nodes_must_be_named(monkeypatch: pytest.MonkeyPatch) -> None:
         coord.Member("payments", "a", endpoints=["localhost"])
 
 
-def test_outside_its_block_a_member_is_nothing() -> None:
+def test_a_member_is_not_primary_outside_its_block() -> None:
     member = coord.Member("payments", "a", endpoints=["127.0.0.1:1"])
     assert not member.is_primary()
     assert member.terms() == {}
@@ -130,13 +130,13 @@ class SlowCluster(FakeCluster):
         )
 
 
-async def test_nodes_that_are_slow_to_answer_are_given_more_time_each_time(monkeypatch) -> None:
+async def test_the_open_timeout_doubles_for_slow_nodes(monkeypatch) -> None:
     monkeypatch.setattr("coord.client.driver.OPEN_TIMEOUT_MS", 100)
     async with SlowCluster() as cluster, Recorder().member(cluster):
         assert 2 < cluster.count("open") < 6
 
 
-async def test_a_node_that_dies_costs_the_primary_nothing() -> None:
+async def test_the_primary_survives_the_loss_of_its_node() -> None:
     recorder = Recorder()
     async with FakeCluster() as cluster, recorder.member(cluster) as member:
         await member.until_primary()
@@ -147,7 +147,7 @@ async def test_a_node_that_dies_costs_the_primary_nothing() -> None:
         assert recorder.events == [("promoted", 1)]
 
 
-async def test_a_coordinator_without_leader_is_ridden_out() -> None:
+async def test_the_primary_survives_a_leaderless_period() -> None:
     recorder = Recorder()
     async with FakeCluster() as cluster, recorder.member(cluster) as member:
         await member.until_primary()
@@ -161,7 +161,7 @@ async def test_a_coordinator_without_leader_is_ridden_out() -> None:
         assert recorder.events == [("promoted", 1)]
 
 
-async def test_a_node_that_answers_no_more_is_left_before_the_lease_is_at_risk() -> None:
+async def test_an_unresponsive_node_is_replaced_before_the_lease_is_at_risk() -> None:
     recorder, warned = Recorder(), []
     async with (
         FakeCluster() as cluster,
@@ -178,7 +178,7 @@ async def test_a_node_that_answers_no_more_is_left_before_the_lease_is_at_risk()
         assert recorder.events == [("promoted", 1)]
 
 
-async def test_a_node_that_is_leaving_sends_its_members_elsewhere() -> None:
+async def test_a_member_follows_a_redirect() -> None:
     async with FakeCluster() as cluster, Recorder().member(cluster) as member:
         await member.until_primary()
         leaving = next(node for node in cluster.nodes if node.name == serving_node(cluster, "a"))
@@ -190,7 +190,7 @@ async def test_a_node_that_is_leaving_sends_its_members_elsewhere() -> None:
 # ---- demotion ----
 
 
-async def test_cut_off_for_longer_than_the_lease_it_stops_by_itself_and_comes_back() -> None:
+async def test_a_partitioned_primary_steps_down_and_rejoins() -> None:
     recorder, warned = Recorder(), []
     async with (
         FakeCluster(lease_ms=1500) as cluster,
@@ -247,7 +247,7 @@ async def test_a_member_that_cannot_start_its_work_steps_down() -> None:
         assert released.stepping_down
 
 
-async def test_a_promotion_under_way_is_cut_short() -> None:
+async def test_demotion_cancels_a_running_on_promote() -> None:
     events = []
 
     async def start(grant: coord.Grant) -> None:
@@ -293,7 +293,7 @@ class JumpingClock(SystemClock):
         return super().member_ms() + self.ahead_ms
 
 
-async def test_standing_still_between_decision_and_callback_is_noticed() -> None:
+async def test_a_pause_before_on_promote_skips_the_expired_term() -> None:
     """Two slots are granted at once; in the first one's callback the process freezes."""
     clock, promoted_terms = JumpingClock(), []
 
@@ -345,7 +345,7 @@ async def test_with_its_state_file_a_restarted_member_waits_for_its_own_lease(
         assert not state_file.exists()
 
 
-async def test_a_damaged_state_file_is_as_good_as_none(tmp_path: Path) -> None:
+async def test_a_damaged_state_file_is_ignored(tmp_path: Path) -> None:
     state_file = tmp_path / "member"
     state_file.write_text("{")
     async with (
@@ -378,7 +378,7 @@ async def test_a_standby_knows_the_primary() -> None:
         assert standby.primary() == coord.Primary("a", "10.0.0.1:9001", 1)
 
 
-async def test_each_slot_has_its_own_tenure() -> None:
+async def test_stepping_down_from_one_slot_keeps_the_others() -> None:
     async with (
         FakeCluster(slots=4) as cluster,
         Recorder().member(cluster, "a") as first,

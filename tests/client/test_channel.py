@@ -40,14 +40,14 @@ def test_an_endpoint_has_a_host_and_a_port(endpoint: str) -> None:
         (grpc.StatusCode.INTERNAL, CoordError),
     ],
 )
-def test_errors_that_no_node_told_have_a_meaning_too(
+def test_errors_without_details_are_converted_by_status_code(
     code: grpc.StatusCode, kind: type[CoordError]
 ) -> None:
     empty = grpc.aio.Metadata()
     assert type(error_of(grpc.aio.AioRpcError(code, empty, empty, "why"))) is kind
 
 
-async def test_a_change_that_got_no_answer_may_have_happened() -> None:
+async def test_a_write_without_a_reply_has_an_unknown_outcome() -> None:
     empty = grpc.aio.Metadata()
     cut = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, empty, empty, "Socket closed")
     assert isinstance(error_of(cut, changing=True), OutcomeUnknown)
@@ -57,7 +57,7 @@ async def test_a_change_that_got_no_answer_may_have_happened() -> None:
     assert isinstance(error_of(refused.value, changing=True), Unavailable)
 
 
-async def test_who_calls_a_node_that_speaks_tls_in_plain_text_is_told_how(tmp_path: Path) -> None:
+async def test_a_plain_text_call_to_a_tls_node_suggests_tls(tmp_path: Path) -> None:
     certs.create_authority(tmp_path)
     cert, key = certs.issue(tmp_path, "n1", hosts=["127.0.0.1"])
     server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
@@ -73,7 +73,7 @@ async def test_who_calls_a_node_that_speaks_tls_in_plain_text_is_told_how(tmp_pa
         await server.stop(0)
 
 
-async def test_both_sides_show_their_certificates_and_the_client_its_token(tmp_path: Path) -> None:
+async def test_the_client_sends_its_certificate_and_token(tmp_path: Path) -> None:
     ca = certs.create_authority(tmp_path)
     server_cert, server_key = certs.issue(tmp_path, "n1", hosts=["127.0.0.1"])
     client_cert, client_key = certs.issue(tmp_path, "gateway-1", kind="client")

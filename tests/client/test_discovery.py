@@ -64,7 +64,7 @@ async def test_a_nodes_error_arrives_with_its_facts() -> None:
         assert raised.value.facts == {"group": "lunch"}
 
 
-async def test_it_asks_on_until_a_node_can_answer() -> None:
+async def test_it_retries_until_a_node_replies() -> None:
     async with FakeCluster() as cluster, coord.Client(cluster.endpoints) as client:
         await cluster.nodes[0].stop()
         cluster.nodes[1].unresponsive = True
@@ -72,7 +72,7 @@ async def test_it_asks_on_until_a_node_can_answer() -> None:
             assert await client.primary("payments") is None
 
 
-async def test_without_a_majority_it_says_what_each_node_said() -> None:
+async def test_without_a_majority_it_reports_each_nodes_error() -> None:
     async with (
         FakeCluster() as cluster,
         coord.Client(cluster.endpoints, timeout_ms=400) as client,
@@ -82,7 +82,7 @@ async def test_without_a_majority_it_says_what_each_node_said() -> None:
             await client.primary("payments")
 
 
-async def test_watching_goes_on_when_the_node_dies() -> None:
+async def test_watch_continues_on_another_node() -> None:
     async with FakeCluster() as cluster, coord.Client(cluster.endpoints) as client:
         changes = client.watch("payments")
         assert (await anext(changes)).primary() is None
@@ -96,7 +96,7 @@ async def test_watching_goes_on_when_the_node_dies() -> None:
         await changes.aclose()
 
 
-async def test_a_call_that_we_cancelled_ourselves_is_no_lost_node() -> None:
+async def test_a_cancelled_call_is_not_a_node_failure() -> None:
     """gRPC may report a cancellation as a failed call."""
     failure = grpc.aio.AioRpcError(
         grpc.StatusCode.CANCELLED, grpc.aio.Metadata(), grpc.aio.Metadata(), "Locally cancelled"

@@ -19,12 +19,12 @@ def perform(kind: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_a_crash_leaves_no_time_for_a_goodbye() -> None:
+def test_a_crash_drill_kills_the_process() -> None:
     done = perform("crash")
     assert (done.returncode, done.stdout) == (-signal.SIGKILL, "")
 
 
-def test_a_frozen_process_goes_on_after_the_time_given() -> None:
+def test_a_frozen_process_resumes_after_the_duration() -> None:
     done = perform("freeze")
     assert done.returncode == 0
     assert float(done.stdout) >= 0.25

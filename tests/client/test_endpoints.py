@@ -46,7 +46,7 @@ def test_when_a_node_fails_its_clients_are_spread_over_all_others() -> None:
     assert found == {"b", "c"}
 
 
-def test_whoever_had_to_leave_its_first_node_tries_it_again_later() -> None:
+def test_a_client_retries_its_preferred_node_later() -> None:
     nodes = Endpoints(["a", "b"], FixedRandom())
     nodes.mark_failed("a", 0)
     assert nodes.preferred_to_retry("b", 0) is None
@@ -66,7 +66,7 @@ def test_after_a_failure_the_next_one_is_tried_at_once() -> None:
     assert nodes.pick(0) == ("c", 0)
 
 
-def test_when_all_have_failed_there_is_a_pause_that_grows() -> None:
+def test_backoff_grows_while_all_nodes_fail() -> None:
     nodes = Endpoints(["a"], FixedRandom(0.5))
     waits = []
     for _ in range(4):
@@ -77,7 +77,7 @@ def test_when_all_have_failed_there_is_a_pause_that_grows() -> None:
     assert nodes.pick(1000) == ("a", 0)
 
 
-def test_pauses_differ_between_clients() -> None:
+def test_backoff_is_jittered() -> None:
     waits = set()
     for part in (0.0, 0.5, 0.99):
         nodes = Endpoints(["a"], FixedRandom(part))
@@ -86,12 +86,12 @@ def test_pauses_differ_between_clients() -> None:
     assert len(waits) == 3
 
 
-def test_a_second_opinion_comes_from_another_node_if_there_is_one() -> None:
+def test_a_hedge_goes_to_another_node_if_there_is_one() -> None:
     assert Endpoints(["a", "b"], FixedRandom()).pick(0, avoid=["a"]) == ("b", 0)
     assert Endpoints(["a"], FixedRandom()).pick(0, avoid=["a"]) == ("a", 0)
 
 
-def test_a_leaving_node_is_left_for_those_it_names() -> None:
+def test_the_targets_of_a_redirect_come_first() -> None:
     nodes = Endpoints(["a", "b"], FixedRandom())
     nodes.mark_leaving("a", ["new", "a"], 0)
     assert nodes.pick(0) == ("new", 0)
@@ -101,7 +101,7 @@ def test_a_leaving_node_is_left_for_those_it_names() -> None:
     assert nodes.pick(LEAVING_MS, avoid=["b", "new"]) == ("a", 0)
 
 
-def test_no_more_nodes_are_remembered_than_a_cluster_may_have() -> None:
+def test_the_number_of_endpoints_is_bounded() -> None:
     nodes = Endpoints(["a"], FixedRandom())
     nodes.mark_leaving("a", [f"n{number}" for number in range(1000)], 0)
     assert len(list(nodes)) == ENDPOINTS_MAX

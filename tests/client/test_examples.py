@@ -12,7 +12,7 @@ from tests.client.fake_cluster import FakeCluster
 
 
 @pytest.mark.parametrize("module", [aio, discovery, sync], ids=lambda module: module.__name__)
-def test_the_examples_are_true(
+def test_docstring_examples(
     module: ModuleType, threaded_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COORD_ENDPOINTS", ",".join(threaded_cluster.endpoints))

@@ -21,7 +21,7 @@ def successor(published: list[SessionHandoff | None], until_ms: int = 2970) -> H
     return HandoffTracker(published.append, handoff, until_ms)
 
 
-def test_the_next_process_goes_on_under_the_same_term_until_the_same_end() -> None:
+def test_the_successor_keeps_the_term_and_the_deadline() -> None:
     published: list[SessionHandoff | None] = []
     first = primary(published)
     second = successor(published)
@@ -35,7 +35,7 @@ def test_the_next_process_goes_on_under_the_same_term_until_the_same_end() -> No
     assert second.is_primary(0, 3969)
 
 
-def test_an_acknowledgement_of_the_first_process_s_heartbeat_prolongs_nothing() -> None:
+def test_an_ack_for_the_predecessors_heartbeat_does_not_extend_the_lease() -> None:
     published: list[SessionHandoff | None] = []
     first = primary(published)
     late = sequence(first.tick(1000))
@@ -45,7 +45,7 @@ def test_an_acknowledgement_of_the_first_process_s_heartbeat_prolongs_nothing() 
     assert not second.is_primary(0, 2970)
 
 
-def test_a_session_whose_lease_ended_in_between_is_left_to_run_out() -> None:
+def test_a_session_whose_lease_ended_during_the_handoff_is_dropped() -> None:
     """If it were renewed, it would keep a slot that no process serves."""
     published: list[SessionHandoff | None] = []
     primary(published)
@@ -55,7 +55,7 @@ def test_a_session_whose_lease_ended_in_between_is_left_to_run_out() -> None:
     assert not second.tick(5000)
 
 
-def test_nobody_goes_on_with_what_is_being_given_up() -> None:
+def test_there_is_no_handoff_while_a_slot_is_being_released() -> None:
     published: list[SessionHandoff | None] = []
     first = primary(published)
     actions = first.release_requested(10, S1, 0, 7, 5000, "")
@@ -69,7 +69,7 @@ def test_nobody_goes_on_with_what_is_being_given_up() -> None:
     assert not only(Promote, second.roles(50, S1, 12, {0: 7}))  # From a node that lags.
 
 
-def test_without_an_inheritance_it_is_a_lease_keeper_like_any_other() -> None:
+def test_without_a_predecessor_it_starts_like_a_plain_tracker() -> None:
     published: list[SessionHandoff | None] = []
     tracker: LeaseTracker = HandoffTracker(published.append)
     assert isinstance(tracker, HandoffTracker)

@@ -11,7 +11,7 @@ from tests.client.trackers import S1, only, standby
 SLOTS = 5_000
 
 
-def test_slots_that_move_one_by_one_are_not_all_told_of_each_time() -> None:
+def test_confirmations_of_slots_that_move_one_by_one_are_batched() -> None:
     """Each slot is revoked and granted again. The old work stops slot by slot, five per ms."""
     tracker = standby(0)
     assert len(only(Promote, tracker.roles(1, S1, 10, dict.fromkeys(range(SLOTS), 1)))) == SLOTS
@@ -28,7 +28,7 @@ def test_slots_that_move_one_by_one_are_not_all_told_of_each_time() -> None:
     assert len(tracker.authority.terms) == SLOTS
 
 
-def test_slots_that_are_asked_back_one_by_one_are_released_once_each() -> None:
+def test_slots_that_are_requested_one_by_one_are_released_once_each() -> None:
     tracker = standby(0)
     tracker.roles(1, S1, 10, dict.fromkeys(range(SLOTS), 1))
     actions: list[Action] = []
@@ -40,7 +40,7 @@ def test_slots_that_are_asked_back_one_by_one_are_released_once_each() -> None:
     assert not tracker.authority.terms
 
 
-async def test_releases_travel_together_and_do_not_overrun_the_stream() -> None:
+async def test_releases_are_batched_and_do_not_overflow_the_stream() -> None:
     """One message per slot would fill the stream's queue and drop the stream, again and again."""
     async with (
         # One node: unlike real ones, these do not repeat release requests on another stream.

@@ -299,5 +299,5 @@ def violations(tracker: Callable[[], Any]) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("safeguard", MUTANTS)
-def test_each_safeguard_is_missed_when_it_is_taken_out(safeguard: str) -> None:
+def test_removing_a_safeguard_causes_a_violation(safeguard: str) -> None:
     assert next(violations(tracker_without(safeguard)), None)

@@ -29,7 +29,7 @@ def test_opening_a_session_starts_no_lease() -> None:
     assert not tracker.is_primary(0, 1)
 
 
-def test_the_first_acknowledged_heartbeat_starts_it_and_the_slot_is_taken_up() -> None:
+def test_the_first_ack_starts_the_lease_and_promotes() -> None:
     tracker = LeaseTracker()
     heartbeat = sequence(open_session(tracker, 0))
     tracker.roles(1, S1, 10, {0: 7})
@@ -108,7 +108,7 @@ def test_a_term_that_ran_out_is_lost_even_if_an_ack_comes_late() -> None:
     assert not tracker.is_primary(0, 3102)
 
 
-def test_after_that_a_new_grant_is_taken_up() -> None:
+def test_a_new_grant_is_accepted_after_expiry() -> None:
     tracker = primary(0)
     heartbeat = sequence(tracker.tick(2900))
     tracker.acked(3100, S1, heartbeat)
@@ -116,13 +116,13 @@ def test_after_that_a_new_grant_is_taken_up() -> None:
     assert only(Promote, tracker.roles(3200, S1, 12, {0: 8})) == [Promote(0, 8)]
 
 
-def test_being_asked_is_enough_to_notice_the_deadline() -> None:
+def test_is_primary_notices_expiry_without_a_tick() -> None:
     """A frozen process gets no tick, and still must not be primary."""
     tracker = primary(0)
     assert not tracker.is_primary(0, 60_000)
 
 
-def test_standing_still_is_remarked_and_a_heartbeat_leaves_at_once() -> None:
+def test_a_pause_is_logged_and_a_heartbeat_is_sent_at_once() -> None:
     tracker = primary(0)
     actions = tracker.tick(2500)
     assert "was paused" in only(LogWarning, actions)[0].text
@@ -136,7 +136,7 @@ def test_a_warning_comes_once_when_a_third_of_the_lease_is_left() -> None:
     assert not only(WarnAtRisk, tracker.tick(2500))
 
 
-def test_after_an_ack_the_next_danger_is_warned_of_again() -> None:
+def test_an_ack_rearms_the_at_risk_warning() -> None:
     tracker = primary(0)
     tracker.acked(2010, S1, sequence(tracker.tick(2000)))
     assert only(WarnAtRisk, tracker.tick(2000 + 1970))
@@ -150,7 +150,7 @@ def test_a_standby_is_never_at_risk() -> None:
 # ---- heartbeats ----
 
 
-def test_heartbeats_leave_at_their_interval() -> None:
+def test_heartbeats_are_sent_at_their_interval() -> None:
     tracker = standby(0)
     assert tracker.wake_at() == 1000
     assert not only(SendHeartbeat, tracker.tick(999))
@@ -174,7 +174,7 @@ def test_an_acknowledged_heartbeat_is_not_hedged() -> None:
     assert tracker.wake_at() == 2000
 
 
-def test_a_taken_term_is_told_at_once_and_until_it_is_acknowledged() -> None:
+def test_an_accepted_term_is_confirmed_at_once_and_until_acknowledged() -> None:
     tracker = standby(0)
     first = only(SendHeartbeat, tracker.roles(10, S1, 10, {0: 7}))[0]
     second = only(SendHeartbeat, tracker.tick(1010))[0]
@@ -186,7 +186,7 @@ def test_a_taken_term_is_told_at_once_and_until_it_is_acknowledged() -> None:
 # ---- broken connections ----
 
 
-def test_a_lost_stream_takes_nothing_away_and_a_heartbeat_leaves_at_once() -> None:
+def test_a_lost_stream_keeps_the_term_and_sends_a_heartbeat() -> None:
     tracker = primary(0)
     actions = tracker.stream_lost(100)
     assert only(SendHeartbeat, actions)
@@ -194,7 +194,7 @@ def test_a_lost_stream_takes_nothing_away_and_a_heartbeat_leaves_at_once() -> No
     assert tracker.is_primary(0, 100)
 
 
-def test_a_coordinator_without_a_leader_is_ridden_out() -> None:
+def test_the_lease_outlasts_a_short_leaderless_period() -> None:
     tracker = primary(0)
     for now in range(100, 2900, 100):
         assert not only(Demote, tracker.tick(now) + tracker.stream_lost(now))
@@ -218,7 +218,7 @@ def test_roles_of_another_session_are_ignored() -> None:
     assert not only(Promote, standby(0).roles(1, S2, 10, {0: 7}))
 
 
-def test_a_term_below_the_highest_seen_is_ignored_and_remarked() -> None:
+def test_a_term_below_the_highest_seen_is_ignored_and_logged() -> None:
     tracker = primary(0, term=7)
     actions = tracker.roles(1, S1, 11, {0: 6})
     assert not only(Promote, actions)
@@ -262,7 +262,7 @@ def test_a_requested_slot_is_released_after_the_work_has_stopped() -> None:
     assert only(SendReleased, tracker.stopped(20, 0, 7)) == [SendReleased(S1, 0, 7, False)]
 
 
-def test_a_released_term_is_never_taken_up_again() -> None:
+def test_a_released_term_is_never_accepted_again() -> None:
     tracker = primary(0)
     tracker.release_requested(10, S1, 0, 7, 5000, "")
     tracker.stopped(20, 0, 7)
@@ -270,7 +270,7 @@ def test_a_released_term_is_never_taken_up_again() -> None:
     assert not tracker.is_primary(0, 30)
 
 
-def test_a_release_is_said_again_until_the_roles_show_that_it_was_heard() -> None:
+def test_a_release_is_resent_until_the_roles_confirm_it() -> None:
     tracker = primary(0)
     tracker.release_requested(10, S1, 0, 7, 5000, "")
     tracker.stopped(20, 0, 7)
@@ -279,7 +279,7 @@ def test_a_release_is_said_again_until_the_roles_show_that_it_was_heard() -> Non
     assert not only(SendReleased, tracker.stream_lost(50))
 
 
-def test_a_request_of_long_ago_does_not_silence_a_later_release() -> None:
+def test_an_outdated_request_does_not_replace_a_later_release() -> None:
     """Otherwise the coordinator waits forever, and the slot has no primary."""
     tracker = primary(0, term=7)
     tracker.tick(2970)  # The lease has run out.
@@ -289,7 +289,7 @@ def test_a_request_of_long_ago_does_not_silence_a_later_release() -> None:
     assert only(SendReleased, tracker.stream_lost(3010)) == [SendReleased(S1, 0, 7, False)]
 
 
-def test_a_request_for_a_term_that_was_never_taken_up_is_answered_at_once() -> None:
+def test_a_term_that_was_never_accepted_is_released_at_once() -> None:
     tracker = standby(0)
     assert only(SendReleased, tracker.release_requested(1, S1, 0, 7, 5000, ""))
     assert not only(Promote, tracker.roles(2, S1, 10, {0: 7}))
@@ -307,7 +307,7 @@ def test_a_request_to_another_session_is_ignored() -> None:
     assert tracker.is_primary(0, 10)
 
 
-def test_stepping_down_says_so() -> None:
+def test_stepping_down_is_flagged_in_the_release() -> None:
     tracker = primary(0)
     assert only(Demote, tracker.step_down(10, 0))
     assert only(SendReleased, tracker.stopped(20, 0, 7)) == [SendReleased(S1, 0, 7, True)]
@@ -321,7 +321,7 @@ def test_stepping_down_before_the_lease_runs_gives_the_grant_back() -> None:
     assert not only(Promote, tracker.acked(3, S1, heartbeat))
 
 
-def test_work_that_does_not_stop_costs_the_session() -> None:
+def test_heartbeats_cease_while_work_is_overdue_to_stop() -> None:
     """Otherwise a stuck member would keep the slot."""
     tracker = primary(0)
     tracker.release_requested(10, S1, 0, 7, 5000, "")
@@ -334,7 +334,7 @@ def test_work_that_does_not_stop_costs_the_session() -> None:
 # ---- the end of a session, and the next one ----
 
 
-def test_the_end_of_the_session_ends_all_work_and_then_a_new_one_is_asked_for() -> None:
+def test_an_ended_session_is_reopened_after_the_work_has_stopped() -> None:
     tracker = primary(0)
     actions = tracker.closed(10, S1, "expired", "")
     assert only(Demote, actions) == [Demote(0, 7, "the session ended: expired")]
@@ -348,7 +348,7 @@ def test_a_standby_asks_for_a_new_session_at_once() -> None:
     assert only(Reopen, standby(0).closed(10, S1, "expired", ""))
 
 
-def test_a_refused_session_says_goodbye_to_spare_the_others_its_lease() -> None:
+def test_a_refused_session_is_closed_so_that_a_standby_need_not_wait() -> None:
     tracker = primary(0)
     tracker.closed(10, S1, "refused", "removed by an operator")
     assert only(SendClose, tracker.stopped(20, 0, 7)) == [SendClose(S1)]
@@ -385,7 +385,7 @@ def test_a_new_sessions_lease_does_not_start_with_the_old_ones() -> None:
 # ---- leaving ----
 
 
-def test_leaving_stops_the_work_then_says_goodbye() -> None:
+def test_leaving_stops_the_work_then_closes_the_session() -> None:
     tracker = primary(0)
     actions = tracker.leave(10)
     assert only(Demote, actions)
@@ -395,7 +395,7 @@ def test_leaving_stops_the_work_then_says_goodbye() -> None:
     assert not only(SendReleased, actions)  # Close releases all slots
 
 
-def test_after_the_goodbye_nothing_is_sent_or_taken_up() -> None:
+def test_nothing_is_sent_or_accepted_after_close() -> None:
     tracker = standby(0)
     heartbeat = sequence(tracker.tick(1000))
     assert only(SendClose, tracker.leave(1010))
@@ -412,7 +412,7 @@ def test_a_session_that_opens_while_leaving_is_closed() -> None:
     assert only(SendClose, open_session(tracker, 10)) == [SendClose(S1)]
 
 
-def test_work_may_take_as_long_to_stop_as_releases_may() -> None:
+def test_work_has_the_stop_timeout_to_stop() -> None:
     tracker = primary(0)
     tracker.step_down(0, 0)
     assert only(SendHeartbeat, tracker.tick(STOP_TIMEOUT_MS - 1))

@@ -47,7 +47,7 @@ def test_twenty_members_heartbeat_in_few_messages() -> None:
     run(scenario)
 
 
-def test_members_that_joined_one_by_one_get_into_step() -> None:
+def test_members_that_joined_one_by_one_are_aligned() -> None:
     async def scenario() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints)
@@ -64,7 +64,7 @@ def test_members_that_joined_one_by_one_get_into_step() -> None:
     run(scenario)
 
 
-def test_when_their_node_stops_all_go_on_with_another() -> None:
+def test_all_members_move_to_another_node_together() -> None:
     async def scenario() -> None:
         async with FakeCluster(nodes=2) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints, rng=InOrder())
@@ -97,7 +97,7 @@ def test_when_their_node_stops_all_go_on_with_another() -> None:
     run(scenario)
 
 
-def test_only_what_a_node_refuses_parts_members_from_each_other() -> None:
+def test_only_a_rejection_splits_the_shared_stream() -> None:
     async def scenario() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints)
@@ -124,7 +124,7 @@ def test_only_what_a_node_refuses_parts_members_from_each_other() -> None:
     run(scenario)
 
 
-def test_one_that_leaves_or_is_refused_disturbs_nobody() -> None:
+def test_a_member_that_leaves_or_is_rejected_does_not_affect_the_others() -> None:
     async def scenario() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints)
@@ -139,7 +139,7 @@ def test_one_that_leaves_or_is_refused_disturbs_nobody() -> None:
     run(scenario)
 
 
-def test_where_a_connection_is_slow_only_the_newest_heartbeats_wait() -> None:
+def test_a_slow_connection_queues_only_the_newest_heartbeats() -> None:
     async def scenario() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints)

@@ -75,7 +75,7 @@ async def until(condition: Any) -> None:
             await asyncio.sleep(0.001)
 
 
-async def test_who_gets_no_answer_asks_another_node_and_stays_with_the_quicker_one() -> None:
+async def test_a_hedge_switches_to_the_faster_node() -> None:
     pool = FakePool("a", "b")
     member = streams(pool)
     member.send(heartbeat(2), hedge=True)
@@ -85,7 +85,7 @@ async def test_who_gets_no_answer_asks_another_node_and_stays_with_the_quicker_o
     assert [one.sequence for one in pool.streams["b"].received] == [2, 3]
 
 
-async def test_an_answer_that_was_not_read_yet_saves_the_question() -> None:
+async def test_a_reply_cancels_the_pending_hedge() -> None:
     pool = FakePool("a", "b")
     member = streams(pool)
     member.send(heartbeat(2), hedge=True)
@@ -95,9 +95,7 @@ async def test_an_answer_that_was_not_read_yet_saves_the_question() -> None:
     assert "b" not in pool.streams
 
 
-async def test_a_node_that_answers_others_is_busy_and_only_a_whole_interval_overrules_that() -> (
-    None
-):
+async def test_a_busy_node_postpones_the_hedge_for_at_most_one_interval() -> None:
     pool = FakePool("a", "b")
     member = streams(pool)
     pool.streams["a"].responsive_for_s = 60.0
@@ -109,7 +107,7 @@ async def test_a_node_that_answers_others_is_busy_and_only_a_whole_interval_over
     assert [one.sequence for one in pool.streams["b"].received] == [4]
 
 
-async def test_once_the_first_node_answers_a_late_answer_of_the_second_changes_nothing() -> None:
+async def test_a_late_reply_to_the_hedge_does_not_switch_nodes() -> None:
     pool = FakePool("a", "b")
     member = streams(pool)
     member.send(heartbeat(2), hedge=True)
@@ -120,7 +118,7 @@ async def test_once_the_first_node_answers_a_late_answer_of_the_second_changes_n
     assert [one.sequence for one in pool.streams["a"].received] == [3]
 
 
-async def test_a_member_goes_back_to_its_first_node_when_that_works_again() -> None:
+async def test_a_member_returns_to_its_preferred_node() -> None:
     pool = FakePool("a", "b")
     member = streams(pool)
     pool.streams["a"].end()
@@ -139,7 +137,7 @@ async def test_a_member_goes_back_to_its_first_node_when_that_works_again() -> N
     assert pool.streams["b"].closed
 
 
-async def test_heartbeats_tell_which_roles_are_known_until_the_next_session() -> None:
+async def test_heartbeats_carry_the_roles_mark_until_the_next_session() -> None:
     pool = FakePool("a")
     member = streams(pool)
     stream = pool.streams["a"]

@@ -112,7 +112,7 @@ def test_a_client_needs_no_asyncio_either(threaded_cluster: FakeCluster) -> None
     ("options", "cls"),
     [(sync.MemberOptions, coord.Member), (sync.ClientOptions, coord.Client)],
 )
-def test_both_skins_take_the_same_options(options: type, cls: type) -> None:
+def test_both_apis_take_the_same_options(options: type, cls: type) -> None:
     taken = {
         name
         for name, parameter in inspect.signature(cls).parameters.items()

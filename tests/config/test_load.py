@@ -41,7 +41,7 @@ def test_the_sample_is_three_nodes_on_loopback_with_one_group() -> None:
     assert config.data_dir("n1") == SAMPLE.parent / "data" / "n1"
 
 
-def test_what_the_sample_has_commented_out_is_right_too() -> None:
+def test_the_samples_commented_keys_are_valid_and_show_the_defaults() -> None:
     """Commented-out keys show their defaults: uncommented, they are valid and change nothing."""
     secure = ("ca", "cert", "key", "require_client_cert", "token")
     lines = []
@@ -66,7 +66,7 @@ def test_what_the_sample_has_commented_out_is_right_too() -> None:
     }
 
 
-def test_every_setting_arrives(load_config: Loader) -> None:
+def test_every_setting_is_read(load_config: Loader) -> None:
     config = load_config(
         """
         [timing]
@@ -116,22 +116,22 @@ def test_every_setting_arrives(load_config: Loader) -> None:
     assert config.settings.drift_ppm == 5000
 
 
-def test_a_cluster_without_an_id_goes_by_its_name(load_config: Loader) -> None:
+def test_the_cluster_id_defaults_to_the_name(load_config: Loader) -> None:
     assert load_config().cluster.id == "test"
     assert load_config("", 'name = "test"', 'name = "test"\nid = "t-2"').cluster.id == "t-2"
 
 
-def test_nodes_answer_dns_only_where_they_are_told_to(load_config: Loader) -> None:
+def test_dns_is_off_unless_configured(load_config: Loader) -> None:
     config = load_config("", 'http = "127.0.0.1:3"', 'http = "127.0.0.1:3"\ndns = "127.0.0.1:7053"')
     assert [node.dns for node in config.nodes] == ["127.0.0.1:7053", "", ""]
 
 
-def test_an_unknown_node_is_told_with_the_known_ones(load_config: Loader) -> None:
+def test_the_error_for_an_unknown_node_lists_the_nodes(load_config: Loader) -> None:
     with pytest.raises(ConfigError, match="no node 'n4'; it has: n1, n2, n3"):
         load_config().node("n4")
 
 
-def test_all_mistakes_are_told_at_once_in_order(load_config: Loader) -> None:
+def test_all_errors_are_reported_at_once_in_line_order(load_config: Loader) -> None:
     assert load_errors(
         load_config,
         '[timing]\nheartbeat = 3\nheartbeet = "1s"\n[[group]]\nname = "a b"\nfailback = "newer"\n',
@@ -229,7 +229,7 @@ def test_no_node_at_all_is_an_error(tmp_path: Path) -> None:
         parse('[cluster]\nname = "a"\n[security]\ninsecure = true', tmp_path / "c.toml")
 
 
-def test_an_even_number_of_nodes_is_allowed_and_doubted(load_config: Loader) -> None:
+def test_an_even_number_of_nodes_gives_a_warning(load_config: Loader) -> None:
     fourth = '[[node]]\nname = "n4"\npeer = "[::1]:1"\napi = "[::1]:2"\nhttp = "[::1]:3"'
     (warning,) = load_config(fourth).warnings
     assert format_finding(warning) == (
@@ -237,14 +237,14 @@ def test_an_even_number_of_nodes_is_allowed_and_doubted(load_config: Loader) -> 
     )
 
 
-def test_plain_text_beyond_loopback_must_be_said_twice(load_config: Loader) -> None:
+def test_plain_text_beyond_loopback_needs_insecure_really(load_config: Loader) -> None:
     remote = ("127.0.0.1:4", "node-2.example:4", "insecure = true", 'insecure = "really"')
     config = load_config("", *remote)
     assert config.security.insecure
     assert "anyone who reaches a node" in config.warnings[0].message
 
 
-def test_certificates_are_looked_for_beside_the_file(load_config: Loader, tmp_path: Path) -> None:
+def test_certificate_paths_are_relative_to_the_file(load_config: Loader, tmp_path: Path) -> None:
     files = 'ca = "ca.crt"\ncert = "{node}.crt"\nkey = "/etc/key"'
     security = load_config("", "insecure = true", files).security
     assert security.cert == tmp_path / "{node}.crt"
@@ -263,7 +263,7 @@ def test_certificates_are_looked_for_beside_the_file(load_config: Loader, tmp_pa
         (b"#" * (BYTES_MAX + 1), "larger than 1 MiB"),
     ],
 )
-def test_what_cannot_be_read_is_told_clearly(tmp_path: Path, data: bytes, message: str) -> None:
+def test_an_unparsable_file_gives_a_clear_error(tmp_path: Path, data: bytes, message: str) -> None:
     file = tmp_path / "cluster.toml"
     file.write_bytes(data)
     with pytest.raises(ConfigError) as raised:
@@ -272,7 +272,7 @@ def test_what_cannot_be_read_is_told_clearly(tmp_path: Path, data: bytes, messag
     assert str(file) in raised.value.message
 
 
-def test_a_missing_file_and_a_folder_are_told_clearly(tmp_path: Path) -> None:
+def test_a_missing_file_or_a_directory_gives_a_clear_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"cannot read .*nowhere: No such file"):
         load(tmp_path / "nowhere")
     with pytest.raises(ConfigError, match=r"cannot read .*: Is a directory"):
@@ -285,7 +285,7 @@ def test_a_file_from_windows_is_read(tmp_path: Path) -> None:
     assert load(file).nodes == load(SAMPLE).nodes
 
 
-def test_peers_agree_on_what_would_be_dangerous_only(load_config: Loader) -> None:
+def test_the_digest_covers_only_settings_that_must_match(load_config: Loader) -> None:
     digest = config_digest(load_config())
     assert (
         config_digest(load_config('[timing]\nlease_default = "5s"', "127.0.0.1:1", "[::1]:1"))
@@ -317,7 +317,9 @@ LINES = st.one_of(
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(LINES, max_size=8), st.integers(0, 60), st.text(max_size=5))
-def test_nothing_but_a_config_error_ever_comes(more: list[str], index: int, garbage: str) -> None:
+def test_arbitrary_input_raises_only_config_error(
+    more: list[str], index: int, garbage: str
+) -> None:
     lines = BASE.splitlines()
     lines[index:index] = more
     for text in ("\n".join(lines), "\n".join(more), garbage):
@@ -325,7 +327,7 @@ def test_nothing_but_a_config_error_ever_comes(more: list[str], index: int, garb
             assert isinstance(parse(text, SAMPLE), Config)
 
 
-def test_callers_are_read_with_every_mistake_told(load_config: Loader) -> None:
+def test_access_rules_are_read_and_validated(load_config: Loader) -> None:
     good = '[[access]]\nname = "gateway"\nrole = "member"\ngroups = ["payments"]\n'
     [entry] = load_config(good).security.access
     assert (entry.name, entry.role, entry.groups) == ("gateway", Role.MEMBER, ("payments",))
@@ -345,7 +347,7 @@ def test_callers_are_read_with_every_mistake_told(load_config: Loader) -> None:
     ]
 
 
-def test_an_entry_that_nobody_can_use_is_told(load_config: Loader) -> None:
+def test_an_unusable_access_rule_gives_a_warning(load_config: Loader) -> None:
     files = 'ca = "a"\ncert = "b"\nkey = "c"\nrequire_client_cert = false'
     config = load_config('[[access]]\nname = "anna"\n', "insecure = true", files)
     assert "'anna' cannot authenticate" in config.warnings[0].message

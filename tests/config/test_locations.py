@@ -26,7 +26,7 @@ i.j = {k = 1, l = "}"}
 '''
 
 
-def test_each_key_is_found_where_it_stands() -> None:
+def test_each_key_is_found_on_its_line() -> None:
     tomllib.loads(TEXT)
     assert locate(TEXT) == {
         ("a",): 2,
@@ -46,7 +46,7 @@ def test_each_key_is_found_where_it_stands() -> None:
     }
 
 
-def test_what_has_no_line_is_told_by_what_is_around_it() -> None:
+def test_a_key_without_a_line_gets_that_of_its_parent() -> None:
     lines = locate(TEXT)
     assert line_of(("node", 1, "labels", "i", "j", "k"), lines) == 17
     assert line_of(("nowhere", "x"), lines) == 0

@@ -30,7 +30,7 @@ def find_constraint(name: str, lines: tuple[Constraint, ...]) -> Constraint:
     return [line for line in lines if line.name == name][-1]
 
 
-def test_the_assumed_times_are_those_that_nodes_work_by() -> None:
+def test_the_constants_match_those_of_the_nodes() -> None:
     engine = EngineSettings()
     assert engine.append_period_ms == timing.append_period_ms(engine.election_min_ms)
     assert SAMPLE.timing.election_min_ms == engine.election_min_ms
@@ -59,20 +59,20 @@ def test_the_sample_s_numbers() -> None:
     assert delay.crash_with_leader_ms == delay.crash_ms
 
 
-def test_a_lease_of_one_second_rides_out_an_election() -> None:
+def test_a_lease_of_one_second_outlasts_an_election() -> None:
     found = check(SAMPLE, lease(1000))
     assert found.delays[1].crash_with_leader_ms < 1300
 
 
 @given(st.integers(100, 10**7), st.integers(1000, 100_000))
-def test_two_members_never_both_believe(lease_ms: int, drift_ppm: int) -> None:
+def test_two_primaries_never_overlap(lease_ms: int, drift_ppm: int) -> None:
     config = replace(SAMPLE, timing=Timing(max_clock_drift_ppm=drift_ppm))
     found = analyze_timing(config, lease(lease_ms))
     assert found.overlap_ms == 0
     assert find_constraint("one primary", found.lines).ok
 
 
-def test_if_nodes_waited_too_short_nothing_would_start(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_drift_margin_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timing, "expiry_wait_ms", lambda ttl_ms, drift_ppm: ttl_ms)
     assert analyze_timing(SAMPLE, ()).overlap_ms == 30
     with pytest.raises(ConfigError, match="a primary stops before it is replaced"):
@@ -103,7 +103,7 @@ def test_an_objective_that_a_lease_cannot_keep_is_refused() -> None:
         check(SAMPLE, lease(2000, objective_ms=2500, hold_ms=1000))
 
 
-def test_slower_machines_give_another_verdict() -> None:
+def test_higher_latencies_violate_a_constraint() -> None:
     assert not analyze_timing(SAMPLE, ()).violations
     slow = analyze_timing(SAMPLE, (), Latencies(fsync_ms=200, round_trip_ms=80))
     assert {line.name for line in slow.violations} == {"leader heard"}
@@ -119,7 +119,7 @@ def test_slower_machines_give_another_verdict() -> None:
         ("max_clock_drift", "500ppm", "1000 ppm must be <= 500 ppm"),
     ],
 )
-def test_a_file_whose_times_do_not_fit_is_refused_at_the_line(
+def test_a_violated_constraint_is_reported_at_its_line(
     load_config: Loader, key: str, value: str, message: str
 ) -> None:
     with pytest.raises(ConfigError) as raised:
@@ -137,7 +137,7 @@ election_max = "70ms"
 """
 
 
-def test_a_very_short_lease_needs_machines_that_are_said_to_be_quick(load_config: Loader) -> None:
+def test_a_very_short_lease_needs_low_assumed_latencies(load_config: Loader) -> None:
     with pytest.raises(ConfigError, match="busy 40"):
         load_config(QUICK)
     assumptions = 'assume_round_trip = "1ms"\nassume_fsync = "2ms"\nassume_busy = "20ms"\n'
@@ -145,6 +145,6 @@ def test_a_very_short_lease_needs_machines_that_are_said_to_be_quick(load_config
     assert check(config, config.groups).delays[0].crash_with_leader_ms == 145
 
 
-def test_distant_regions_are_refused_the_usual_elections(load_config: Loader) -> None:
+def test_distant_regions_need_longer_election_timeouts(load_config: Loader) -> None:
     with pytest.raises(ConfigError, match="round trip 150 = 250 ms must be < election_min"):
         load_config('[timing]\nassume_round_trip = "150ms"')

@@ -54,7 +54,7 @@ def handshake(
     return client, server
 
 
-def test_two_nodes_know_each_other_by_name(config: Config, folder: Path) -> None:
+def test_two_nodes_authenticate_each_other_by_name(config: Config, folder: Path) -> None:
     issue(folder, "n2", hosts=HOSTS)
     server_context, _ = require_identity(config, "n1").peer_contexts()
     _, client_context = require_identity(config, "n2").peer_contexts()
@@ -70,7 +70,9 @@ def test_a_node_that_answers_under_another_name_is_refused(config: Config, folde
         handshake(client_context, server_context, "n3")
 
 
-def test_a_stranger_s_certificate_is_refused(config: Config, folder: Path, tmp_path: Path) -> None:
+def test_a_certificate_from_another_ca_is_refused(
+    config: Config, folder: Path, tmp_path: Path
+) -> None:
     create_authority(tmp_path / "other")
     cert, key = issue(tmp_path / "other", "n2")
     untrusted = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -110,7 +112,7 @@ def test_a_missing_file_is_named(config: Config, folder: Path) -> None:
         load_identity(config, "n2")
 
 
-def test_every_fault_is_told_at_once(config: Config, folder: Path) -> None:
+def test_all_certificate_problems_are_reported_at_once(config: Config, folder: Path) -> None:
     (folder / "n2.crt").write_bytes((folder / "n1.crt").read_bytes())
     (folder / "n2.key").write_bytes((folder / "ca.key").read_bytes())
     with pytest.raises(ConfigError) as raised:
@@ -120,7 +122,7 @@ def test_every_fault_is_told_at_once(config: Config, folder: Path) -> None:
     assert "coordctl certs issue n2 --host 127.0.0.1" in raised.value.message
 
 
-def test_files_that_are_something_else_are_told(folder: Path) -> None:
+def test_files_of_the_wrong_kind_are_reported(folder: Path) -> None:
     ca, cert, key = ((folder / name).read_bytes() for name in ("ca.crt", "n1.crt", "n1.key"))
     names = ["n1", "127.0.0.1"]
     assert find_problems(ca, cert, key, names=names) == []
@@ -132,7 +134,7 @@ def test_files_that_are_something_else_are_told(folder: Path) -> None:
     assert find_problems(cert, cert, key, names=names) == ["`cert` was not issued by `ca`"]
 
 
-def test_a_certificate_has_its_time(folder: Path) -> None:
+def test_the_validity_period_is_checked(folder: Path) -> None:
     ca, cert, key = ((folder / name).read_bytes() for name in ("ca.crt", "n1.crt", "n1.key"))
     late = datetime.now(UTC) + timedelta(days=900)
     assert [problem[:17] for problem in find_problems(ca, cert, key, names=["n1"], now=late)] == [

@@ -22,7 +22,7 @@ def test_a_file_keeps_what_the_newest_primary_wrote(tmp_path: Path) -> None:
     assert old.path.read_bytes() == b"third"
 
 
-def test_a_new_primary_can_shut_the_old_one_out_before_it_reads(tmp_path: Path) -> None:
+def test_advance_fences_off_the_old_primary(tmp_path: Path) -> None:
     guard = FileGuard(tmp_path / "state")
     guard.advance(8)
     with pytest.raises(StaleTerm):
@@ -103,7 +103,7 @@ def test_an_object_keeps_what_the_newest_primary_wrote() -> None:
     assert store.objects["state"][2] == b"second"
 
 
-def test_a_newer_primary_between_look_and_write_is_noticed() -> None:
+def test_a_newer_write_between_check_and_put_is_detected() -> None:
     store = Store()
     guard = ObjectGuard(store, "state")
 
@@ -117,7 +117,7 @@ def test_a_newer_primary_between_look_and_write_is_noticed() -> None:
     assert store.objects["state"][2] == b"newer"
 
 
-def test_it_does_not_try_for_ever() -> None:
+def test_conditional_writes_are_retried_a_limited_number_of_times() -> None:
     store = Store()
     store.put = lambda *_: False  # type: ignore[method-assign]
     with pytest.raises(Unavailable, match="in a row"):

@@ -60,7 +60,7 @@ def test_a_write_under_an_older_term_is_refused_and_leaves_nothing(
     assert client.get("balance") == b"1"
 
 
-def test_terms_beyond_what_floating_point_can_tell_apart_are_told_apart(guard: RedisGuard) -> None:
+def test_terms_above_2_to_the_53_are_compared_exactly(guard: RedisGuard) -> None:
     epoch = 10_000 << 40
     assert float(epoch) == float(epoch + 1)
     guard.advance(epoch + 1)

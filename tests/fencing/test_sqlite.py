@@ -50,13 +50,13 @@ def test_a_write_under_an_older_term_is_refused_and_leaves_nothing(database: Pat
     assert payments(database) == ["first", "second"]
 
 
-def test_a_new_primary_can_shut_the_old_one_out_before_it_reads(database: Path) -> None:
+def test_advance_fences_off_the_old_primary(database: Path) -> None:
     SQLiteGuard(database).advance(8)
     with pytest.raises(StaleTerm):
         pay(SQLiteGuard(database), 7, "late")
 
 
-def test_nobody_raises_the_fence_between_check_and_commit(database: Path) -> None:
+def test_the_term_cannot_change_between_check_and_commit(database: Path) -> None:
     old, new = SQLiteGuard(database), SQLiteGuard(database, timeout_ms=20)
     old.advance(7)
     with old.writing(7) as connection:
@@ -67,7 +67,7 @@ def test_nobody_raises_the_fence_between_check_and_commit(database: Path) -> Non
     assert payments(database) == ["in time"]
 
 
-def test_an_exception_takes_the_transaction_back_and_the_guard_goes_on(database: Path) -> None:
+def test_an_exception_rolls_back_and_the_guard_stays_usable(database: Path) -> None:
     guard = SQLiteGuard(database)
     with pytest.raises(sqlite3.OperationalError, match="no such table"):
         pay_twice(guard)
@@ -80,7 +80,7 @@ def test_resources_in_one_database_have_fences_of_their_own(database: Path) -> N
     SQLiteGuard(database, "payments/1").advance(8)
 
 
-def test_the_examples_are_true() -> None:
+def test_docstring_examples() -> None:
     flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
     assert doctest.testmod(sqlite, optionflags=flags).failed == 0
 

@@ -36,7 +36,7 @@ async def test_each_slot_has_terms_of_its_own() -> None:
         await fences.admitted_task(2, 9).__aenter__()
 
 
-async def test_a_newer_term_waits_for_the_older_ones_requests_under_way() -> None:
+async def test_a_newer_term_waits_for_running_requests_of_older_terms() -> None:
     """Otherwise they could write after it."""
     fences, events = Fences("payments"), []
     older = fences.admitted_task(0, 7)
@@ -57,7 +57,7 @@ async def test_a_newer_term_waits_for_the_older_ones_requests_under_way() -> Non
     assert events == ["older writes", "newer writes"]
 
 
-def test_the_same_between_threads() -> None:
+def test_a_newer_term_waits_for_another_thread() -> None:
     fences, events = Fences("payments"), []
 
     def newer() -> None:
@@ -74,7 +74,7 @@ def test_the_same_between_threads() -> None:
     assert events == ["older writes", "newer writes"]
 
 
-async def test_an_older_request_that_hangs_is_told_of() -> None:
+async def test_waiting_for_a_hung_request_times_out() -> None:
     fences = Fences("payments", timeout_ms=30)
     async with fences.admitted_task(0, 7):
         with pytest.raises(Unavailable, match="older primary is still running"):
@@ -89,11 +89,11 @@ def test_a_term_is_a_number(term: str) -> None:
         parse_headers({"x-coord-term": term})
 
 
-def test_what_a_primary_sends_is_understood() -> None:
+def test_headers_round_trip() -> None:
     assert parse_headers(terms.headers(17, slot=3)) == (3, 17)
 
 
-def test_the_examples_are_true() -> None:
+def test_docstring_examples() -> None:
     assert doctest.testmod(terms).failed == 0
 
 

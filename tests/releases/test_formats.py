@@ -119,7 +119,7 @@ def test_every_message_survives_a_node_of_the_other_release() -> None:
                 assert round_trip(message, through[name]) == message, name
 
 
-def test_the_new_release_reads_all_that_the_former_one_says() -> None:
+def test_this_release_knows_every_field_of_the_previous_one() -> None:
     """No field becomes an unknown field, which would be preserved but ignored."""
     for name, kind in BEFORE.items():
         for choice in choices(kind):
@@ -130,7 +130,7 @@ def test_the_new_release_reads_all_that_the_former_one_says() -> None:
             assert now.SerializeToString(deterministic=True) == complete
 
 
-def test_what_the_log_holds_grows_only_with_the_feature_level() -> None:
+def test_new_log_fields_need_a_higher_feature_level() -> None:
     """A node of the previous release would ignore a new field, and its state would diverge."""
     records = ("coord.store.v1.Command", "coord.store.v1.State")
     grown = [
@@ -156,7 +156,7 @@ def _reachable(kinds: dict[str, Descriptor], *names: str) -> set[str]:
     return found
 
 
-def test_a_log_and_a_snapshot_of_the_former_release_give_the_same_state(tmp_path: Path) -> None:
+def test_the_previous_releases_log_and_snapshot_give_the_same_state(tmp_path: Path) -> None:
     """The digest must match too, because nodes of both releases compare it. If only the digest
     differs, an event's repr has changed: a new field there needs `field(repr=False)`."""
     shutil.copytree(PREVIOUS / "disk", tmp_path / "disk")

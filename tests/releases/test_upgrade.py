@@ -74,7 +74,7 @@ async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
             assert not a.is_primary()
 
 
-async def test_what_an_older_node_cannot_follow_waits_for_it_and_later_refuses_it(
+async def test_a_new_feature_waits_for_old_nodes_and_then_excludes_them(
     tmp_path: Path, previous_release: Path
 ) -> None:
     level = previous_release / "coord/core/nodes.py"
