@@ -1,4 +1,4 @@
-"""Nonsense from outside: refused with a sentence, and nothing else ever happens."""
+"""Fuzz tests: arbitrary input is accepted or refused with an error, and never causes a crash."""
 
 import asyncio
 import logging
@@ -26,15 +26,15 @@ from tests.engine.transport.nodes import N1, N2, Node, address_table
 from tests.server.one_node import OneNode, RandomSource
 
 SAMPLE = (Path(__file__).parent.parent / "cluster.toml").read_text()
-EXAMPLES = int(os.environ.get("NONSENSE", "50"))
-"""For each test. To look for longer: NONSENSE=10000 scripts/test tests/test_fuzz.py"""
-few = settings(
+EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "50"))
+"""Per test. For a longer run: FUZZ_EXAMPLES=10000 scripts/test tests/test_fuzz.py"""
+fuzz_settings = settings(
     max_examples=EXAMPLES, deadline=None, suppress_health_check=[*HealthCheck], database=None
 )
 
-WORDS = st.sampled_from(["payments", "a", "", "n1", "lose a", "crash", "../x", "\x00", "ä" * 300])
+NAMES = st.sampled_from(["payments", "a", "", "n1", "lose a", "crash", "../x", "\x00", "ä" * 300])
 PLAIN: dict[int, st.SearchStrategy[Any]] = {
-    FieldDescriptor.CPPTYPE_STRING: WORDS | st.text(max_size=8),
+    FieldDescriptor.CPPTYPE_STRING: NAMES | st.text(max_size=8),
     FieldDescriptor.CPPTYPE_BOOL: st.booleans(),
     FieldDescriptor.CPPTYPE_DOUBLE: st.floats(),
     FieldDescriptor.CPPTYPE_INT32: st.integers(-(2**31), 2**31 - 1),
@@ -45,16 +45,16 @@ PLAIN: dict[int, st.SearchStrategy[Any]] = {
 
 
 def messages(kind: Descriptor) -> st.SearchStrategy[Message]:
-    """Any message of this kind, mostly with words that mean something."""
-    made = GetMessageClass(kind)
+    """Arbitrary messages of this type. Their strings are mostly names that exist."""
+    created = GetMessageClass(kind)
     parts = {field.name: _values(field) for field in kind.fields}
-    return st.fixed_dictionaries({}, optional=parts).map(lambda values: made(**values))
+    return st.fixed_dictionaries({}, optional=parts).map(lambda values: created(**values))
 
 
 def _values(field: FieldDescriptor) -> st.SearchStrategy[Any]:
     kind = field.message_type
     if kind is not None and kind.GetOptions().map_entry:
-        return st.dictionaries(WORDS, st.text(max_size=5), max_size=2)
+        return st.dictionaries(NAMES, st.text(max_size=5), max_size=2)
     if kind is not None:
         one = st.deferred(lambda: messages(kind))
     elif field.type == FieldDescriptor.TYPE_BYTES:
@@ -69,28 +69,28 @@ def _values(field: FieldDescriptor) -> st.SearchStrategy[Any]:
 # ---- configuration ----
 
 
-@few
+@fuzz_settings
 @given(st.text(max_size=200))
 def test_any_text_is_a_configuration_or_refused(text: str) -> None:
     with suppress(ConfigError):
         parse(text, Path("cluster.toml"))
 
 
-@few
+@fuzz_settings
 @given(
     st.integers(0), st.integers(0, 40), st.sampled_from(["", '"', "[", "=", "1e999", "x = {}\n"])
 )
 def test_a_damaged_sample_is_a_configuration_or_refused(start: int, cut: int, new: str) -> None:
-    place = start % len(SAMPLE)
+    offset = start % len(SAMPLE)
     with suppress(ConfigError):
-        parse(SAMPLE[:place] + new + SAMPLE[place + cut :], Path("cluster.toml"))
+        parse(SAMPLE[:offset] + new + SAMPLE[offset + cut :], Path("cluster.toml"))
 
 
 # ---- between nodes ----
 
 
-class Wire(asyncio.Transport):
-    """A connection that only notes whether it was cut."""
+class FakeTransport(asyncio.Transport):
+    """A transport that only records whether it was closed."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -117,24 +117,24 @@ def framed(message: bytes) -> bytes:
 ENVELOPES = messages(peer_pb2.Envelope.DESCRIPTOR).map(lambda one: framed(one.SerializeToString()))
 
 
-@few
+@fuzz_settings
 @given(st.lists(st.binary(max_size=50) | ENVELOPES, max_size=5), st.integers(1, 9))
 def test_bytes_before_a_handshake_are_not_delivered_and_are_bounded(
-    said: list[bytes], part: int
+    chunks: list[bytes], step: int
 ) -> None:
-    async def say() -> None:
+    async def feed() -> None:
         node = Node(N1, address_table(N1, N2))
-        link, wire = Link(node.links), Wire()
+        link, wire = Link(node.links), FakeTransport()
         link.connection_made(wire)
-        stream = b"".join(said)
-        for start in range(0, len(stream), part):
+        stream = b"".join(chunks)
+        for start in range(0, len(stream), step):
             if not wire.cut:
-                link.data_received(stream[start : start + part])
+                link.data_received(stream[start : start + step])
             assert len(link._received) <= HELLO_BYTES + 4
         assert node.heard == []
         assert not link.ready
 
-    asyncio.run(say())
+    asyncio.run(feed())
 
 
 # ---- the public API ----
@@ -148,8 +148,8 @@ RPCS = [
 ]
 
 
-class Asker:
-    """One node, and a client that sends it whatever one likes."""
+class FuzzClient:
+    """One node and a client that sends it raw requests."""
 
     def __init__(self) -> None:
         self.runner = asyncio.Runner()
@@ -163,8 +163,8 @@ class Asker:
         )
         self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{self.server.port}")
 
-    def ask(self, method: MethodDescriptor, request: bytes) -> grpc.StatusCode:
-        async def answer() -> grpc.StatusCode:
+    def send(self, method: MethodDescriptor, request: bytes) -> grpc.StatusCode:
+        async def call_once() -> grpc.StatusCode:
             path = f"/{method.containing_service.full_name}/{method.name}"
             call: Any = self.channel.unary_unary(path)(request, timeout=0.2)
             with suppress(grpc.aio.AioRpcError):
@@ -172,7 +172,7 @@ class Asker:
             code: grpc.StatusCode = await call.code()
             return code
 
-        return self.runner.run(answer())
+        return self.runner.run(call_once())
 
     def close(self) -> None:
         self.runner.run(self.channel.close())
@@ -181,10 +181,10 @@ class Asker:
 
 
 @pytest.fixture
-def asker() -> Iterator[Asker]:
-    made = Asker()
-    yield made
-    made.close()
+def client() -> Iterator[FuzzClient]:
+    created = FuzzClient()
+    yield created
+    created.close()
 
 
 REQUESTS = st.sampled_from(RPCS).flatmap(
@@ -197,13 +197,13 @@ REQUESTS = st.sampled_from(RPCS).flatmap(
 
 
 def test_no_request_causes_an_internal_error(
-    asker: Asker, caplog: pytest.LogCaptureFixture
+    client: FuzzClient, caplog: pytest.LogCaptureFixture
 ) -> None:
-    @few
+    @fuzz_settings
     @given(REQUESTS)
-    def ask(asked: tuple[MethodDescriptor, bytes]) -> None:
-        code = asker.ask(*asked)
+    def send(request: tuple[MethodDescriptor, bytes]) -> None:
+        code = client.send(*request)
         assert code not in (grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN), caplog.text
 
     with caplog.at_level(logging.ERROR):
-        ask()
+        send()

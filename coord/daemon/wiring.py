@@ -249,10 +249,10 @@ def _create_coordinator(
     peers: Peers,
 ) -> tuple[Coordinator, Replica, SyncObjEngine]:
     """Creates the components that use no sockets, on the real disk and clock."""
-    name, founders = peers.name, peers.initial_roster()
+    name, initial_roster = peers.name, peers.initial_roster()
     engine = SyncObjEngine(
         name=name,
-        peers=[node.name for node in founders.nodes],
+        peers=[node.name for node in initial_roster.nodes],
         clock=clock,
         rng=rng,
         disk=disk,

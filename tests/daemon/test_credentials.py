@@ -1,4 +1,4 @@
-"""Certificates and callers are exchanged while a node runs, and only for better ones."""
+"""Certificates and access rules are reloaded at runtime, and invalid files are ignored."""
 
 import logging
 from collections.abc import Callable
@@ -30,7 +30,7 @@ ANNA = f'[[access]]\nname = "anna"\ntoken = "sha256:{"0" * 64}"\n'
 
 
 class RunningNode:
-    """What a node has of its papers."""
+    """The credentials of a node, and the files that they come from."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder

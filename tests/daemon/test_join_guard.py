@@ -1,4 +1,4 @@
-"""Who may take part: a node that lost its disk must not come back under its old name."""
+"""Which nodes may join. A node that lost its disk must not rejoin under its old name."""
 
 from contextlib import suppress
 from dataclasses import replace

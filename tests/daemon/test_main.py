@@ -22,33 +22,33 @@ from coord.daemon.main import main
 
 refuse, start = sys.argv.pop(1), threading._start_new_thread
 
-def no_room(*arguments):
-    if refuse == "told":
+def fail_to_start(*arguments):
+    if refuse == "with_error":
         raise RuntimeError("can't start new thread")
-    return 1  # The thread was made, and found no memory to begin.
+    return 1  # The thread was created, but had no memory to start running.
 
-def gate(record):
+def fail_once_leading(record):
     if "this node leads" in record.getMessage():
-        threading._start_new_thread = no_room
+        threading._start_new_thread = fail_to_start
     return True
 
 if refuse == "later":
     from coord.logqueue import stderr
-    stderr.addFilter(gate)
+    stderr.addFilter(fail_once_leading)
 else:
-    threading._start_new_thread = no_room
+    threading._start_new_thread = fail_to_start
 main(prog_name="coordd")
 """
-"""A node on a machine that has no room for threads: from the start, or once it leads."""
+"""Runs a node on which starting a thread fails, either from the start or once it is the leader."""
 
 
-@pytest.mark.parametrize("refused", ["told", "silently"])
+@pytest.mark.parametrize("refused", ["with_error", "silently"])
 def test_a_node_that_cannot_start_threads_exits_with_an_error(tmp_path: Path, refused: str) -> None:
-    places = LocalCluster(tmp_path, nodes=1)
+    cluster = LocalCluster(tmp_path, nodes=1)
     soon = "import coord.system; coord.system.THREAD_START_TIMEOUT_S = 1\n"
     command = (sys.executable, "-c", soon + WITHOUT_THREADS, refused)
     ended = subprocess.run(
-        [*command, "--config", places.config, "--node", "n1"],
+        [*command, "--config", cluster.config, "--node", "n1"],
         capture_output=True,
         text=True,
         timeout=TIMEOUT_S,
@@ -56,38 +56,38 @@ def test_a_node_that_cannot_start_threads_exits_with_an_error(tmp_path: Path, re
     assert ended.returncode == 1
     assert "can start no more threads" in ended.stderr
     assert "Traceback" not in ended.stderr
-    asyncio.run(places.close())
+    asyncio.run(cluster.close())
 
 
 def test_a_running_node_needs_no_new_thread_to_work_or_stop(tmp_path: Path) -> None:
-    places = LocalCluster(tmp_path, nodes=1)
+    cluster = LocalCluster(tmp_path, nodes=1)
     command = (sys.executable, "-c", WITHOUT_THREADS, "later")
     with subprocess.Popen(
-        [*command, "--config", places.config, "--node", "n1"], stderr=subprocess.PIPE, text=True
+        [*command, "--config", cluster.config, "--node", "n1"], stderr=subprocess.PIPE, text=True
     ) as node:
         assert node.stderr is not None
-        giving_up = threading.Timer(TIMEOUT_S, node.kill)
-        giving_up.start()
+        deadline = threading.Timer(TIMEOUT_S, node.kill)
+        deadline.start()
         for line in node.stderr:
             if "this node leads" in line:
                 node.send_signal(signal.SIGTERM)
-        giving_up.cancel()
+        deadline.cancel()
         assert node.wait() == 0
-    asyncio.run(places.close())
+    asyncio.run(cluster.close())
 
 
 def test_a_node_sends_ready_watchdog_and_stopping_to_systemd(
     tmp_path: Path,
 ) -> None:
-    places = LocalCluster(tmp_path, nodes=1)
+    cluster = LocalCluster(tmp_path, nodes=1)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(TIMEOUT_S)
-        told = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "200000"}
+        environment = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "200000"}
         command = (sys.executable, "-m", "coord.daemon.main")
         with subprocess.Popen(
-            [*command, "--config", places.config, "--node", "n1"],
-            env=os.environ | told,
+            [*command, "--config", cluster.config, "--node", "n1"],
+            env=os.environ | environment,
             stderr=subprocess.DEVNULL,
         ) as node:
             assert systemd.recv(200) == b"READY=1\nSTATUS=node n1 of cluster local"
@@ -97,4 +97,4 @@ def test_a_node_sends_ready_watchdog_and_stopping_to_systemd(
             while systemd.recv(200) != b"STOPPING=1":
                 pass
             assert node.wait(TIMEOUT_S) == 0
-    asyncio.run(places.close())
+    asyncio.run(cluster.close())

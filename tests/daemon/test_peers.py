@@ -1,4 +1,4 @@
-"""What a node knows of the others follows the replicated list."""
+"""A node's view of its peers follows the replicated cluster configuration."""
 
 from pathlib import Path
 from typing import Any
@@ -56,8 +56,8 @@ def test_the_config_digest_is_dropped_after_the_first_membership_change() -> Non
 
 
 def test_after_a_full_restart_peers_are_checked_against_the_roster_in_the_log() -> None:
-    """Found by the simulator: their states come to the newest list only once there is a leader, and
-    by the oldest one they refused whoever had been replaced."""
+    """The state reaches the newest roster only once there is a leader. With the older roster, nodes
+    would refuse a replaced peer and might never elect one."""
     peers, state = make_peers(), State()
     old, new = peer_pb2.Hello(incarnation=b"old"), peer_pb2.Hello(incarnation=b"new")
     assert peers.check_peer(N2, old) is None

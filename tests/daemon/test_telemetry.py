@@ -1,4 +1,4 @@
-"""OTEL_* in a node's environment decides about spans."""
+"""The OTEL_* environment variables configure tracing."""
 
 import logging
 import subprocess
@@ -50,7 +50,7 @@ async def test_spans_are_sent_to_the_configured_endpoint(monkeypatch: pytest.Mon
         for listener in node.listeners:
             listener([Moved(lost)])
         await stack.aclose()
-        assert b"payments" in b"".join(received), "the last ones leave before the node does"
+        assert b"payments" in b"".join(received), "pending spans are exported at shutdown"
 
 
 async def test_tracing_that_is_disabled_or_misconfigured_does_not_stop_the_node(

@@ -56,10 +56,10 @@ async def connect(listener, context: ssl.SSLContext | None = None):
     )
 
 
-async def echoes(client, word=b"use"):
+async def echoes(client, payload=b"use"):
     reader, writer = client
-    writer.write(word)
-    return await asyncio.wait_for(reader.read(100), 20) == word
+    writer.write(payload)
+    return await asyncio.wait_for(reader.read(100), 20) == payload
 
 
 def descriptors():

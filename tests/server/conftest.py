@@ -1,4 +1,4 @@
-"""A real gRPC server on loopback, over a cluster of one in memory."""
+"""Fixtures for a real gRPC server on loopback, backed by an in-memory node."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -11,7 +11,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2_grpc, discovery_pb2_grpc, member_pb2_grpc
 from coord.server.serve import Server, start_server
-from tests.server.member_stream import TIMEOUT_S, Service
+from tests.server.member_stream import TIMEOUT_S, SessionClient
 from tests.server.one_node import OneNode, RandomSource
 
 
@@ -24,12 +24,12 @@ async def _serving(
     server: Server = await start_server(
         node, address=address, clock=node.clock, rng=RandomSource(), **options
     )
-    async with AsyncExitStack() as ending:
-        ending.push_async_callback(server.stop)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(server.stop)
 
         async def channel(*settings: tuple[str, int]) -> grpc.aio.Channel:
             target = f"127.0.0.1:{server.port}"
-            return await ending.enter_async_context(grpc.aio.insecure_channel(target, settings))
+            return await stack.enter_async_context(grpc.aio.insecure_channel(target, settings))
 
         shared = await channel()
         members = member_pb2_grpc.MemberServiceStub(shared)
@@ -40,15 +40,15 @@ async def _serving(
             members=members,
             discovery=discovery_pb2_grpc.DiscoveryServiceStub(shared),
             admin=admin_pb2_grpc.AdminServiceStub(shared),
-            connect=lambda: Service(members),
-            reach=channel,
+            connect=lambda: SessionClient(members),
+            new_channel=channel,
         )
 
 
-async def _eventually(true: Callable[[], Any]) -> None:
-    """Returns when `true()` is; fails after a deadline that only a defect exceeds."""
+async def _eventually(condition: Callable[[], Any]) -> None:
+    """Waits until `condition()` is true. Fails after TIMEOUT_S."""
     async with asyncio.timeout(TIMEOUT_S):
-        while not true():  # noqa: ASYNC110 -- what is waited for has no event of its own
+        while not condition():  # noqa: ASYNC110 -- the condition has no event to wait on
             await asyncio.sleep(0.005)
 
 

@@ -1,4 +1,5 @@
-"""Members that do at once what they are asked to, and calls that are refused."""
+"""Helpers for server tests: members that obey every request, and calls that are expected to
+fail."""
 
 import asyncio
 from typing import Any
@@ -15,35 +16,35 @@ async def refusal(call: Any) -> tuple[grpc.StatusCode, str]:
     return refused.value.code(), str(refused.value.details())
 
 
-class Willing:
-    """A member that does at once what it is asked to."""
+class CooperativeMember:
+    """A member that releases, confirms takeovers and exits for drills as soon as it is asked."""
 
-    def __init__(self, service: Any, session: bytes) -> None:
-        self.service, self.session = service, session
-        self.acting = asyncio.create_task(self._act())
+    def __init__(self, stream: Any, session: bytes) -> None:
+        self.stream, self.session = stream, session
+        self.task = asyncio.create_task(self._respond())
 
-    async def _act(self) -> None:
+    async def _respond(self) -> None:
         while True:
-            asked = await self.service.read("")
-            if isinstance(asked, member_pb2.ReleaseRequested):
-                given = [asked.slot_term]
-                released = member_pb2.Released(session_id=self.session, slot_terms=given)
-                await self.service.send(released=released)
-            elif isinstance(asked, member_pb2.Roles) and asked.owned:
-                await self.service.beat(self.session, taken=list(asked.owned))
-            elif isinstance(asked, member_pb2.DrillRequested):
-                await self.service.send(close=member_pb2.Close(session_id=self.session))
+            message = await self.stream.read("")
+            if isinstance(message, member_pb2.ReleaseRequested):
+                slot_terms = [message.slot_term]
+                released = member_pb2.Released(session_id=self.session, slot_terms=slot_terms)
+                await self.stream.send(released=released)
+            elif isinstance(message, member_pb2.Roles) and message.owned:
+                await self.stream.beat(self.session, taken=list(message.owned))
+            elif isinstance(message, member_pb2.DrillRequested):
+                await self.stream.send(close=member_pb2.Close(session_id=self.session))
 
 
-async def join(world: Any, group: str, *members: str, **said: Any) -> list[Willing]:
+async def join(env: Any, group: str, *members: str, **fields: Any) -> list[CooperativeMember]:
     joined = []
     for member in members:
-        service = world.connect()
-        session = (await service.join(group, member, **said)).session_id
-        joined.append(Willing(service, session))
+        stream = env.connect()
+        session = (await stream.join(group, member, **fields)).session_id
+        joined.append(CooperativeMember(stream, session))
     return joined
 
 
-def part(members: list[Willing]) -> None:
+def stop_members(members: list[CooperativeMember]) -> None:
     for member in members:
-        member.acting.cancel()
+        member.task.cancel()

@@ -1,4 +1,4 @@
-"""A member, as seen from the wire: sends and reads the messages of a Session stream."""
+"""A minimal client for the Session stream, which sends and reads raw messages."""
 
 import asyncio
 from contextlib import suppress
@@ -10,10 +10,10 @@ import grpc
 from coord.api.v1 import member_pb2, member_pb2_grpc
 
 TIMEOUT_S = 20
-"""For a loaded machine; what is waited for takes milliseconds."""
+"""Generous, for a loaded machine. The awaited events normally take milliseconds."""
 
 
-class Service:
+class SessionClient:
     """A member's end of a Session stream."""
 
     def __init__(self, members: member_pb2_grpc.MemberServiceStub) -> None:
@@ -37,20 +37,20 @@ class Service:
                     return getattr(response, found)
 
     async def end(self) -> grpc.StatusCode:
-        """Reads on until the node ends the stream."""
+        """Reads until the node ends the stream, and returns the status code."""
         async with asyncio.timeout(TIMEOUT_S):
             with suppress(grpc.aio.AioRpcError):
                 while await self.call.read() is not grpc.aio.EOF:
                     pass
             return await self.call.code()
 
-    async def join(self, group: str, member: str, **said: Any) -> member_pb2.Opened:
-        said.setdefault("request_id", f"{group}/{member}")
-        await self.send(open=member_pb2.Open(group=group, member=member, **said))
+    async def join(self, group: str, member: str, **fields: Any) -> member_pb2.Opened:
+        fields.setdefault("request_id", f"{group}/{member}")
+        await self.send(open=member_pb2.Open(group=group, member=member, **fields))
         return await self.read("opened")
 
-    async def beat(self, *sessions: bytes, **said: Any) -> int:
+    async def beat(self, *sessions: bytes, **fields: Any) -> int:
         sequence = next(self._sequence)
-        beats = [member_pb2.Beat(session_id=s, sequence=sequence, **said) for s in sessions]
+        beats = [member_pb2.Beat(session_id=s, sequence=sequence, **fields) for s in sessions]
         await self.send(beats=member_pb2.Beats(beats=beats))
         return sequence

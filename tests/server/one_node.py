@@ -1,7 +1,6 @@
-"""A cluster of one, in memory: the real rules behind the face that servers see.
+"""An in-memory `Coordinator` with the real state machine and planner, for server tests.
 
-What it leaves out is agreement (one node always agrees with itself) and time, which tests move by
-hand. Tests reach it through the fixtures at the end.
+It has no Raft and no real time: commands apply at once, and tests advance the clock.
 """
 
 import asyncio
@@ -26,7 +25,7 @@ from coord.core.leases import LeaseClock
 from coord.core.nodes import Roster, initial_roster
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import Probe
-from coord.core.planning.ranking import Report as Told
+from coord.core.planning.ranking import Report as MemberReport
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Outcome, Settings, State
 from coord.engine.port import EngineStatus, PeerStatus, RaftRole
@@ -38,7 +37,7 @@ from coord.store.v1 import peer_pb2
 
 
 class Clock:
-    """Moves only when a test says so."""
+    """A clock that only tests advance."""
 
     def __init__(self) -> None:
         self.ms = 1_000_000
@@ -56,7 +55,7 @@ class Clock:
 
 
 class RandomSource:
-    """Never the same twice, always the same in each run."""
+    """Returns distinct tokens, in the same order in every run."""
 
     def __init__(self) -> None:
         self._count = count(1)
@@ -69,7 +68,7 @@ class RandomSource:
 
 
 class OneNode:
-    """A `Coordinator` that needs no others."""
+    """A single node that implements `Coordinator`."""
 
     def __init__(self, name: str = "n1") -> None:
         self.name = NodeName(name)
@@ -79,34 +78,34 @@ class OneNode:
         self.draining = False
         self.quorum = True
         self.leader: OneNode | None = self
-        self.beats_max = 1 << 30
-        self.beats_refused = 0
-        self.beaten = 0
-        self.confirmed = 0
+        self.heartbeats_max = 1 << 30
+        self.heartbeats_refused = 0
+        self.heartbeats_received = 0
+        self.read_barriers = 0
         self.reports: list[peer_pb2.NodeReport] = [
             peer_pb2.NodeReport(node=name, role="leader", api="127.0.0.1:7101"),
             peer_pb2.NodeReport(node="n2", role="follower", api="127.0.0.1:7102"),
             peer_pb2.NodeReport(node="n3", role="follower", api="127.0.0.1:7103"),
         ]
         self.silent: dict[NodeName, int] = {NodeName(f"n{i}"): 100 for i in (1, 2, 3)}
-        self.cut_off: set[NodeName] = set()
-        """Nodes that this one has no connection to."""
+        self.disconnected: set[NodeName] = set()
+        """Nodes to which this one has no connection."""
         self.streams: dict[SessionId, MemberStream] = {}
-        self.said: dict[Handle, Told] = {}
-        self.seen: dict[Handle, Probe] = {}
+        self.member_reports: dict[Handle, MemberReport] = {}
+        self.probes: dict[Handle, Probe] = {}
         self.leases = LeaseClock(self.clock.ms)
         self.planner = Planner()
         self.listeners: list[Callable[[Sequence[Event]], None]] = []
         self.handler: Callable[[str, bytes, str], Awaitable[bytes]] | None = None
         self._batch: dict[SessionId, tuple[int, Sequence[tuple[int, int]]]] = {}
 
-    # ---- what tests do to it ----
+    # ---- controls for tests ----
 
     def create(self, name: str, **spec: Any) -> None:
         self.apply(PutGroup(request_id="", name=GroupName(name), spec=GroupSpec(**spec)))
 
     def pass_ms(self, ms: int) -> None:
-        """Time goes by, in steps that no lease clock takes for a stall."""
+        """Advances time in steps small enough that the lease clock sees no stall."""
         while ms > 0:
             self.clock.ms += min(ms, 100)
             ms -= 100
@@ -114,19 +113,19 @@ class OneNode:
             self._plan()
 
     def apply(self, command: Command) -> list[Event]:
-        """One log entry, and all that follows from it."""
+        """Applies one command, then the planner's resulting commands."""
         events = self._apply(command)
         self._plan()
         return events
 
-    # ---- one log entry ----
+    # ---- applying commands ----
 
     def view(self) -> View:
         return View(
             state=self.state,
             leases=self.leases,
-            reports=self.said,
-            probes=self.seen,
+            reports=self.member_reports,
+            probes=self.probes,
             wall_ms=WallMs(self.clock.wall_ms()),
         )
 
@@ -142,13 +141,13 @@ class OneNode:
         index = LogIndex(self.state.applied + 1)
         events = apply(self.state, index, command)
         for event in events:
-            self._follow(event, index)
+            self._dispatch_event(event, index)
         self.planner.observe(self.view(), events)
         for listener in list(self.listeners):
             listener(events)
         return events
 
-    def _follow(self, event: Event, index: LogIndex) -> None:
+    def _dispatch_event(self, event: Event, index: LogIndex) -> None:
         sessions = self.state.sessions
         match event:
             case Opened(session):
@@ -183,7 +182,7 @@ class OneNode:
             case _:
                 pass
 
-    # ---- the face that servers see ----
+    # ---- Coordinator ----
 
     def header(self) -> Header:
         return Header(
@@ -205,7 +204,7 @@ class OneNode:
             first_index=LogIndex(1),
             quorum=self.quorum,
             peers=tuple(
-                PeerStatus(peer, peer not in self.cut_off)
+                PeerStatus(peer, peer not in self.disconnected)
                 for peer in self.silent
                 if peer != self.name
             ),
@@ -230,16 +229,16 @@ class OneNode:
     def facts(self, session: Handle) -> MemberFacts | None:
         if not self.leading:
             return None
-        said = self.said.get(session, Told())
+        report = self.member_reports.get(session, MemberReport())
         return MemberFacts(
-            report=Report(health=said.health, detail=said.detail, progress=said.progress),
+            report=Report(health=report.health, detail=report.detail, progress=report.progress),
             silent_ms=self.leases.silent_ms(session),
             lease_left_ms=self.leases.left_ms(session),
-            probe=self.seen[session].detail if session in self.seen else "",
+            probe=self.probes[session].detail if session in self.probes else "",
         )
 
     def record_probe(self, session: Handle, probe: Probe) -> None:
-        self.seen[session] = probe
+        self.probes[session] = probe
 
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
         await asyncio.sleep(0)
@@ -255,14 +254,14 @@ class OneNode:
         return outcome
 
     async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
-        self.confirmed += 1
+        self.read_barriers += 1
         if not self.quorum:
             raise Unavailable("no majority of nodes answers", leader="")
         self.apply(Barrier())
 
     async def call_leader(self, method: str, request: bytes, *, actor: str = "") -> bytes:
         if self.leader is None or self.leader.handler is None:
-            raise Unavailable("nobody leads at present", leader="")
+            raise Unavailable("there is no leader", leader="")
         return await self.leader.handler(method, request, actor)
 
     def serve_calls(self, handler: Callable[[str, bytes, str], Awaitable[bytes]]) -> None:
@@ -272,21 +271,23 @@ class OneNode:
         self.streams[session] = stream
 
     def detach(self, stream: MemberStream) -> None:
-        self.streams = {s: known for s, known in self.streams.items() if known is not stream}
+        self.streams = {
+            s: existing for s, existing in self.streams.items() if existing is not stream
+        }
 
     def heartbeat(
         self, session: SessionId, sequence: int, report: Report, taken: Sequence[Any] = ()
     ) -> None:
-        """All heartbeats of one turn of the loop are one entry, as in one window."""
-        if len(self._batch) >= self.beats_max:
-            self.beats_refused += 1
+        """Heartbeats within one iteration of the event loop are batched into one log entry."""
+        if len(self._batch) >= self.heartbeats_max:
+            self.heartbeats_refused += 1
             raise TooMuch("too many heartbeats wait for a leader")
         if taken:
             taken = check_taken(self.state, session, taken, TAKEN_MAX)
-        self.beaten += 1
+        self.heartbeats_received += 1
         handle = self.state.handles.get(session)
         if handle is not None:
-            self.said[handle] = Told(
+            self.member_reports[handle] = MemberReport(
                 health=report.health, detail=report.detail, progress=report.progress
             )
         if not self._batch:
@@ -298,17 +299,17 @@ class OneNode:
         if not self.quorum:
             return
         handles = self.state.handles
-        known = {handles[session]: beat for session, beat in batch.items() if session in handles}
+        existing = {handles[session]: beat for session, beat in batch.items() if session in handles}
         for session in batch:
             if session not in handles and (stream := self.streams.pop(session, None)):
                 stream.closed(session, "unknown", "no such session")
         taken = [
             Taken(handle=handle, slot=SlotIndex(slot), term=term, delay_ms=7)  # type: ignore[arg-type]
-            for handle, (_, terms) in known.items()
+            for handle, (_, terms) in existing.items()
             for slot, term in terms
         ]
-        sequences = tuple(sequence for sequence, _ in known.values())
-        self.apply(Renew(handles=tuple(known), sequences=sequences, taken=tuple(taken)))
+        sequences = tuple(sequence for sequence, _ in existing.values())
+        self.apply(Renew(handles=tuple(existing), sequences=sequences, taken=tuple(taken)))
 
     def subscribe(self, listener: Callable[[Sequence[Event]], None]) -> Callable[[], None]:
         self.listeners.append(listener)
@@ -320,10 +321,10 @@ class OneNode:
         return self.view()
 
     def request_drill(self, session: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
-        known = self.state.sessions[session]
-        stream = self.streams.get(known.id)
+        existing = self.state.sessions[session]
+        stream = self.streams.get(existing.id)
         if stream is not None:
-            stream.drill_requested(known, kind, duration_ms, drill_id)
+            stream.drill_requested(existing, kind, duration_ms, drill_id)
         return stream is not None
 
     def transfer_leadership(self, to: NodeName | None) -> bool:

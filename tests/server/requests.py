@@ -92,7 +92,7 @@ def method_of(call):
 
 
 def request_for(call, **fields):
-    """`fields` replace the usual ones."""
+    """A valid request. `fields` override the defaults."""
     assert call in _FIELDS, f"{call} is new: add a valid request for it"
     kind = message_factory.GetMessageClass(method_of(call).input_type)
     return kind(**(_FIELDS[call] | fields))
@@ -120,17 +120,17 @@ async def protected(serving, node=None) -> AsyncIterator[SimpleNamespace]:
     """A server that knows the callers in ACCESS by a token equal to their name."""
     node = node or populated()
     authorizer = Authorizer(node.clock, ["n1"], ACCESS)
-    async with serving(node, authorizer=authorizer) as world:
-        world.authorizer = authorizer
-        yield world
+    async with serving(node, authorizer=authorizer) as env:
+        env.authorizer = authorizer
+        yield env
 
 
-async def send(world, call, request, caller=""):
+async def send(env, call, request, caller=""):
     """The name of the status, or of an OpenFailed's reason; and the responses."""
 
     # Not with grpc.aio, which reports INTERNAL if a stream is refused before its first write.
     def blocking():
-        with grpc.insecure_channel(f"127.0.0.1:{world.server.port}") as channel:
+        with grpc.insecure_channel(f"127.0.0.1:{env.server.port}") as channel:
             try:
                 return _exchange(channel, method_of(call), request, caller)
             except grpc.RpcError as error:
@@ -149,8 +149,8 @@ def _exchange(channel, method, request, caller):
     )
     metadata = (("authorization", f"Bearer {caller}"),) if caller else ()
     if not method.client_streaming:
-        answer = start(request, metadata=metadata, timeout=TIMEOUT_S)
-        return "OK", [next(answer) if method.server_streaming else answer]
+        response = start(request, metadata=metadata, timeout=TIMEOUT_S)
+        return "OK", [next(response) if method.server_streaming else response]
     outgoing, responses = queue.SimpleQueue(), []
     outgoing.put(request)
     if not request.HasField("beats"):

@@ -14,7 +14,7 @@ from coord.errors import InvalidArgument, NotFound, OutcomeUnknown, Unavailable
 from coord.server.rpc.dispatch import Call
 from coord.system import SystemClock
 from tests.node.loops import running, until
-from tests.server.helpers import join, part
+from tests.server.helpers import join, stop_members
 
 DELETE = DeleteGroup(request_id="r", name="g")
 ADD_NODE = admin_pb2.AddNodeRequest(
@@ -149,13 +149,13 @@ async def test_an_uncommitted_unary_open_is_unknown(monkeypatch):
 
 
 async def test_an_invalid_unary_heartbeat_opens_no_session(serving):
-    async with serving() as world:
-        world.node.create("g")
+    async with serving() as env:
+        env.node.create("g")
         request = member_pb2.HeartbeatRequest(
             open={"group": "g", "member": "a"}, beat={"sequence": 0}
         )
-        assert isinstance(await error_from(world.members.Heartbeat(request)), InvalidArgument)
-        assert not world.node.state.sessions
+        assert isinstance(await error_from(env.members.Heartbeat(request)), InvalidArgument)
+        assert not env.node.state.sessions
 
 
 async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
@@ -174,43 +174,43 @@ async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
 
 
 async def test_the_retry_of_an_applied_request_is_not_rejected(serving):
-    async with serving() as world:
+    async with serving() as env:
         request = admin_pb2.CreateGroupRequest(name="g", request_id="r")
-        await world.admin.CreateGroup(request)
-        await world.admin.DeleteGroup(admin_pb2.DeleteGroupRequest(name="g"))
-        error = await error_from(world.admin.CreateGroup(request))
+        await env.admin.CreateGroup(request)
+        await env.admin.DeleteGroup(admin_pb2.DeleteGroupRequest(name="g"))
+        error = await error_from(env.admin.CreateGroup(request))
         assert isinstance(error, OutcomeUnknown)
         assert "was applied" in error.message
 
 
 @pytest.mark.parametrize("kind", ["crash", "switchover"])
 async def test_a_repeated_drill_runs_once(serving, kind):
-    async with serving() as world:
-        world.node.create("g", lease_ms=1000)
-        members = await join(world, "g", "a", "b", "c", drillable=True)
+    async with serving() as env:
+        env.node.create("g", lease_ms=1000)
+        members = await join(env, "g", "a", "b", "c", drillable=True)
         request = admin_pb2.RunDrillRequest(group="g", kind=kind, request_id="r")
-        first, second = await asyncio.gather(*(world.admin.RunDrill(request) for _ in range(2)))
-        third = await world.admin.RunDrill(request)
+        first, second = await asyncio.gather(*(env.admin.RunDrill(request) for _ in range(2)))
+        third = await env.admin.RunDrill(request)
         assert first.drill == second.drill == third.drill
-        assert world.node.state.owner_of("g").member == "b"
-        assert len(world.node.state.drills["g"]) == 1
-        part(members)
+        assert env.node.state.owner_of("g").member == "b"
+        assert len(env.node.state.drills["g"]) == 1
+        stop_members(members)
 
 
 async def test_a_drill_without_a_recorded_result_is_unknown_and_not_repeated(serving):
-    async with serving() as world:
-        world.node.create("g", lease_ms=1000)
-        members = await join(world, "g", "a", "b", "c", drillable=True)
+    async with serving() as env:
+        env.node.create("g", lease_ms=1000)
+        members = await join(env, "g", "a", "b", "c", drillable=True)
         request = admin_pb2.RunDrillRequest(group="g", kind="crash", request_id="r")
-        submit = world.node.submit
+        submit = env.node.submit
 
         async def lose_result(command, **options):
             if getattr(command, "action", "") == "drill":
                 raise Unavailable("no majority")
             return await submit(command, **options)
 
-        world.node.submit = lose_result
+        env.node.submit = lose_result
         for _ in range(2):
-            assert isinstance(await error_from(world.admin.RunDrill(request)), OutcomeUnknown)
-            assert world.node.state.owner_of("g").member == "b"
-        part(members)
+            assert isinstance(await error_from(env.admin.RunDrill(request)), OutcomeUnknown)
+            assert env.node.state.owner_of("g").member == "b"
+        stop_members(members)

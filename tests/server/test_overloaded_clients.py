@@ -36,8 +36,8 @@ def overloaded(serving, monkeypatch):
     @asynccontextmanager
     async def start(owner=Authorizer, name="authenticate", refusals=REFUSALS):
         refusing(monkeypatch, owner, name, refusals)
-        async with serving(populated()) as world:
-            yield world.node, [f"127.0.0.1:{world.server.port}"]
+        async with serving(populated()) as env:
+            yield env.node, [f"127.0.0.1:{env.server.port}"]
 
     return start
 

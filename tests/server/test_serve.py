@@ -1,4 +1,4 @@
-"""Starting: a clear error, or a server."""
+"""Starting and stopping the server."""
 
 import gc
 from typing import Any
@@ -13,32 +13,32 @@ from coord.server.member.outbox import Outbox
 
 
 async def test_a_port_in_use_is_a_configuration_error(serving: Any) -> None:
-    async with serving() as world:
-        with pytest.raises(ConfigError, match=f"127.0.0.1:{world.server.port}: the port is in use"):
-            async with serving(address=f"127.0.0.1:{world.server.port}"):
+    async with serving() as env:
+        with pytest.raises(ConfigError, match=f"127.0.0.1:{env.server.port}: the port is in use"):
+            async with serving(address=f"127.0.0.1:{env.server.port}"):
                 pass
 
 
 async def test_an_ended_stream_is_freed_without_the_garbage_collector(
     serving: Any, eventually: Any
 ) -> None:
-    """Nodes run for years, and their garbage collector hardly ever looks at what is old."""
+    """Nodes run for years and rarely collect old objects, so a reference cycle would be a leak."""
 
-    def left() -> list[object]:
+    def outboxes() -> list[object]:
         return [one for one in gc.get_objects() if isinstance(one, Outbox)]
 
-    async with serving() as world:
-        world.node.create("payments")
-        service = world.connect()
+    async with serving() as env:
+        env.node.create("payments")
+        stream = env.connect()
         gc.collect()
         gc.disable()
         try:
-            session = (await service.join("payments", "gateway-1")).session_id
-            await service.beat(session)
-            await service.read("acks")
-            assert len(left()) == 1
-            service.call.cancel()
-            await eventually(lambda: not left())
+            session = (await stream.join("payments", "gateway-1")).session_id
+            await stream.beat(session)
+            await stream.read("acks")
+            assert len(outboxes()) == 1
+            stream.call.cancel()
+            await eventually(lambda: not outboxes())
         finally:
             gc.enable()
 
@@ -47,21 +47,21 @@ async def test_a_graceful_stop_ends_streams_with_unavailable_and_no_goaway_error
     serving: Any, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """grpcio clients print a line to stderr for each GOAWAY frame with an error code."""
-    async with serving() as world:
-        world.node.create("payments")
-        member = world.connect()
+    async with serving() as env:
+        env.node.create("payments")
+        member = env.connect()
         await member.join("payments", "gateway-1")
-        health = health_pb2_grpc.HealthStub(world.channel)
+        health = health_pb2_grpc.HealthStub(env.channel)
         streams = [
             member.call,
-            world.discovery.Watch(discovery_pb2.WatchRequest()),
+            env.discovery.Watch(discovery_pb2.WatchRequest()),
             health.Watch(health_pb2.HealthCheckRequest()),
         ]
         for stream in streams:
             await stream.read()
         capfd.readouterr()
 
-        await world.server.stop(grace_s=5)
+        await env.server.stop(grace_s=5)
 
         for stream in streams:
             with pytest.raises(grpc.aio.AioRpcError, match="node n1 is stopping") as ended:  # noqa: PT012

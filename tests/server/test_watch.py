@@ -1,4 +1,4 @@
-"""How changes reach many watchers."""
+"""The message queue of one watcher."""
 
 import pytest
 

@@ -202,9 +202,8 @@ class Drills:
                 drill.passed = False
                 drill.detail += f"; {problem}"
             if not drill.passed:
-                drill.detail += (
-                    f"; {await self._switch_back(group.name, primary, actor, request_id)}"
-                )
+                recovery = await self._switch_back(group.name, primary, actor, request_id)
+                drill.detail += f"; {recovery}"
         finally:
             waiter.close()
         with after_change(f"the drill ran ({format_outcome(drill)})"):

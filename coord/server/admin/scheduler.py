@@ -19,7 +19,7 @@ from coord.ports import Clock, RandomSource
 from coord.server.admin.drills import Drills, format_outcome
 from coord.server.admin.switchover import run_switchover
 
-log = logging.getLogger("coord.server.keeper")
+log = logging.getLogger("coord.server.keeper")  # Log filters rely on this name.
 
 POLL_INTERVAL_S: Final = 1.0
 CONCURRENT_MAX: Final = 16

@@ -40,7 +40,7 @@ from coord.server.rpc.status import ErrorStatus, stopping_error
 from coord.server.rpc.transport import Handler
 from coord.server.rpc.validation import is_change, parse, validate_request
 
-log = logging.getLogger("coord.server.gate")
+log = logging.getLogger("coord.server.gate")  # Log filters rely on this name.
 
 REQUEST_TIMEOUT_S: Final = 10.0
 """From a call's headers to the end of its request, and between reflection requests."""
@@ -68,6 +68,8 @@ class _Method:
 
 
 class Interceptor:
+    """Builds the gRPC handlers, and tracks their calls so that it can end them at shutdown."""
+
     def __init__(
         self,
         coordinator: Coordinator,
@@ -102,9 +104,9 @@ class Interceptor:
                 await result.abort(context)
             return result
 
-        wrapped = (
-            handle if method.public or not self._wrapper else self._wrapper(method.path, handle)
-        )
+        wrapped: Serve = handle
+        if self._wrapper and not method.public:
+            wrapped = self._wrapper(method.path, handle)
         if method.streams_responses:
             return grpc.stream_stream_rpc_method_handler(wrapped)
         return grpc.stream_unary_rpc_method_handler(wrapped)
@@ -137,6 +139,7 @@ class Interceptor:
             quota = admission.public_streams if public else admission.watches
         else:
             quota = admission.calls
+        is_read = public or permission is Permission.READ
         return _Method(
             path=path,
             serve=serve,
@@ -145,9 +148,7 @@ class Interceptor:
             streams_requests=descriptor.client_streaming,
             streams_responses=streams,
             quota=quota,
-            share=admission.reads
-            if public or permission is Permission.READ
-            else admission.commands,
+            share=admission.reads if is_read else admission.commands,
         )
 
     async def _serve(self, method: _Method, context: Context) -> bytes | ErrorStatus | None:

@@ -1,4 +1,4 @@
-"""How operators change the nodes, and what the leader then does by itself."""
+"""Adding, replacing and removing nodes, and the promotion of learners."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -18,69 +18,69 @@ N4 = NodeName("n4")
 
 
 def n4(**fields: Any) -> admin_pb2.AddNodeRequest:
-    places = {"peer": "h4:1", "api": "h4:2", "http": "h4:3"}
-    return admin_pb2.AddNodeRequest(**({"name": N4} | places | fields))
+    addresses = {"peer": "h4:1", "api": "h4:2", "http": "h4:3"}
+    return admin_pb2.AddNodeRequest(**({"name": N4} | addresses | fields))
 
 
-def reports(node: OneNode, name: str, **fields: Any) -> None:
-    told = {"feature_level": 2, "incarnation": name.encode()} | fields
-    node.reports = [*node.reports, peer_pb2.NodeReport(node=name, **told)]
+def add_report(node: OneNode, name: str, **fields: Any) -> None:
+    values = {"feature_level": 2, "incarnation": name.encode()} | fields
+    node.reports = [*node.reports, peer_pb2.NodeReport(node=name, **values)]
     node.silent[NodeName(name)] = 0
 
 
 @asynccontextmanager
 async def upgraded(serving: Any) -> AsyncIterator[Any]:
-    """All nodes know how to follow a change."""
-    async with serving() as world:
-        for report in world.node.reports:
+    """A server whose nodes all support membership changes."""
+    async with serving() as env:
+        for report in env.node.reports:
             report.feature_level = 2
-        yield world
+        yield env
 
 
 async def test_a_retried_add_creates_one_node(serving: Any) -> None:
-    async with upgraded(serving) as world:
+    async with upgraded(serving) as env:
         for _ in range(2):
-            assert (await world.admin.AddNode(n4(request_id="r"))).epoch == 1
-        found = world.node.state.roster.node(N4)
+            assert (await env.admin.AddNode(n4(request_id="r"))).epoch == 1
+        found = env.node.state.roster.node(N4)
         assert (found.role, found.peer, found.since) == (NodeRole.LEARNER, "h4:1", 1)
-        code, why = await refusal(world.admin.AddNode(n4()))
+        code, message = await refusal(env.admin.AddNode(n4()))
         assert code == grpc.StatusCode.ALREADY_EXISTS
-        assert "coordctl node replace n4" in why
+        assert "coordctl node replace n4" in message
 
 
 async def test_a_replaced_node_keeps_the_addresses_that_the_request_omits(serving: Any) -> None:
-    async with upgraded(serving) as world:
-        await world.admin.AddNode(n4())
+    async with upgraded(serving) as env:
+        await env.admin.AddNode(n4())
         request = admin_pb2.AddNodeRequest(name=N4, replace=True, api="new:2")
-        await world.admin.AddNode(request)
-        found = world.node.state.roster.node(N4)
+        await env.admin.AddNode(request)
+        found = env.node.state.roster.node(N4)
         assert (found.peer, found.api, found.since) == ("h4:1", "new:2", 2)
 
 
 async def test_invalid_changes_are_refused_and_a_dry_run_changes_nothing(serving: Any) -> None:
-    async with upgraded(serving) as world:
-        add, remove = world.admin.AddNode, world.admin.RemoveNode
+    async with upgraded(serving) as env:
+        add, remove = env.admin.AddNode, env.admin.RemoveNode
         assert (await refusal(add(n4(peer="h4"))))[0] == grpc.StatusCode.INVALID_ARGUMENT
         assert (await refusal(add(n4(replace=True))))[0] == grpc.StatusCode.NOT_FOUND
-        gone = admin_pb2.RemoveNodeRequest(name="n9")
-        assert (await refusal(remove(gone)))[0] == grpc.StatusCode.NOT_FOUND
-        last = admin_pb2.RemoveNodeRequest(name=world.node.name)
+        unknown = admin_pb2.RemoveNodeRequest(name="n9")
+        assert (await refusal(remove(unknown)))[0] == grpc.StatusCode.NOT_FOUND
+        last = admin_pb2.RemoveNodeRequest(name=env.node.name)
         assert "last voting node" in (await refusal(remove(last)))[1]
         await add(n4(dry_run=True))
-        assert world.node.state.roster.epoch == 0
+        assert env.node.state.roster.epoch == 0
 
 
 async def test_a_membership_change_is_refused_until_all_nodes_are_upgraded(serving: Any) -> None:
-    async with upgraded(serving) as world:
-        reports(world.node, "n2", feature_level=1)
-        assert "upgrade every node first" in (await refusal(world.admin.AddNode(n4())))[1]
+    async with upgraded(serving) as env:
+        add_report(env.node, "n2", feature_level=1)
+        assert "upgrade every node first" in (await refusal(env.admin.AddNode(n4())))[1]
 
 
 async def test_a_learner_is_promoted_once_it_has_caught_up(serving: Any, eventually: Any) -> None:
-    async with upgraded(serving) as world:
-        node = world.node
-        await world.admin.AddNode(n4())
-        reports(node, N4)
+    async with upgraded(serving) as env:
+        node = env.node
+        await env.admin.AddNode(n4())
+        add_report(node, N4)
         status = node.status()
         peers = (PeerStatus(N4, True, LogIndex(status.commit_index)),)
         node.status = lambda: EngineStatus(
@@ -92,9 +92,9 @@ async def test_a_learner_is_promoted_once_it_has_caught_up(serving: Any, eventua
 
 
 async def test_an_observer_is_shown_as_one_and_never_promoted(serving: Any) -> None:
-    async with upgraded(serving) as world:
-        await world.admin.AddNode(n4(observer=True))
-        reports(world.node, N4)
-        told = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
-        assert {node.name: node.role for node in told.nodes}[N4] == "observer"
-        assert world.node.state.roster.voters == {(world.node.name, 0)}
+    async with upgraded(serving) as env:
+        await env.admin.AddNode(n4(observer=True))
+        add_report(env.node, N4)
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
+        assert {node.name: node.role for node in status.nodes}[N4] == "observer"
+        assert env.node.state.roster.voters == {(env.node.name, 0)}

@@ -1,4 +1,4 @@
-"""What operators do, through a real server, with the real rules behind it."""
+"""Operators' changes, through a real server and the real state machine."""
 
 from typing import Any
 
@@ -7,126 +7,126 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import admin_pb2, types_pb2
-from tests.server.helpers import join, part, refusal
+from tests.server.helpers import join, refusal, stop_members
 
 
 async def test_a_retried_create_makes_one_group(serving: Any) -> None:
-    async with serving() as world:
+    async with serving() as env:
         spec = types_pb2.GroupSpec(slots=3, lease=Duration(seconds=2))
         request = admin_pb2.CreateGroupRequest(name="payments", spec=spec, request_id="r")
         for _ in range(2):
-            group = (await world.admin.CreateGroup(request)).group
+            group = (await env.admin.CreateGroup(request)).group
             assert (group.generation, len(group.slots), group.spec.lease.seconds) == (1, 3, 2)
         request.request_id = "another"
-        code, why = await refusal(world.admin.CreateGroup(request))
+        code, message = await refusal(env.admin.CreateGroup(request))
         assert code == grpc.StatusCode.ALREADY_EXISTS
-        assert "coordctl group set payments" in why
+        assert "coordctl group set payments" in message
 
 
 async def test_request_ids_are_scoped_to_the_kind_of_operation(serving: Any) -> None:
-    async with serving() as world:
-        await world.admin.CreateGroup(admin_pb2.CreateGroupRequest(name="g", request_id="1"))
-        await world.admin.DeleteGroup(admin_pb2.DeleteGroupRequest(name="g", request_id="1"))
-        assert not world.node.state.groups
+    async with serving() as env:
+        await env.admin.CreateGroup(admin_pb2.CreateGroupRequest(name="g", request_id="1"))
+        await env.admin.DeleteGroup(admin_pb2.DeleteGroupRequest(name="g", request_id="1"))
+        assert not env.node.state.groups
 
 
 async def test_a_dry_run_returns_the_real_errors_and_changes_nothing(serving: Any) -> None:
-    async with serving() as world:
-        before = world.node.state.copy()
+    async with serving() as env:
+        before = env.node.state.copy()
         request = admin_pb2.CreateGroupRequest(name="payments", dry_run=True)
-        assert (await world.admin.CreateGroup(request)).group.name == "payments"
+        assert (await env.admin.CreateGroup(request)).group.name == "payments"
         request.spec.lease.FromMilliseconds(10)
-        assert (await refusal(world.admin.CreateGroup(request)))[0] == (
+        assert (await refusal(env.admin.CreateGroup(request)))[0] == (
             grpc.StatusCode.INVALID_ARGUMENT
         )
         for call in (
-            world.admin.DeleteGroup(admin_pb2.DeleteGroupRequest(name="x", dry_run=True)),
-            world.admin.Pause(admin_pb2.PauseRequest(group="x", dry_run=True)),
-            world.admin.RemoveMember(
+            env.admin.DeleteGroup(admin_pb2.DeleteGroupRequest(name="x", dry_run=True)),
+            env.admin.Pause(admin_pb2.PauseRequest(group="x", dry_run=True)),
+            env.admin.RemoveMember(
                 admin_pb2.RemoveMemberRequest(group="x", member="m", dry_run=True)
             ),
-            world.admin.Drain(admin_pb2.DrainRequest(group="x", member="m", dry_run=True)),
+            env.admin.Drain(admin_pb2.DrainRequest(group="x", member="m", dry_run=True)),
         ):
             assert (await refusal(call))[0] == grpc.StatusCode.NOT_FOUND
-        assert world.node.state == before
+        assert env.node.state == before
 
 
 async def test_two_operators_cannot_undo_each_others_changes(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
+    async with serving() as env:
+        env.node.create("payments")
         spec = types_pb2.GroupSpec(slots=2)
         request = admin_pb2.UpdateGroupRequest(name="payments", spec=spec)
-        assert (await refusal(world.admin.UpdateGroup(request)))[0] == (
+        assert (await refusal(env.admin.UpdateGroup(request)))[0] == (
             grpc.StatusCode.INVALID_ARGUMENT
         )
         request.generation = 1
-        assert (await world.admin.UpdateGroup(request)).group.generation == 2
-        code, why = await refusal(world.admin.UpdateGroup(request))
+        assert (await env.admin.UpdateGroup(request)).group.generation == 2
+        code, message = await refusal(env.admin.UpdateGroup(request))
         assert code == grpc.StatusCode.FAILED_PRECONDITION
-        assert "was changed meanwhile" in why
+        assert "was changed meanwhile" in message
 
 
 async def test_a_pause_ends_by_itself_or_by_an_operator(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
+    async with serving() as env:
+        env.node.create("payments")
         pause = admin_pb2.PauseRequest(
             group="payments", reason="disk", duration=Duration(seconds=9)
         )
-        await world.admin.Pause(pause)
-        told = (await world.admin.GetGroup(admin_pb2.GetGroupRequest(name="payments"))).group
-        assert told.pause.until.ToMilliseconds() - told.pause.since.ToMilliseconds() == 9000
-        await world.admin.Resume(admin_pb2.ResumeRequest(group="payments"))
-        assert world.node.state.groups["payments"].pause is None
+        await env.admin.Pause(pause)
+        result = (await env.admin.GetGroup(admin_pb2.GetGroupRequest(name="payments"))).group
+        assert result.pause.until.ToMilliseconds() - result.pause.since.ToMilliseconds() == 9000
+        await env.admin.Resume(admin_pb2.ResumeRequest(group="payments"))
+        assert env.node.state.groups["payments"].pause is None
 
 
 async def test_a_switchover_reports_the_new_owner_and_the_delay(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        members = await join(world, "payments", "gateway-1", "gateway-2")
+    async with serving() as env:
+        env.node.create("payments")
+        members = await join(env, "payments", "gateway-1", "gateway-2")
         request = admin_pb2.SwitchoverRequest(group="payments", reason="deploy", request_id="s")
-        told = (await world.admin.Switchover(request)).transition
-        assert [(m.old_owner, m.new_owner) for m in told.moves] == [("gateway-1", "gateway-2")]
-        assert (told.cause, told.acknowledged.ToMilliseconds()) == ("switchover", 7)
+        result = (await env.admin.Switchover(request)).transition
+        assert [(m.old_owner, m.new_owner) for m in result.moves] == [("gateway-1", "gateway-2")]
+        assert (result.cause, result.acknowledged.ToMilliseconds()) == ("switchover", 7)
         code, _ = await refusal(
-            world.admin.Switchover(admin_pb2.SwitchoverRequest(group="payments", to="nobody"))
+            env.admin.Switchover(admin_pb2.SwitchoverRequest(group="payments", to="nobody"))
         )
         assert code == grpc.StatusCode.FAILED_PRECONDITION
-        part(members)
+        stop_members(members)
 
 
 async def test_a_manual_failover_dry_run_reports_possible_losses(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        members = await join(world, "payments", "gateway-1", "gateway-2")
+    async with serving() as env:
+        env.node.create("payments")
+        members = await join(env, "payments", "gateway-1", "gateway-2")
         request = admin_pb2.FailoverRequest(group="payments", now=True, dry_run=True)
-        assert "needs a target member" in (await refusal(world.admin.Failover(request)))[1]
+        assert "needs a target member" in (await refusal(env.admin.Failover(request)))[1]
         request.to = "gateway-2"
-        supposed = await world.admin.Failover(request)
-        assert any("may still act as primary" in loss for loss in supposed.losses)
-        assert world.node.state.owner_of("payments").member == "gateway-1"
+        preview = await env.admin.Failover(request)
+        assert any("may still act as primary" in loss for loss in preview.losses)
+        assert env.node.state.owner_of("payments").member == "gateway-1"
         request.dry_run = False
-        told = await world.admin.Failover(request)
-        assert told.transition.cause == "asserted"
-        assert world.node.state.owner_of("payments").member == "gateway-2"
-        part(members)
+        result = await env.admin.Failover(request)
+        assert result.transition.cause == "asserted"
+        assert env.node.state.owner_of("payments").member == "gateway-2"
+        stop_members(members)
 
 
 async def test_draining_a_zone_lists_the_expected_moves(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        world.node.create("orders")
-        members = await join(world, "payments", "p1", zone="a")
-        members += await join(world, "payments", "p2", zone="b")
-        members += await join(world, "orders", "o1", zone="a")
-        answer = await world.admin.Drain(admin_pb2.DrainRequest(zone="a", reason="power"))
-        assert list(answer.moving) == [
+    async with serving() as env:
+        env.node.create("payments")
+        env.node.create("orders")
+        members = await join(env, "payments", "p1", zone="a")
+        members += await join(env, "payments", "p2", zone="b")
+        members += await join(env, "orders", "o1", zone="a")
+        response = await env.admin.Drain(admin_pb2.DrainRequest(zone="a", reason="power"))
+        assert list(response.moving) == [
             "orders: o1 -> no eligible member: it stays until there is one",
             "payments: p1 -> p2",
         ]
-        assert world.node.state.closed_places == {"zone:a": "power"}
-        await world.admin.Undrain(admin_pb2.UndrainRequest(zone="a"))
-        assert not world.node.state.closed_places
-        part(members)
+        assert env.node.state.closed_places == {"zone:a": "power"}
+        await env.admin.Undrain(admin_pb2.UndrainRequest(zone="a"))
+        assert not env.node.state.closed_places
+        stop_members(members)
 
 
 @pytest.mark.parametrize(
@@ -141,32 +141,32 @@ async def test_draining_a_zone_lists_the_expected_moves(serving: Any) -> None:
 async def test_a_drain_needs_exactly_one_existing_target(
     serving: Any, drain: dict[str, str], code: grpc.StatusCode
 ) -> None:
-    async with serving() as world:
-        assert (await refusal(world.admin.Drain(admin_pb2.DrainRequest(**drain))))[0] == code
+    async with serving() as env:
+        assert (await refusal(env.admin.Drain(admin_pb2.DrainRequest(**drain))))[0] == code
 
 
 async def test_a_removed_member_is_forgotten(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments", lease_ms=1000)
-        await world.connect().join("payments", "gateway-1")
-        await world.admin.RemoveMember(
+    async with serving() as env:
+        env.node.create("payments", lease_ms=1000)
+        await env.connect().join("payments", "gateway-1")
+        await env.admin.RemoveMember(
             admin_pb2.RemoveMemberRequest(group="payments", member="gateway-1")
         )
-        world.node.pass_ms(1100)
-        assert not world.node.state.members["payments"]
+        env.node.pass_ms(1100)
+        assert not env.node.state.members["payments"]
 
 
 async def test_leadership_goes_only_to_a_node_that_can_take_it(serving: Any) -> None:
-    async with serving() as world:
+    async with serving() as env:
 
         def transfer(to: str) -> Any:
-            return world.admin.TransferLeadership(admin_pb2.TransferLeadershipRequest(to=to))
+            return env.admin.TransferLeadership(admin_pb2.TransferLeadershipRequest(to=to))
 
         await transfer("")
         await transfer("n2")
         assert (await refusal(transfer("n3")))[0] == grpc.StatusCode.FAILED_PRECONDITION
         assert "nodes: n1, n2, n3" in (await refusal(transfer("n9")))[1]
-        assert world.node.state.audit[0].action == "transfer leadership"
+        assert env.node.state.audit[0].action == "transfer leadership"
 
 
 # ---- drills ----
@@ -174,60 +174,60 @@ async def test_leadership_goes_only_to_a_node_that_can_take_it(serving: Any) -> 
 
 @pytest.mark.parametrize("kind", ["switchover", "crash", "freeze"])
 async def test_a_drill_fails_the_group_over_and_records_the_result(serving: Any, kind: str) -> None:
-    async with serving() as world:
-        world.node.create("payments", lease_ms=1000, objective_ms=2000)
-        members = await join(world, "payments", "gateway-1", "gateway-2", drillable=True)
+    async with serving() as env:
+        env.node.create("payments", lease_ms=1000, objective_ms=2000)
+        members = await join(env, "payments", "gateway-1", "gateway-2", drillable=True)
         request = admin_pb2.RunDrillRequest(group="payments", kind=kind)
-        drill = (await world.admin.RunDrill(request)).drill
+        drill = (await env.admin.RunDrill(request)).drill
         assert drill.passed, drill.detail
         assert drill.detail.startswith("gateway-1 to gateway-2")
         assert drill.delay.ToMilliseconds() == 7
-        [noted] = (await world.admin.ListDrills(admin_pb2.ListDrillsRequest())).drills
-        assert noted == drill
-        part(members)
+        [recorded] = (await env.admin.ListDrills(admin_pb2.ListDrillsRequest())).drills
+        assert recorded == drill
+        stop_members(members)
 
 
 async def test_a_drill_that_would_be_an_outage_is_refused(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
+    async with serving() as env:
+        env.node.create("payments")
 
         async def drill(kind: str) -> tuple[grpc.StatusCode, str]:
             request = admin_pb2.RunDrillRequest(group="payments", kind=kind, dry_run=True)
-            return await refusal(world.admin.RunDrill(request))
+            return await refusal(env.admin.RunDrill(request))
 
         assert "no primary" in (await drill("crash"))[1]
-        members = await join(world, "payments", "gateway-1")
+        members = await join(env, "payments", "gateway-1")
         assert "would be an outage" in (await drill("switchover"))[1]
-        members += await join(world, "payments", "gateway-2")
+        members += await join(env, "payments", "gateway-2")
         assert "does not allow crash" in (await drill("crash"))[1]
         assert (await drill("earthquake"))[0] == grpc.StatusCode.INVALID_ARGUMENT
-        assert [entry.action for entry in world.node.state.audit] == ["group create"]
-        part(members)
+        assert [entry.action for entry in env.node.state.audit] == ["group create"]
+        stop_members(members)
 
 
 async def test_a_failed_drill_switches_back_to_the_old_primary(
     serving: Any,
 ) -> None:
-    async with serving() as world:
-        world.node.create("payments", lease_ms=1000)
-        members = await join(world, "payments", "gateway-1", "gateway-2")
-        heir = world.node.state.session_of("payments", "gateway-2").handle
-        facts = world.node.facts(heir)
-        world.node.said[heir] = type(facts.report)(health=1, detail="cold caches")
+    async with serving() as env:
+        env.node.create("payments", lease_ms=1000)
+        members = await join(env, "payments", "gateway-1", "gateway-2")
+        successor = env.node.state.session_of("payments", "gateway-2").handle
+        facts = env.node.facts(successor)
+        env.node.member_reports[successor] = type(facts.report)(health=1, detail="cold caches")
         request = admin_pb2.RunDrillRequest(group="payments")
-        drill = (await world.admin.RunDrill(request)).drill
+        drill = (await env.admin.RunDrill(request)).drill
         assert not drill.passed
         assert "gateway-2 reports itself degraded: cold caches" in drill.detail
         assert drill.detail.endswith("gateway-1 is primary again")
-        assert world.node.state.owner_of("payments").member == "gateway-1"
-        part(members)
+        assert env.node.state.owner_of("payments").member == "gateway-1"
+        stop_members(members)
 
 
 async def test_explain_gives_the_reason_why_a_member_is_not_primary(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        members = await join(world, "payments", "gateway-1", "gateway-2")
+    async with serving() as env:
+        env.node.create("payments")
+        members = await join(env, "payments", "gateway-1", "gateway-2")
         request = admin_pb2.ExplainRequest(group="payments", member="gateway-2")
-        told = await world.admin.Explain(request)
-        assert "gateway-2 is next in line (healthy)." in list(told.summary)
-        part(members)
+        result = await env.admin.Explain(request)
+        assert "gateway-2 is next in line (healthy)." in list(result.summary)
+        stop_members(members)

@@ -1,4 +1,4 @@
-"""What operators look at, from any node, with a leader or without."""
+"""Operators' reads, on any node, with and without a leader."""
 
 from typing import Any
 
@@ -12,11 +12,11 @@ from coord.wire.states import decode_state
 
 
 async def test_the_status_shows_nodes_groups_and_warnings(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        await world.connect().join("payments", "gateway-1")
-        world.node.silent["n3"] = 60_000
-        status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
+    async with serving() as env:
+        env.node.create("payments")
+        await env.connect().join("payments", "gateway-1")
+        env.node.silent["n3"] = 60_000
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert (status.cluster_name, status.quorum, list(status.violations)) == ("test", True, [])
         assert [(n.name, n.role) for n in status.nodes] == [
             ("n1", "leader"),
@@ -31,9 +31,9 @@ async def test_the_status_shows_nodes_groups_and_warnings(serving: Any) -> None:
 
 
 async def test_a_node_whose_process_ended_is_unreachable_at_once(serving: Any) -> None:
-    async with serving() as world:
-        world.node.cut_off.add("n2")
-        status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
+    async with serving() as env:
+        env.node.disconnected.add("n2")
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert [n.role for n in status.nodes] == ["leader", "unreachable", "follower"]
         assert "the connection to node n2 has just been lost" in status.warnings
 
@@ -44,84 +44,84 @@ async def test_a_follower_forwards_reads_to_the_leader(serving: Any, one_node: A
         await leader.connect().join("payments", "gateway-1")
         follower = one_node("n2")
         follower.leading, follower.leader = False, leader.node
-        async with serving(follower) as world:
-            told = (await world.admin.GetGroup(admin_pb2.GetGroupRequest(name="payments"))).group
-            assert told.members[0].HasField("lease_left")
+        async with serving(follower) as env:
+            result = (await env.admin.GetGroup(admin_pb2.GetGroupRequest(name="payments"))).group
+            assert result.members[0].HasField("lease_left")
             with pytest.raises(grpc.aio.AioRpcError, match="groups: payments") as refused:
-                await world.admin.Explain(admin_pb2.ExplainRequest(group="nowhere"))
+                await env.admin.Explain(admin_pb2.ExplainRequest(group="nowhere"))
             assert refused.value.code() == grpc.StatusCode.NOT_FOUND
 
 
 async def test_without_a_leader_reads_return_local_state_with_a_warning(
     serving: Any,
 ) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        world.node.leading, world.node.leader, world.node.quorum = False, None, False
-        status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
+    async with serving() as env:
+        env.node.create("payments")
+        env.node.leading, env.node.leader, env.node.quorum = False, None, False
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert status.warnings[0].startswith("no leader answers: showing the state of node n1")
         assert "no majority" in status.warnings[1]
-        [group] = (await world.admin.ListGroups(admin_pb2.ListGroupsRequest())).groups
+        [group] = (await env.admin.ListGroups(admin_pb2.ListGroupsRequest())).groups
         assert group.warnings[0].startswith("no leader answers")
         with pytest.raises(grpc.aio.AioRpcError) as refused:
-            await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="payments"))
+            await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="payments"))
         assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
 async def test_nodes_whose_states_differ_are_a_violation(serving: Any) -> None:
-    async with serving() as world:
-        for report, digest in zip(world.node.reports, (b"a", b"a", b"b"), strict=True):
+    async with serving() as env:
+        for report, digest in zip(env.node.reports, (b"a", b"a", b"b"), strict=True):
             report.applied_index, report.digest = 7, digest
-        status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert list(status.violations) == ["nodes n1, n2 and n3 differ in their state at index 7"]
 
 
 async def test_history_is_listed_newest_first_over_all_groups(serving: Any) -> None:
-    async with serving() as world:
+    async with serving() as env:
         for group in ("a", "b"):
-            world.node.create(group, lease_ms=1000)
-            await world.connect().join(group, "m")
-        world.node.pass_ms(1100)
+            env.node.create(group, lease_ms=1000)
+            await env.connect().join(group, "m")
+        env.node.pass_ms(1100)
         history = admin_pb2.ListTransitionsRequest(limit=3)
-        told = (await world.admin.ListTransitions(history)).transitions
-        assert [t.cause for t in told] == ["expired", "expired", "vacant"]
-        assert [t.index for t in told] == sorted((t.index for t in told), reverse=True)
+        result = (await env.admin.ListTransitions(history)).transitions
+        assert [t.cause for t in result] == ["expired", "expired", "vacant"]
+        assert [t.index for t in result] == sorted((t.index for t in result), reverse=True)
 
 
 async def test_explain_names_the_successor(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
+    async with serving() as env:
+        env.node.create("payments")
         for member in ("gateway-1", "gateway-2"):
-            await world.connect().join("payments", member)
-        told = await world.admin.Explain(admin_pb2.ExplainRequest(group="payments"))
-        assert told.successor == "gateway-2"
-        assert "gateway-1 is primary" in told.summary[0]
+            await env.connect().join("payments", member)
+        result = await env.admin.Explain(admin_pb2.ExplainRequest(group="payments"))
+        assert result.successor == "gateway-2"
+        assert "gateway-1 is primary" in result.summary[0]
 
 
 async def test_a_backup_is_the_whole_state(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        await world.connect().join("payments", "gateway-1")
-        backup = await world.admin.Backup(admin_pb2.BackupRequest())
+    async with serving() as env:
+        env.node.create("payments")
+        await env.connect().join("payments", "gateway-1")
+        backup = await env.admin.Backup(admin_pb2.BackupRequest())
         assert record_pb2.State.FromString(backup.state).groups[0].name == "payments"
-        assert decode_state(backup.state) == world.node.state
+        assert decode_state(backup.state) == env.node.state
 
 
 async def test_the_http_server_uses_the_same_handlers(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments")
-        answer = await world.server.dispatcher.serve_http("ListGroups", b"")
-        assert admin_pb2.ListGroupsResponse.FromString(answer).groups[0].name == "payments"
+    async with serving() as env:
+        env.node.create("payments")
+        response = await env.server.dispatcher.serve_http("ListGroups", b"")
+        assert admin_pb2.ListGroupsResponse.FromString(response).groups[0].name == "payments"
 
 
 async def test_a_manual_group_without_a_primary_shows_the_proposed_member(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("payments", lease_ms=1000, failover=FailoverMode.MANUAL)
+    async with serving() as env:
+        env.node.create("payments", lease_ms=1000, failover=FailoverMode.MANUAL)
         for member in ("gateway-1", "gateway-2"):
-            await world.connect().join("payments", member)
-            world.node.pass_ms(500)
-        world.node.pass_ms(100)
-        status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
+            await env.connect().join("payments", member)
+            env.node.pass_ms(500)
+        env.node.pass_ms(100)
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
         assert list(status.warnings)[:2] == [
             "payments: no primary since gateway-1 left (expired)",
             "payments: proposed successor is gateway-2 (no known data loss): coordctl "

@@ -1,4 +1,4 @@
-"""A handover call returns when the handover is over, however it ended."""
+"""A switchover or failover returns when the transfer has ended, whether or not it succeeded."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Which state of a group deserves which sentence."""
+"""The warnings for each state of a group or node."""
 
 from typing import Any
 
@@ -21,12 +21,12 @@ def warnings(node: Any) -> list[str]:
     return group_warnings(node.state, group, members, node.clock.wall_ms())
 
 
-def join(node: Any, name: str, **said: Any) -> None:
+def join(node: Any, name: str, **fields: Any) -> None:
     opening = Opening(
         id=SessionId(f"{name}{node.state.applied}".encode().ljust(16)),
         group=GroupName("g"),
         member=MemberId(name),
-        **said,
+        **fields,
     )
     node.apply(Open(request_id="", opening=opening, at_ms=node.clock.wall_ms()))
 
@@ -60,7 +60,7 @@ def test_a_standby_that_cannot_take_over_does_not_count(node: Any) -> None:
     join(node, "a")
     join(node, "b")
     session = node.state.session_of("g", "b")
-    node.said[session.handle] = Report(health=2, detail="no disk")
+    node.member_reports[session.handle] = Report(health=2, detail="no disk")
     assert warnings(node) == [
         "no standby is eligible: if the primary fails, no member takes over",
         "b reports itself failed: no disk",
@@ -122,11 +122,11 @@ def test_a_drill_is_overdue_until_one_has_passed(node: Any) -> None:
 
 
 def test_node_problems_have_warnings() -> None:
-    calm = types_pb2.Node(name="n1", role="leader", free_bytes=1 << 40)
+    healthy = types_pb2.Node(name="n1", role="leader", free_bytes=1 << 40)
     behind = types_pb2.Node(name="n2", role="follower", lag=5000, free_bytes=1 << 20, stalls=2)
     behind.worst_stall.FromMilliseconds(4000)
-    assert cluster_warnings([calm], quorum=True) == []
-    assert cluster_warnings([calm, behind], quorum=False) == [
+    assert cluster_warnings([healthy], quorum=True) == []
+    assert cluster_warnings([healthy, behind], quorum=False) == [
         "no majority of nodes answers: no slot can be granted and leases expire",
         "node n2 is 5000 entries behind",
         "node n2 has 1 MiB of disk left",
@@ -136,9 +136,9 @@ def test_node_problems_have_warnings() -> None:
 
 
 def test_a_silent_node_is_distinguished_from_one_that_never_reported() -> None:
-    gone, new = (types_pb2.Node(name=name, role="unreachable") for name in ("n1", "n2"))
-    gone.silent_for.FromMilliseconds(7000)
-    assert cluster_warnings([gone, new, types_pb2.Node()], quorum=True) == [
+    silent, new = (types_pb2.Node(name=name, role="unreachable") for name in ("n1", "n2"))
+    silent.silent_for.FromMilliseconds(7000)
+    assert cluster_warnings([silent, new, types_pb2.Node()], quorum=True) == [
         "node n1 has not reported for 7 s",
         "node n2 has not reported yet",
     ]
@@ -154,5 +154,5 @@ def test_a_standby_that_lags_too_much_does_not_count(node: Any) -> None:
     node.create("g", max_lag=10)
     for name, progress in (("a", 1000), ("b", 5)):
         join(node, name)
-        node.said[node.state.session_of("g", name).handle] = Report(progress=progress)
+        node.member_reports[node.state.session_of("g", name).handle] = Report(progress=progress)
     assert warnings(node) == ["no standby is eligible: if the primary fails, no member takes over"]

@@ -1,4 +1,4 @@
-"""Who may follow the owner of a slot, as the owner says it."""
+"""The Heirs rpc, with which a primary records its promotable standbys."""
 
 from typing import Any
 
@@ -6,13 +6,13 @@ from coord.api.v1 import member_pb2
 
 
 async def test_a_late_duplicate_request_changes_nothing(serving: Any) -> None:
-    async with serving() as world:
-        world.node.create("orders")
-        await world.connect().join("orders", "db-1")
-        owner = world.node.state.groups["orders"].slots[0]
+    async with serving() as env:
+        env.node.create("orders")
+        await env.connect().join("orders", "db-1")
+        owner = env.node.state.groups["orders"].slots[0]
 
-        async def name(request_id: str, *heirs: str) -> tuple[str, ...]:
-            told = await world.members.Heirs(
+        async def set_heirs(request_id: str, *heirs: str) -> tuple[str, ...]:
+            response = await env.members.Heirs(
                 member_pb2.HeirsRequest(
                     group="orders",
                     slot_term=member_pb2.SlotTerm(slot=0, term=owner.term),
@@ -21,9 +21,9 @@ async def test_a_late_duplicate_request_changes_nothing(serving: Any) -> None:
                     request_id=request_id,
                 )
             )
-            return tuple(told.heirs)
+            return tuple(response.heirs)
 
-        assert await name("one", "db-1", "db-2") == ("db-1", "db-2")
+        assert await set_heirs("one", "db-1", "db-2") == ("db-1", "db-2")
         # db-2 is lost, and commits no longer wait for it.
-        assert await name("two", "db-1") == ("db-1",)
-        assert await name("one", "db-1", "db-2") == ("db-1",)
+        assert await set_heirs("two", "db-1") == ("db-1",)
+        assert await set_heirs("one", "db-1", "db-2") == ("db-1",)

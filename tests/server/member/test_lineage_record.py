@@ -26,22 +26,22 @@ gtid = History.mariadb
 class Group:
     """Members a (the owner) and b. A server that is not in `servers` never answers."""
 
-    def __init__(self, world, directory):
-        self.world, self.directory, self.servers = world, directory, {}
+    def __init__(self, env, directory):
+        self.env, self.directory, self.servers = env, directory, {}
 
     async def start(self, level=3):
-        self.world.node.apply(RaiseLevel(level=level))
-        self.world.node.create("g")
+        self.env.node.apply(RaiseLevel(level=level))
+        self.env.node.create("g")
         self.members = []
         for name in "ab":
-            self.members += await join(self.world, "g", name, address=f"{name}:1", capacity=1)
+            self.members += await join(self.env, "g", name, address=f"{name}:1", capacity=1)
         self.primary = self.tracker("a")
         await self.primary.open(0, self.term, "db", gtid("0-1-5"), promotable=BOTH, writer="1")
         return self
 
     @property
     def stored(self):
-        return self.world.node.state.groups["g"]
+        return self.env.node.state.groups["g"]
 
     @property
     def term(self):
@@ -49,13 +49,13 @@ class Group:
 
     def tracker(self, member):
         """As after a reboot."""
-        endpoints = [f"127.0.0.1:{self.world.server.port}"]
+        endpoints = [f"127.0.0.1:{self.env.server.port}"]
         identity = SimpleNamespace(group="g", id=member, endpoints=endpoints, tls=None, token="")
         settings = SimpleNamespace(
             synchronous_mode=SynchronousMode.STRICT, data=self.directory / "absent"
         )
         self.client = SyncState(identity, SystemClock())
-        clock = self.world.node.clock
+        clock = self.env.node.clock
         return LineageTracker(identity, self.client, clock, settings, Acks.ANY, self.read)
 
     async def read(self, address):
@@ -64,22 +64,22 @@ class Group:
 
 
 async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start()
-        before, requests = group.stored, len(world.node.state.requests)
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        before, requests = group.stored, len(env.node.state.requests)
         await group.primary.refresh(gtid("0-1-9"), gtid("0-1-8"))
         assert group.stored == before
-        world.node.pass_ms(REFRESH_MS)
+        env.node.pass_ms(REFRESH_MS)
         await group.primary.refresh(gtid("0-1-7"))
         record = (await group.client.read()).record
         assert (str(record.position), str(record.confirmed)) == ("0-1-9", "0-1-8")
         assert record.promotable == ("a", "b")
-        assert len(world.node.state.requests) == requests
+        assert len(env.node.state.requests) == requests
 
 
 async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start()
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
         await group.tracker("a").open(
             0, group.term, "db", gtid("0-1-9"), promotable=BOTH, writer="1"
         )
@@ -90,32 +90,32 @@ async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
 
 
 async def test_below_level_3_only_the_members_are_recorded(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start(level=0)
+    async with serving() as env:
+        group = await Group(env, tmp_path).start(level=0)
         assert (group.stored.heirs, group.stored.lineage) == (("a", "b"), None)
         request = member_pb2.HeirsRequest(
             group="g", slot_term={"term": group.term}, data="db", lineage={"sequence": 1}
         )
-        assert not (await world.members.Heirs(request)).HasField("lineage")
+        assert not (await env.members.Heirs(request)).HasField("lineage")
         assert group.stored.lineage is None
         request.data, request.replaces_data = "new", "db"
-        assert "has the data db" in (await refusal(world.members.Heirs(request)))[1]
-        await world.admin.Failover(admin_pb2.FailoverRequest(group="g", to="b"))
+        assert "has the data db" in (await refusal(env.members.Heirs(request)))[1]
+        await env.admin.Failover(admin_pb2.FailoverRequest(group="g", to="b"))
         assert not group.stored.slots[0].forced
 
 
 async def test_an_older_agent_and_a_restore_clear_the_record(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start()
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
         assert group.stored.lineage
-        assert restore_state(world.node.state, "other", 1).groups["g"].lineage is None
+        assert restore_state(env.node.state, "other", 1).groups["g"].lineage is None
         await group.client.set_promotable(0, group.term, "db", ())
         assert group.stored.lineage is None
 
 
 async def test_the_identifier_changes_only_if_the_old_one_is_named(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start()
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
         for wrong in ("", "other"):
             with pytest.raises(Conflict):
                 await group.primary.open(
@@ -129,14 +129,16 @@ async def test_the_identifier_changes_only_if_the_old_one_is_named(serving, tmp_
 
 
 async def test_an_operator_can_overrule_an_owner_that_waits(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start()
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
         tracker, stale = group.tracker("a"), gtid("0-1-2")
         assert (await tracker.promotion(stale, group.term)).action is Action.WAIT
         failover = admin_pb2.FailoverRequest(group="g", to="a")
-        assert "already the primary of 'g'" in (await refusal(world.admin.Failover(failover)))[1]
-        world.node.said.update(dict.fromkeys(world.node.state.sessions, Report(health=FAILED)))
-        await world.admin.Failover(failover)
+        assert "already the primary of 'g'" in (await refusal(env.admin.Failover(failover)))[1]
+        env.node.member_reports.update(
+            dict.fromkeys(env.node.state.sessions, Report(health=FAILED))
+        )
+        await env.admin.Failover(failover)
         assert (await tracker.promotion(stale, group.term)).action is Action.PROMOTE
         await tracker.open(0, group.term, "db", stale, promotable=BOTH, writer="1")
         # The override ends once the copy that it was meant for has been recorded.
@@ -144,9 +146,9 @@ async def test_an_operator_can_overrule_an_owner_that_waits(serving, tmp_path):
 
 
 async def test_a_standby_is_trusted_only_after_it_has_caught_up(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start()
-        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
         tracker = group.tracker("b")
         tracker.observe(gtid("0-1-5"), gtid("0-1-8"))
         assert "a may have newer commits" in await tracker.objection(gtid("0-1-5"))
@@ -157,23 +159,23 @@ async def test_a_standby_is_trusted_only_after_it_has_caught_up(serving, tmp_pat
 
 
 async def test_an_answer_counts_until_another_primary_opens(serving, tmp_path):
-    async with serving() as world:
-        group = await Group(world, tmp_path).start()
-        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
         tracker, own = group.tracker("b"), gtid("0-1-5")
         assert tracker.unchecked
         group.servers["a"] = own
         assert await tracker.objection(own) == tracker.unchecked == ""
         del group.servers["a"]
         assert (await tracker.promotion(own, group.term)).action is Action.PROMOTE
-        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="a"))
+        await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="a"))
         await group.primary.open(0, group.term, "db", own, promotable=BOTH, writer="1")
-        await world.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
+        await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
         assert (await tracker.promotion(own, group.term)).action is Action.WAIT
 
 
 async def test_an_oversized_record_is_refused(serving):
-    async with serving() as world:
+    async with serving() as env:
         request = member_pb2.HeirsRequest(group="g", lineage={"position": "x" * 300_000})
-        code, _ = await refusal(world.members.Heirs(request))
+        code, _ = await refusal(env.members.Heirs(request))
         assert code == grpc.StatusCode.INVALID_ARGUMENT

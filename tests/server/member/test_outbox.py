@@ -1,4 +1,4 @@
-"""What waits for a slow reader is the present, not the past."""
+"""The outbox merges acks and roles, orders its messages and bounds its queue."""
 
 import asyncio
 from typing import Any
@@ -45,7 +45,7 @@ async def test_of_many_acks_and_roles_the_newest_are_kept(node: Any, outbox: Out
         outbox.roles_changed(session, node.state.applied)
     acks, roles = outbox.take(), outbox.take()
     assert roles is not None
-    assert [given.term for given in roles.roles.owned] == [1]
+    assert [entry.term for entry in roles.roles.owned] == [1]
     assert roles.roles.index == node.state.applied
     assert acks is not None
     assert [ack.sequence for ack in acks.acks.acks] == [999]

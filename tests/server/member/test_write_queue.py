@@ -1,4 +1,4 @@
-"""coord.server.member.outbox: thousands are written to, and the loop is never deaf for long."""
+"""The write queue wakes thousands of streams without blocking the event loop for long."""
 
 import asyncio
 from functools import partial

@@ -10,7 +10,7 @@ from tests.server.admin.test_warnings import join
 
 
 class NullStream:
-    """A member's connection."""
+    """A member stream that discards acks."""
 
     def acked(self, acks: object) -> None:
         pass
@@ -25,29 +25,29 @@ def member(node: Any) -> tuple[SessionId, Handle]:
 
 
 def test_one_heartbeat_at_a_time_is_timed_until_its_ack(one_node: Any) -> None:
-    node, seen = one_node(), list[float]()
+    node, samples = one_node(), list[float]()
     acks = AckLatency(node, node.clock)
-    acks.on_ack = seen.append
+    acks.on_ack = samples.append
     session, handle = member(node)
     acks.sample(session, 7)
     node.clock.ms += 40
     acks.sample(session, 8)
     node.apply(Renew(handles=(handle,), sequences=(6,)))
-    assert not seen
+    assert not samples
     node.clock.ms += 10
     node.apply(Renew(handles=(handle,), sequences=(8,)))
-    assert [round(seconds, 3) for seconds in seen] == [0.05]
+    assert [round(seconds, 3) for seconds in samples] == [0.05]
     report = peer_pb2.NodeReport()
     acks.add_to_report(report)
     assert round(report.ack_ms) == 50
 
 
 def test_a_lost_heartbeat_is_recorded_with_its_waiting_time(one_node: Any) -> None:
-    node, seen = one_node(), list[float]()
+    node, samples = one_node(), list[float]()
     acks = AckLatency(node, node.clock)
-    acks.on_ack = seen.append
+    acks.on_ack = samples.append
     session, _ = member(node)
     acks.sample(session, 1)
     node.clock.ms += int(TIMEOUT_S * 1000)
     acks.sample(session, 2)
-    assert seen == [TIMEOUT_S]
+    assert samples == [TIMEOUT_S]

@@ -1,4 +1,4 @@
-"""What a look at an address says, and who gets looked at."""
+"""The results of address probes, and which members are probed."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -57,9 +57,9 @@ async def test_a_probe_describes_the_response(
 
 async def test_a_closed_port_is_reported_as_refused() -> None:
     async with await http_server(b"") as server:
-        gone = address_of(server)
-    assert await probe_address(gone, "tcp", TIMEOUT_MS) == (False, f"tcp {gone} refused")
-    assert await probe_address(gone, "grpc", TIMEOUT_MS) == (False, f"grpc {gone} refused")
+        closed = address_of(server)
+    assert await probe_address(closed, "tcp", TIMEOUT_MS) == (False, f"tcp {closed} refused")
+    assert await probe_address(closed, "grpc", TIMEOUT_MS) == (False, f"grpc {closed} refused")
 
 
 async def test_a_grpc_probe_reports_the_serving_status() -> None:
@@ -96,22 +96,22 @@ async def test_a_probe_timeout_is_reported() -> None:
 
 
 async def test_only_groups_that_enable_probes_are_probed(serving: Any, eventually: Wait) -> None:
-    async with serving() as world, await http_server(b"") as server:
-        world.node.create("payments", probe="tcp")
-        world.node.create("orders")
+    async with serving() as env, await http_server(b"") as server:
+        env.node.create("payments", probe="tcp")
+        env.node.create("orders")
         for group in ("payments", "orders"):
-            await world.connect().join(group, "gateway-1", address=address_of(server))
-        session = world.node.state.session_of("payments", "gateway-1").handle
-        await eventually(lambda: world.node.seen)
-        assert world.node.seen.keys() == {session}
-        assert world.node.facts(session).probe == f"tcp {address_of(server)} answers"
+            await env.connect().join(group, "gateway-1", address=address_of(server))
+        session = env.node.state.session_of("payments", "gateway-1").handle
+        await eventually(lambda: env.node.probes)
+        assert env.node.probes.keys() == {session}
+        assert env.node.facts(session).probe == f"tcp {address_of(server)} answers"
 
 
 def test_a_late_heartbeat_invalidates_earlier_probes() -> None:
     assert probe_interval_ms(silent_ms=400, lease_ms=1000) == INTERVAL_MS
-    # It was looked at 100 ms after its last heartbeat, and was killed 50 ms later.
+    # Probed 100 ms after its last heartbeat, and killed 50 ms later.
     assert probe_interval_ms(silent_ms=450, lease_ms=1000) < 350
-    # It was looked at when it had been silent for 450 ms.
+    # Probed 450 ms after its last heartbeat.
     assert probe_interval_ms(silent_ms=600, lease_ms=1000) > 150
     assert probe_interval_ms(silent_ms=6000, lease_ms=10_000) == SILENT_INTERVAL_MS
 

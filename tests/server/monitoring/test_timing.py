@@ -1,4 +1,4 @@
-"""The certificate is compared with what was measured, and says what to change."""
+"""The timing checks with measured values, and the settings that they suggest changing."""
 
 from pathlib import Path
 from typing import Any
@@ -22,14 +22,14 @@ TEN_MINUTES = 600
 
 
 def measure(samples: int = TEN_MINUTES, **n2: Any) -> Measurements | None:
-    """n2 reports once a second; each fact may depend on the second."""
+    """Simulates one report per second from n2. A field may be a function of the second."""
     window = SampleWindow()
     for second in range(samples):
-        facts = {name: fact(second) if callable(fact) else fact for name, fact in n2.items()}
-        raft_term = facts.pop("raft_term", 3)
+        fields = {name: value(second) if callable(value) else value for name, value in n2.items()}
+        raft_term = fields.pop("raft_term", 3)
         own = peer_pb2.NodeReport(node="n1", uptime_ms=second * 1000)
-        other = peer_pb2.NodeReport(**({"node": "n2", "uptime_ms": second * 1000} | facts))
-        # Reports are on their way for a while, each for another one.
+        other = peer_pb2.NodeReport(**({"node": "n2", "uptime_ms": second * 1000} | fields))
+        # Each report has a different network delay.
         late_ms = second * 7 % 20
         window.add(second * 1000 + late_ms, raft_term, [(own, late_ms), (other, 0)])
     return window.summarize()

@@ -40,44 +40,44 @@ async def test_renewals_are_served_while_every_share_is_exhausted(
     clock, admission, serving, monkeypatch
 ):
     monkeypatch.setattr(context, "WAIT_MAX_S", 0.05)
-    async with serving() as world:
-        world.node.create("payments")
-        service = world.connect()
-        session = (await service.join("payments", "streaming")).session_id
-        other = (await service.join("payments", "unary")).session_id
+    async with serving() as env:
+        env.node.create("payments")
+        stream = env.connect()
+        session = (await stream.join("payments", "streaming")).session_id
+        other = (await stream.join("payments", "unary")).session_id
         for share in (admission.reads, admission.commands, admission.excess):
-            share.charge("somebody", 10)
+            share.charge("other client", 10)
 
-        sequence = await service.beat(session)
-        assert (await service.read("acks")).acks[0].sequence == sequence
+        sequence = await stream.beat(session)
+        assert (await stream.read("acks")).acks[0].sequence == sequence
         renewal = member_pb2.HeartbeatRequest(beat=member_pb2.Beat(session_id=other, sequence=1))
-        assert (await world.members.Heartbeat(renewal)).ack.sequence == 1
+        assert (await env.members.Heartbeat(renewal)).ack.sequence == 1
 
-        assert await code(world.members.Heartbeat(renewal)) is EXHAUSTED, "too soon after the first"
-        assert await code(world.admin.GetStatus(admin_pb2.GetStatusRequest())) is EXHAUSTED
-        assert await code(world.admin.Pause(admin_pb2.PauseRequest(group="payments"))) is EXHAUSTED
-        assert world.node.state.groups["payments"].pause is None
+        assert await code(env.members.Heartbeat(renewal)) is EXHAUSTED, "too soon after the first"
+        assert await code(env.admin.GetStatus(admin_pb2.GetStatusRequest())) is EXHAUSTED
+        assert await code(env.admin.Pause(admin_pb2.PauseRequest(group="payments"))) is EXHAUSTED
+        assert env.node.state.groups["payments"].pause is None
         clock.ms += 1000 * (1 + int(scheduler.PAUSE_MAX_S))
-        await world.admin.Pause(admin_pb2.PauseRequest(group="payments"))
+        await env.admin.Pause(admin_pb2.PauseRequest(group="payments"))
 
 
 async def test_a_flood_of_heartbeats_delays_only_its_own_stream(
     clock, admission, serving, eventually
 ):
-    async with serving() as world:
-        world.node.create("payments")
-        flooding, calm = world.connect(), world.connect()
+    async with serving() as env:
+        env.node.create("payments")
+        flooding, calm = env.connect(), env.connect()
         noisy = (await flooding.join("payments", "noisy")).session_id
         quiet = (await calm.join("payments", "quiet")).session_id
-        admission.excess.charge("somebody", 0.03)
+        admission.excess.charge("other client", 0.03)
         for _ in range(50):
             await flooding.beat(noisy)
         await flooding.read("acks")
         sequence = await calm.beat(quiet)
         assert (await calm.read("acks")).acks[0].sequence == sequence
-        assert world.node.beaten == 2
+        assert env.node.heartbeats_received == 2
         clock.ms += 1000
-        await eventually(lambda: world.node.beaten == 51)
+        await eventually(lambda: env.node.heartbeats_received == 51)
 
 
 def test_reads_pause_while_members_reconnect_but_not_for_ever(clock, admission):
@@ -97,10 +97,10 @@ def test_reads_pause_while_members_reconnect_but_not_for_ever(clock, admission):
 
 async def test_streams_are_counted_until_they_end(admission, serving, eventually):
     admission.watches = Quota("streams", per_client=2, total=10)
-    async with serving() as world:
+    async with serving() as env:
 
         async def watch():
-            call = world.discovery.Watch(discovery_pb2.WatchRequest())
+            call = env.discovery.Watch(discovery_pb2.WatchRequest())
             return call, await code(call.read())
 
         (first, _), _, (_, third) = await watch(), (second := await watch()), await watch()
@@ -112,8 +112,8 @@ async def test_streams_are_counted_until_they_end(admission, serving, eventually
 
 
 async def test_health_watches_are_bounded_and_leave_health_checks_working(serving):
-    async with serving() as world:
-        health, request = health_pb2_grpc.HealthStub(world.channel), health_pb2.HealthCheckRequest()
+    async with serving() as env:
+        health, request = health_pb2_grpc.HealthStub(env.channel), health_pb2.HealthCheckRequest()
         watches = [health.Watch(request) for _ in range(250)]
         codes = [await code(watch.read()) for watch in watches]
         assert (codes.count(grpc.StatusCode.OK), codes.count(EXHAUSTED)) == (200, 50)
@@ -122,10 +122,10 @@ async def test_health_watches_are_bounded_and_leave_health_checks_working(servin
 
 async def test_calls_without_a_request_are_bounded_and_time_out(serving, monkeypatch):
     monkeypatch.setattr(interceptor, "REQUEST_TIMEOUT_S", 3.0)
-    async with serving() as world:
-        reflection = reflection_pb2_grpc.ServerReflectionStub(world.channel)
+    async with serving() as env:
+        reflection = reflection_pb2_grpc.ServerReflectionStub(env.channel)
         silent = [reflection.ServerReflectionInfo() for _ in range(20)]
-        unary = world.channel.stream_unary("/coord.api.v1.AdminService/GetStatus")()
+        unary = env.channel.stream_unary("/coord.api.v1.AdminService/GetStatus")()
         codes = [await call.code() for call in silent]
         assert (codes.count(EXHAUSTED), codes.count(grpc.StatusCode.UNAVAILABLE)) == (4, 16)
         assert await unary.code() is grpc.StatusCode.UNAVAILABLE
@@ -133,21 +133,23 @@ async def test_calls_without_a_request_are_bounded_and_time_out(serving, monkeyp
 
 async def test_replies_that_are_not_read_are_bounded_per_client(admission, serving):
     admission.buffers = Quota("bytes", per_client=500_000, total=10 << 20)
-    async with serving() as world:
+    async with serving() as env:
         for name in "abc":
-            world.node.create(name, slots=20_000)
-        channel = await world.reach(("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 1))
+            env.node.create(name, slots=20_000)
+        channel = await env.new_channel(
+            ("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 1)
+        )
         watch = channel.unary_stream("/coord.api.v1.DiscoveryService/Watch")
         unread = [watch(b"") for _ in range(5)]
         endings = [asyncio.create_task(call.code()) for call in unread]
         ended, _ = await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)
         assert ended.pop().result() is EXHAUSTED
-        assert len((await world.admin.ListGroups(admin_pb2.ListGroupsRequest())).groups) == 3
+        assert len((await env.admin.ListGroups(admin_pb2.ListGroupsRequest())).groups) == 3
 
 
 async def test_malformed_and_refused_calls_write_one_line_and_no_traceback(serving, caplog):
-    async with serving() as world:
-        check = world.channel.unary_unary("/grpc.health.v1.Health/Check")
+    async with serving() as env:
+        check = env.channel.unary_unary("/grpc.health.v1.Health/Check")
         with caplog.at_level(logging.INFO):
             for _ in range(20):
                 assert await code(check(b"\xff\xff")) is grpc.StatusCode.INVALID_ARGUMENT
@@ -158,55 +160,55 @@ async def test_malformed_and_refused_calls_write_one_line_and_no_traceback(servi
 
 
 async def test_a_large_message_of_renewals_is_not_queued(clock, admission, serving):
-    async with serving() as world:
-        world.node.create("payments")
-        service = world.connect()
+    async with serving() as env:
+        env.node.create("payments")
+        stream = env.connect()
         clock.ms += 1000
-        sessions = [(await service.join("payments", f"m{n}")).session_id for n in range(60)]
+        sessions = [(await stream.join("payments", f"m{n}")).session_id for n in range(60)]
         for share in (admission.commands, admission.excess):
-            share.charge("somebody", 10)
-        await service.beat(*sessions, detail="x" * 200)
-        assert (await service.read("acks")).acks
+            share.charge("other client", 10)
+        await stream.beat(*sessions, detail="x" * 200)
+        assert (await stream.read("acks")).acks
 
 
 async def test_an_open_does_not_overtake_the_close_before_it(clock, admission, serving, eventually):
-    async with serving() as world:
-        world.node.create("payments")
-        service = world.connect()
-        session = (await service.join("payments", "a")).session_id
+    async with serving() as env:
+        env.node.create("payments")
+        stream = env.connect()
+        session = (await stream.join("payments", "a")).session_id
         client = next(key for key in admission.commands._clients if key[1] is False)[0]
         admission.commands.charge((client, True), 0.1)
-        await service.send(close=member_pb2.Close(session_id=session))
-        await service.send(open=member_pb2.Open(group="payments", member="a", request_id="again"))
+        await stream.send(close=member_pb2.Close(session_id=session))
+        await stream.send(open=member_pb2.Open(group="payments", member="a", request_id="again"))
         await eventually(lambda: admission.commands._queued == 2)
         clock.ms += 1000
-        await service.read("closed")
-        assert (await service.read("opened")).session_id != session
+        await stream.read("closed")
+        assert (await stream.read("opened")).session_id != session
 
 
 async def test_a_change_that_is_still_queued_when_the_node_stops_is_not_executed(
     clock, admission, serving, eventually
 ):
-    async with serving() as world:
-        world.node.create("payments")
-        admission.commands.charge("somebody", 0.03)
-        pause = world.admin.Pause(admin_pb2.PauseRequest(group="payments"))
+    async with serving() as env:
+        env.node.create("payments")
+        admission.commands.charge("other client", 0.03)
+        pause = env.admin.Pause(admin_pb2.PauseRequest(group="payments"))
         await eventually(lambda: admission.commands._queued)
-        stopping = asyncio.create_task(world.server.stop(10))
+        stopping = asyncio.create_task(env.server.stop(10))
         await asyncio.sleep(0)
         clock.ms += 1000
         assert await code(pause) is grpc.StatusCode.UNAVAILABLE
-        assert world.node.state.groups["payments"].pause is None
+        assert env.node.state.groups["payments"].pause is None
         await stopping
 
 
 async def test_an_error_right_after_a_streams_first_reply_is_delivered(serving):
-    async with serving() as world:
-        world.node.create("payments")
-        session = (await world.connect().join("payments", "a")).session_id
+    async with serving() as env:
+        env.node.create("payments")
+        session = (await env.connect().join("payments", "a")).session_id
         good = member_pb2.Beats(beats=[member_pb2.Beat(session_id=session, sequence=1)])
         messages = [member_pb2.SessionRequest(beats=good), member_pb2.SessionRequest()]
         for _ in range(50):
-            call = world.members.Session(messages, timeout=10)
+            call = env.members.Session(messages, timeout=10)
             with pytest.raises(grpc.aio.AioRpcError, match="INVALID_ARGUMENT"):
                 [response async for response in call]

@@ -1,4 +1,4 @@
-"""Who may call what: one table, and nobody comes round it."""
+"""Authentication by token and certificate, role permissions and rate limits."""
 
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,7 @@ from coord.config.tls import Identity
 from coord.errors import TooMuch
 from coord.server.rpc.auth import CALLS_BURST, RPC_PERMISSIONS, Authorizer
 from coord.server.rpc.transport import server_credentials
-from tests.server.member_stream import Service
+from tests.server.member_stream import SessionClient
 from tests.server.one_node import OneNode
 
 ENTRIES = [
@@ -50,8 +50,8 @@ async def code(call: Any) -> grpc.StatusCode:
     return grpc.StatusCode.OK
 
 
-class AuthenticatedMember(Service):
-    """A member that shows a token."""
+class AuthenticatedMember(SessionClient):
+    """A member that sends a token."""
 
     def __init__(self, members: member_pb2_grpc.MemberServiceStub, name: str) -> None:
         super().__init__(members)
@@ -71,15 +71,15 @@ def test_every_rpc_has_a_permission() -> None:
 
 async def test_each_role_has_only_its_permissions(serving: Any, one_node: Any) -> None:
     node = one_node()
-    async with serving(node, authorizer=make_authorizer(node)) as world:
+    async with serving(node, authorizer=make_authorizer(node)) as env:
         allowed = {
             name: [
                 await code(call(request, **token(name))) is not grpc.StatusCode.PERMISSION_DENIED
                 for call, request in (
-                    (world.admin.GetStatus, admin_pb2.GetStatusRequest()),
-                    (world.members.Witness, member_pb2.WitnessRequest(group="payments")),
-                    (world.admin.Pause, admin_pb2.PauseRequest(group="payments")),
-                    (world.admin.Backup, admin_pb2.BackupRequest()),
+                    (env.admin.GetStatus, admin_pb2.GetStatusRequest()),
+                    (env.members.Witness, member_pb2.WitnessRequest(group="payments")),
+                    (env.admin.Pause, admin_pb2.PauseRequest(group="payments")),
+                    (env.admin.Backup, admin_pb2.BackupRequest()),
                 )
             ]
             for name in ("vera", "gateway", "otto", "ada")
@@ -94,19 +94,19 @@ async def test_each_role_has_only_its_permissions(serving: Any, one_node: Any) -
 
 async def test_calls_without_a_known_token_are_unauthenticated(serving: Any, one_node: Any) -> None:
     node = one_node()
-    async with serving(node, authorizer=make_authorizer(node)) as world:
-        get_status = world.admin.GetStatus
-        for shown in ({}, token("eve"), {"metadata": (("authorization", "ada"),)}):
-            call = get_status(admin_pb2.GetStatusRequest(), **shown)
+    async with serving(node, authorizer=make_authorizer(node)) as env:
+        get_status = env.admin.GetStatus
+        for credentials_sent in ({}, token("eve"), {"metadata": (("authorization", "ada"),)}):
+            call = get_status(admin_pb2.GetStatusRequest(), **credentials_sent)
             assert await code(call) is grpc.StatusCode.UNAUTHENTICATED
 
 
 async def test_a_member_joins_its_own_groups_only(serving: Any, one_node: Any) -> None:
     node = one_node()
     node.create("payments")
-    async with serving(node, authorizer=make_authorizer(node)) as world:
-        await AuthenticatedMember(world.members, "gateway").join("payments", "a")
-        outsider = AuthenticatedMember(world.members, "ledger")
+    async with serving(node, authorizer=make_authorizer(node)) as env:
+        await AuthenticatedMember(env.members, "gateway").join("payments", "a")
+        outsider = AuthenticatedMember(env.members, "ledger")
         request = member_pb2.Open(group="payments", member="b", request_id="b")
         await outsider.send(open=request)
         assert "may be a member of ledger" in (await outsider.read("open_failed")).message
@@ -116,13 +116,13 @@ async def test_a_member_joins_its_own_groups_only(serving: Any, one_node: Any) -
 async def test_a_session_cannot_be_used_by_another_identity(serving: Any, one_node: Any) -> None:
     node = one_node()
     node.create("payments")
-    async with serving(node, authorizer=make_authorizer(node)) as world:
-        opened = await AuthenticatedMember(world.members, "gateway").join("payments", "a")
-        thief = AuthenticatedMember(world.members, "ledger")
+    async with serving(node, authorizer=make_authorizer(node)) as env:
+        opened = await AuthenticatedMember(env.members, "gateway").join("payments", "a")
+        thief = AuthenticatedMember(env.members, "ledger")
         await thief.beat(opened.session_id)
         assert await thief.end() is grpc.StatusCode.PERMISSION_DENIED
         close = member_pb2.HeartbeatRequest(close=member_pb2.Close(session_id=opened.session_id))
-        refused = world.members.Heartbeat(close, **token("ledger"))
+        refused = env.members.Heartbeat(close, **token("ledger"))
         assert await code(refused) is grpc.StatusCode.PERMISSION_DENIED
         assert len(node.state.sessions) == 1
 
@@ -140,26 +140,28 @@ async def test_certificates_distinguish_nodes_from_clients(
     node = one_node()
     own = Identity(ca_file, *files["n1"], ca, *pems["n1"])
     credentials = server_credentials(lambda: own, require_client_cert=True)
-    async with serving(node, credentials=credentials, authorizer=make_authorizer(node)) as world:
+    async with serving(node, credentials=credentials, authorizer=make_authorizer(node)) as env:
         codes = {}
         for name, (own_cert, own_key) in pems.items():
-            shown = grpc.ssl_channel_credentials(ca, own_key, own_cert)
-            async with grpc.aio.secure_channel(f"127.0.0.1:{world.server.port}", shown) as channel:
+            credentials_sent = grpc.ssl_channel_credentials(ca, own_key, own_cert)
+            async with grpc.aio.secure_channel(
+                f"127.0.0.1:{env.server.port}", credentials_sent
+            ) as channel:
                 request = admin_pb2.CreateGroupRequest(name=f"by-{name}")
                 metadata = (("x-coord-actor", "somebody else"),)
                 admin = admin_pb2_grpc.AdminServiceStub(channel)
                 codes[name] = await code(admin.CreateGroup(request, metadata=metadata))
     refused = grpc.StatusCode.PERMISSION_DENIED
     ok = grpc.StatusCode.OK
-    # A client may call itself n2 as much as it likes.
+    # A client certificate named n2 does not get a node's permissions.
     assert codes == {"n1": ok, "n2": refused, "ada": ok, "eve": refused}
     assert [entry.actor for entry in node.state.audit] == ["n1", "ada"]
 
 
 async def test_an_oversized_request_is_refused(serving: Any) -> None:
-    async with serving() as world:
+    async with serving() as env:
         request = admin_pb2.PauseRequest(group="payments", reason="x" * 300_000)
-        assert await code(world.admin.Pause(request)) is grpc.StatusCode.RESOURCE_EXHAUSTED
+        assert await code(env.admin.Pause(request)) is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
 def test_calls_are_rate_limited_per_identity(one_node: Any) -> None:

@@ -1,4 +1,4 @@
-"""Every rpc against every kind of caller, and every way to speak for a session or a slot."""
+"""Every rpc against every kind of caller, and every way to act for a session or a slot."""
 
 import asyncio
 from dataclasses import replace
@@ -76,7 +76,7 @@ UNANSWERED = {"Session.released", "Session.close"}
 def effects(node):
     """Changes with anything that a request can do."""
     state = node.state
-    return dict(state.requests), dict(state.groups), dict(state.sessions), node.beaten
+    return dict(state.requests), dict(state.groups), dict(state.sessions), node.heartbeats_received
 
 
 def test_there_is_an_expectation_for_every_call():
@@ -86,10 +86,10 @@ def test_there_is_an_expectation_for_every_call():
 @pytest.mark.parametrize("call", CALLS)
 async def test_only_the_expected_callers_are_served(serving, call):
     for caller in ("", *sorted(EVERYBODY)):
-        async with protected(serving) as world:
-            before = effects(world.node)
-            status, _ = await send(world, call, request_for(call), caller)
-            changed = effects(world.node) != before
+        async with protected(serving) as env:
+            before = effects(env.node)
+            status, _ = await send(env, call, request_for(call), caller)
+            changed = effects(env.node) != before
             if caller in ALLOWED[call]:
                 assert status == ("NOT_FOUND" if call == "RemoveNode" else "OK"), caller
                 assert changed or call not in UNANSWERED, caller
@@ -101,17 +101,17 @@ async def test_only_the_expected_callers_are_served(serving, call):
 
 @pytest.mark.parametrize("call", [call for call in CALLS if ALLOWED.get(call) == OWNER])
 async def test_an_owner_that_lost_its_group_is_refused(serving, call):
-    async with protected(serving) as world:
-        world.authorizer.set_access([replace(entry, groups=("other",)) for entry in ACCESS])
-        before = effects(world.node)
-        await send(world, call, request_for(call), "owner")
-        assert effects(world.node) == before
+    async with protected(serving) as env:
+        env.authorizer.set_access([replace(entry, groups=("other",)) for entry in ACCESS])
+        before = effects(env.node)
+        await send(env, call, request_for(call), "owner")
+        assert effects(env.node) == before
 
 
 async def test_the_owner_s_unary_heartbeat_does_not_admit_others(serving):
-    async with protected(serving) as world:
+    async with protected(serving) as env:
         for caller, expected in (("owner", "OK"), ("standby", DENIED)):
-            assert (await send(world, "Heartbeat", request_for("Heartbeat"), caller))[0] == expected
+            assert (await send(env, "Heartbeat", request_for("Heartbeat"), caller))[0] == expected
 
 
 @pytest.mark.parametrize(
@@ -123,11 +123,11 @@ async def test_the_owner_s_unary_heartbeat_does_not_admit_others(serving):
     ],
 )
 async def test_one_foreign_session_refuses_a_whole_unary_heartbeat(serving, parts):
-    async with protected(serving) as world:
-        before = effects(world.node)
-        status, _ = await send(world, "Heartbeat", request_for("Heartbeat", **parts), "standby")
+    async with protected(serving) as env:
+        before = effects(env.node)
+        status, _ = await send(env, "Heartbeat", request_for("Heartbeat", **parts), "standby")
         assert status == DENIED
-        assert effects(world.node) == before
+        assert effects(env.node) == before
 
 
 def reopen(**fields):
@@ -136,37 +136,37 @@ def reopen(**fields):
 
 
 async def test_a_resume_token_is_valid_only_for_its_identity(serving):
-    async with protected(serving) as world:
+    async with protected(serving) as env:
         request = reopen(resume_token=PRIMARY)
-        assert (await send(world, "Session.open", request, "standby"))[0] == DENIED
-        assert world.node.state.members["g"]["a"].queued is None
-        assert (await send(world, "Session.open", request, "owner"))[0] == "OK"
-        assert world.node.state.members["g"]["a"].queued.identity == "owner"
+        assert (await send(env, "Session.open", request, "standby"))[0] == DENIED
+        assert env.node.state.members["g"]["a"].queued is None
+        assert (await send(env, "Session.open", request, "owner"))[0] == "OK"
+        assert env.node.state.members["g"]["a"].queued.identity == "owner"
 
 
 @pytest.mark.parametrize("fields", [{"member": "c"}, {"resume_token": PRIMARY}])
 async def test_another_identity_s_request_id_gets_no_session(serving, fields):
-    async with protected(serving) as world:
-        assert (await send(world, "Session.open", reopen(**fields), "owner"))[0] == "OK"
+    async with protected(serving) as env:
+        assert (await send(env, "Session.open", reopen(**fields), "owner"))[0] == "OK"
         retry = reopen(**(fields | {"resume_token": b""}))
-        assert await send(world, "Session.open", retry, "standby") == (DENIED, [])
+        assert await send(env, "Session.open", retry, "standby") == (DENIED, [])
 
 
 async def test_a_witness_needs_the_secret(serving):
-    async with protected(serving) as world:
+    async with protected(serving) as env:
         for member in "ab":
             request = request_for("Witness", member=member, secret=b"")
-            _, [response] = await send(world, "Witness", request, "standby")
+            _, [response] = await send(env, "Witness", request, "standby")
             assert not response.ended
-        assert len(world.node.state.sessions) == 2
+        assert len(env.node.state.sessions) == 2
 
 
 async def test_the_session_id_distinguishes_members_with_one_token(serving):
-    async with protected(serving) as world:
+    async with protected(serving) as env:
         for session, expected, heirs in ((STANDBY, DENIED, ()), (PRIMARY, "OK", ("a",))):
             request = request_for("Heirs", session_id=session)
-            assert (await send(world, "Heirs", request, "owner"))[0] == expected
-            assert world.node.state.groups["g"].heirs == heirs
+            assert (await send(env, "Heirs", request, "owner"))[0] == expected
+            assert env.node.state.groups["g"].heirs == heirs
 
 
 def fail_over(node):
@@ -185,17 +185,17 @@ async def test_heirs_for_a_term_that_is_granted_meanwhile_are_not_recorded(servi
         return await submit(command, **options)
 
     node.submit = submit_late
-    async with protected(serving, node) as world:
+    async with protected(serving, node) as env:
         request = request_for("Heirs", slot_term={"term": SLOT["term"] + 1})
-        assert (await send(world, "Heirs", request, "owner"))[0] == "FAILED_PRECONDITION"
+        assert (await send(env, "Heirs", request, "owner"))[0] == "FAILED_PRECONDITION"
         assert node.state.groups["g"].heirs == ()
 
 
 async def test_an_earlier_owner_s_request_id_does_not_confirm_new_heirs(serving):
-    async with protected(serving) as world:
+    async with protected(serving) as env:
         first = request_for("Heirs", request_id="1", heirs=["a", "b"])
-        assert (await send(world, "Heirs", first, "owner"))[0] == "OK"
-        fail_over(world.node)
-        assert (await send(world, "Heirs", first, "owner"))[0] == "OK"  # A retry.
+        assert (await send(env, "Heirs", first, "owner"))[0] == "OK"
+        fail_over(env.node)
+        assert (await send(env, "Heirs", first, "owner"))[0] == "OK"  # A retry.
         second = request_for("Heirs", request_id="1", heirs=["b"], slot_term={"term": 2})
-        assert (await send(world, "Heirs", second, "standby"))[0] == "FAILED_PRECONDITION"
+        assert (await send(env, "Heirs", second, "standby"))[0] == "FAILED_PRECONDITION"

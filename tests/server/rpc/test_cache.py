@@ -51,14 +51,14 @@ async def test_a_large_group_is_converted_once_per_change(serving, monkeypatch: 
     monkeypatch.setattr(
         cache, "group_to_proto", lambda *args: converted.append(1) or convert(*args)
     )
-    async with serving() as world:
-        world.node.create("big", slots=1000)
+    async with serving() as env:
+        env.node.create("big", slots=1000)
 
         async def owners():
-            status = await world.admin.GetStatus(admin_pb2.GetStatusRequest())
+            status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
             return {slot.owner for slot in status.groups[0].slots}
 
         assert [await owners() for _ in range(5)] == [{""}] * 5
         assert len(converted) == 1
-        await world.connect().join("big", "worker")
+        await env.connect().join("big", "worker")
         assert await owners() == {"worker"}

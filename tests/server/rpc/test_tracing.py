@@ -1,4 +1,4 @@
-"""What an OpenTelemetry collector is told."""
+"""The OpenTelemetry spans that a node exports."""
 
 from dataclasses import replace
 from typing import Any
@@ -18,7 +18,7 @@ from tests.server.rpc.test_interceptor import refusal
 
 
 class Collector:
-    """Everything that was exported."""
+    """A traced node and the spans that it has exported."""
 
     def __init__(self) -> None:
         self.node = OneNode()
@@ -53,13 +53,13 @@ FAILOVER = Transition(
 
 
 async def test_each_call_is_a_child_of_the_callers_span(serving: Any, collector: Collector) -> None:
-    async with serving(collector.node, wrapper=collector.spans.wrap) as world:
+    async with serving(collector.node, wrapper=collector.spans.wrap) as env:
         trace, parent = "ab" * 16, "cd" * 8
         sent = (("traceparent", f"00-{trace}-{parent}-01"),)
-        await world.admin.ListGroups(admin_pb2.ListGroupsRequest(), metadata=sent)
-        await refusal(world.admin.GetGroup(admin_pb2.GetGroupRequest(name="nowhere")))
+        await env.admin.ListGroups(admin_pb2.ListGroupsRequest(), metadata=sent)
+        await refusal(env.admin.GetGroup(admin_pb2.GetGroupRequest(name="nowhere")))
         collector.node.draining = True
-        await refusal(world.admin.GetStatus(admin_pb2.GetStatusRequest()))
+        await refusal(env.admin.GetStatus(admin_pb2.GetStatusRequest()))
     [listed], [refused], [failed] = map(collector.named, ("/ListGroups", "/GetGroup", "/GetStatus"))
     assert f"{listed.context.trace_id:x}" == trace
     assert listed.parent is not None
@@ -70,8 +70,8 @@ async def test_each_call_is_a_child_of_the_callers_span(serving: Any, collector:
 
 
 async def test_heartbeats_are_not_traced(serving: Any, collector: Collector) -> None:
-    async with serving(collector.node, wrapper=collector.spans.wrap) as world:
-        await world.members.Heartbeat(member_pb2.HeartbeatRequest())
+    async with serving(collector.node, wrapper=collector.spans.wrap) as env:
+        await env.members.Heartbeat(member_pb2.HeartbeatRequest())
     assert not collector.named("")
 
 
@@ -101,7 +101,7 @@ def test_a_transition_without_a_confirmed_primary_is_an_error(collector: Collect
 
 
 def test_only_the_leader_exports_transitions(collector: Collector) -> None:
-    """Else there were one for each node, and all of them again after a restart."""
+    """Otherwise every node would export each transition, and again after a restart."""
     collector.node.leading = False
     collector.emit(Moved(FAILOVER), TakenOver(replace(FAILOVER, acknowledged_ms=40)))
     assert not collector.named("")

@@ -14,12 +14,12 @@ from tests.server.rpc.test_auth import code
 
 
 async def test_gzip_is_accepted_and_limited_by_its_decompressed_size(serving):
-    async with serving() as world:
-        world.node.create("payments")
+    async with serving() as env:
+        env.node.create("payments")
 
         def get(size):
             request = discovery_pb2.GetPrimaryRequest(group="payments", key="k" * size)
-            return code(world.discovery.GetPrimary(request, compression=grpc.Compression.Gzip))
+            return code(env.discovery.GetPrimary(request, compression=grpc.Compression.Gzip))
 
         assert await get(1000) is grpc.StatusCode.OK
         assert await get(20 << 20) is grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -27,22 +27,22 @@ async def test_gzip_is_accepted_and_limited_by_its_decompressed_size(serving):
 
 async def test_an_invalid_first_message_is_reported_when_it_comes_with_the_headers(serving):
     beats = member_pb2.Beats(beats=[member_pb2.Beat(session_id=b"short", sequence=1)])
-    async with serving() as world:
+    async with serving() as env:
         for _ in range(30):
-            call = world.members.Session([member_pb2.SessionRequest(beats=beats)])
+            call = env.members.Session([member_pb2.SessionRequest(beats=beats)])
             assert await call.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
 async def test_oversized_headers_are_refused(serving):
-    async with serving() as world:
+    async with serving() as env:
         padding = (("x-padding", "x" * HEADERS_MAX),)
-        call = world.admin.GetStatus(admin_pb2.GetStatusRequest(), metadata=padding)
+        call = env.admin.GetStatus(admin_pb2.GetStatusRequest(), metadata=padding)
         assert await code(call) is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
 async def test_the_server_announces_its_limits_on_streams_and_unread_bytes(serving):
-    async with serving() as world:
-        reader, writer = await asyncio.open_connection("127.0.0.1", world.server.port)
+    async with serving() as env:
+        reader, writer = await asyncio.open_connection("127.0.0.1", env.server.port)
         client, events = h2.connection.H2Connection(), []
         client.initiate_connection()
         writer.write(client.data_to_send())
@@ -60,12 +60,12 @@ async def test_an_ended_call_is_freed_without_the_garbage_collector(serving, eve
     def calls():
         return [one for one in gc.get_objects() if type(one).__name__ == "_ServicerContext"]
 
-    async with serving() as world:
-        world.node.create("payments")
+    async with serving() as env:
+        env.node.create("payments")
         gc.collect()
         gc.disable()
         try:
-            watch = world.discovery.Watch(discovery_pb2.WatchRequest(group=group))
+            watch = env.discovery.Watch(discovery_pb2.WatchRequest(group=group))
             if await code(watch.read()) is grpc.StatusCode.OK:
                 assert calls()
                 watch.cancel()

@@ -90,12 +90,12 @@ def journaled():
     return node
 
 
-async def check_reads(world):
+async def check_reads(env):
     for call in READS:
-        status, responses = await send(world, call, request_for(call))
+        status, responses = await send(env, call, request_for(call))
         assert status == "OK", call
         to_json_dict(responses[0])
-    state = world.node.state
+    state = env.node.state
     assert decode_state(encode_state(state)).groups == state.groups
 
 
@@ -111,18 +111,18 @@ def cases():
 async def test_extreme_values_break_nothing(serving, caplog, call, field):
     remaining = [one for one in variants(method_of(call).input_type) if field in one]
     while remaining:
-        async with serving(journaled()) as world:
-            applied = world.node.state.applied
-            while remaining and world.node.state.applied == applied:
+        async with serving(journaled()) as env:
+            applied = env.node.state.applied
+            while remaining and env.node.state.applied == applied:
                 fields = remaining.pop()
                 request = request_for(call)
                 merge(request, fields)
-                status, responses = await send(world, call, request)
+                status, responses = await send(env, call, request)
                 assert status not in ("INTERNAL", "UNKNOWN"), repr(fields)[:200]
                 for response in responses:
                     to_json_dict(response)
-            await check_reads(world)
-            assert LONG.encode() not in encode_state(world.node.state) or field == "lineage"
+            await check_reads(env)
+            assert LONG.encode() not in encode_state(env.node.state) or field == "lineage"
     gc.collect(0)  # A task's lost exception is logged when the task is freed.
     assert not [one for one in caplog.records if one.exc_info or one.levelno >= logging.ERROR]
 
@@ -138,9 +138,9 @@ async def test_times_stored_by_an_earlier_version_can_be_shown(serving):
     node = populated()
     node.apply(SetPause(request_id="", group="g", paused=True, until_ms=10**15))
     node.apply(PutAppointment(request_id="", appointment=Appointment(group="g", due_ms=10**15)))
-    async with serving(node) as world:
-        await check_reads(world)
-        _, [response] = await send(world, "GetGroup", request_for("GetGroup"))
+    async with serving(node) as env:
+        await check_reads(env)
+        _, [response] = await send(env, "GetGroup", request_for("GetGroup"))
     until = response.group.pause.until.ToDatetime(UTC)
     assert until.astimezone(timezone(timedelta(hours=14))).year == 9999
 
@@ -150,9 +150,9 @@ async def test_times_stored_by_an_earlier_version_can_be_shown(serving):
 async def test_taken_must_fit_the_group(serving, call, taken):
     beat = {"session_id": PRIMARY, "sequence": 1, "taken": taken}
     fields = {"beat": beat} if call == "Heartbeat" else {"beats": {"beats": [beat]}}
-    async with serving(populated()) as world:
-        assert (await send(world, call, request_for(call, **fields)))[0] == INVALID
-        assert world.node.beaten == 0
+    async with serving(populated()) as env:
+        assert (await send(env, call, request_for(call, **fields)))[0] == INVALID
+        assert env.node.heartbeats_received == 0
 
 
 def test_taken_is_not_read_without_buffer_space_and_may_be_ahead_of_this_node():
@@ -167,35 +167,35 @@ def test_taken_is_not_read_without_buffer_space_and_may_be_ahead_of_this_node():
 async def test_a_release_may_name_only_a_few_slots_that_are_gone(serving, count, status):
     terms = [{"slot": slot, "term": 1} for slot in range(count)]
     request = member_pb2.HeartbeatRequest(released={"session_id": PRIMARY, "slot_terms": terms})
-    async with serving(populated()) as world:
-        assert (await send(world, "Heartbeat", request))[0] == status
-        assert (world.node.state.groups["g"].slots[0].term == 1) == (status == INVALID)
+    async with serving(populated()) as env:
+        assert (await send(env, "Heartbeat", request))[0] == status
+        assert (env.node.state.groups["g"].slots[0].term == 1) == (status == INVALID)
 
 
 async def test_concurrent_requests_cannot_exceed_the_cluster_s_slots(serving, monkeypatch):
     monkeypatch.setattr(operations, "CLUSTER_SLOTS_MAX", 12)
-    async with serving(populated()) as world:
+    async with serving(populated()) as env:
         requests = [request_for("CreateGroup", name=name, spec={"slots": 10}) for name in "xyz"]
-        results = await asyncio.gather(*(send(world, "CreateGroup", one) for one in requests))
+        results = await asyncio.gather(*(send(env, "CreateGroup", one) for one in requests))
         assert sorted(status for status, _ in results) == [*["FAILED_PRECONDITION"] * 2, "OK"]
-        assert (await send(world, "UpdateGroup", request_for("UpdateGroup")))[0] == "OK"
+        assert (await send(env, "UpdateGroup", request_for("UpdateGroup")))[0] == "OK"
 
 
 async def test_drained_places_are_limited(serving):
     node = populated()
     node.state.closed_places |= {f"zone:{n}": "gone" for n in range(operations.DRAINED_PLACES_MAX)}
-    async with serving(node) as world:
-        await world.connect().join("g", "c", zone="z")
+    async with serving(node) as env:
+        await env.connect().join("g", "c", zone="z")
         request = request_for("Drain", group="", member="", zone="z")
-        assert (await send(world, "Drain", request))[0] == "FAILED_PRECONDITION"
+        assert (await send(env, "Drain", request))[0] == "FAILED_PRECONDITION"
 
 
 @pytest.mark.parametrize(("entries", "status"), [(1, "OK"), (32, INVALID)])
 async def test_time_windows_that_are_expensive_to_search_are_refused(serving, entries, status):
     appointment = {"group": "g", "act": "drill", "blocked": ["2023-01-01/2025-12-31"] * entries}
-    async with serving(populated()) as world:
+    async with serving(populated()) as env:
         request = request_for("Schedule", appointment=appointment)
-        assert (await send(world, "Schedule", request))[0] == status
+        assert (await send(env, "Schedule", request))[0] == status
 
 
 def test_the_cached_time_of_an_appointment_follows_the_clock():
@@ -212,5 +212,5 @@ async def test_an_address_that_no_resolver_accepts_is_not_used(serving, address)
         False,
         f"tcp: the address '{address[:60]}' is not HOST:PORT",
     )
-    async with serving(populated()) as world:
-        assert (await send(world, "AddNode", request_for("AddNode", peer=address)))[0] == INVALID
+    async with serving(populated()) as env:
+        assert (await send(env, "AddNode", request_for("AddNode", peer=address)))[0] == INVALID
