@@ -85,3 +85,7 @@ def test_validation_messages_are_stable():
         """probe must be "ping", "tcp", "grpc" or "http:/PATH", not 'x'""",
         *(f"{name} must not be negative" for name in negative.split()),
     ]
+
+
+def test_a_stored_value_that_the_api_cannot_hold_is_clamped():
+    assert spec_to_proto(GroupSpec(max_moves=5_000_000_000)).max_moves == UINT32_MAX

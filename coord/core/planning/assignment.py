@@ -27,7 +27,7 @@ from coord.core.state import (
 FULL = "all fit members are at their capacity"
 FAILOVERS = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY})
 """Causes that count towards `max_failovers`."""
-ORDERED = frozenset(
+OPERATOR_CAUSES = frozenset(
     {Cause.SWITCHOVER, Cause.MANUAL, Cause.DRAINED, Cause.ASSERTED, Cause.DRILL, Cause.REMOVED}
 )
 """Causes of moves that an operator requested. Manual mode and pauses do not block them."""
@@ -164,7 +164,7 @@ class _Assignment:
         target = self._ranking.candidates.get(request.to) if request else None
         if request is None or target is None:
             return False
-        if request.cause not in ORDERED:
+        if request.cause not in OPERATOR_CAUSES:
             # After a failure, rank the candidates again instead of using the request's target.
             released = slot.owner != NOBODY and slot.owner not in self._ended
             if blocked or not released or request.cause == Cause.UNHEALTHY:
@@ -190,11 +190,9 @@ class _Assignment:
             return False
         if last.session.opened_at_ms != slot.vacant_since_ms or last.silent:
             return False  # A queued session opens in the entry that vacates the slot.
-        return (
-            self._wait_for(last.session)
-            if last.awaiting_report
-            else self._grant(index, last.session)
-        )
+        if last.awaiting_report:
+            return self._wait_for(last.session)
+        return self._grant(index, last.session)
 
     def _queued_session(self, handle: Handle) -> Session | None:
         """The session that opens when this one ends, if it will be eligible. It has the old handle,
@@ -255,7 +253,11 @@ def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
     """Why coord must not choose another member for this slot now. Empty if it may."""
     request = slot.request
     # An operator's request that names a member does not authorize any other member.
-    requested = (request.cause in ORDERED and not request.to) if request else cause in ORDERED
+    requested = (
+        (request.cause in OPERATOR_CAUSES and not request.to)
+        if request
+        else cause in OPERATOR_CAUSES
+    )
     if (requested or cause == Cause.ASSERTED) and not _paused_since_vacant(view, group, slot):
         return ""
     if is_paused(group, view.wall_ms):

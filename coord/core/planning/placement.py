@@ -45,7 +45,7 @@ def fair_shares(slots: int, recipients: Sequence[Recipient]) -> dict[Handle, int
                     left -= 1
             break
         left -= assigned
-        available = [s for s in available if not s.capacity or result[s.handle] < s.capacity]
+        available = [r for r in available if not r.capacity or result[r.handle] < r.capacity]
     return result
 
 
@@ -55,7 +55,7 @@ def spread(
     """Assigns vacant slots to the members that are furthest below their share."""
     total = len(vacant) + sum(owned.get(member.handle, 0) for member in recipients)
     shares = fair_shares(total, recipients)
-    missing = {s.handle: shares[s.handle] - owned.get(s.handle, 0) for s in recipients}
+    missing = {r.handle: shares[r.handle] - owned.get(r.handle, 0) for r in recipients}
     result: dict[SlotIndex, Handle] = {}
     order = iter(vacant)
     for member in sorted(recipients, key=lambda member: -missing[member.handle]):
@@ -83,13 +83,13 @@ def _round_robin(
     order: list[Recipient] = []
     while len(order) < limit:
         free = [
-            s
-            for s in recipients
-            if s.weight > 0 and (not s.capacity or count[s.handle] < s.capacity)
+            r
+            for r in recipients
+            if r.weight > 0 and (not r.capacity or count[r.handle] < r.capacity)
         ]
         if not free:
             break
-        member = min(free, key=lambda s: count[s.handle] / s.weight)
+        member = min(free, key=lambda r: count[r.handle] / r.weight)
         count[member.handle] += 1
         order.append(member)
     return order
@@ -104,7 +104,7 @@ def rebalance(
     shares = fair_shares(sum(owned.values()), recipients)
     receivers = [
         member.handle
-        for member in sorted(recipients, key=lambda s: owned[s.handle] - shares[s.handle])
+        for member in sorted(recipients, key=lambda r: owned[r.handle] - shares[r.handle])
         for _ in range(max(0, shares[member.handle] - owned[member.handle]))
     ]
     surplus = [
@@ -113,9 +113,9 @@ def rebalance(
         for slot in slots_of.get(member.handle, ())[shares[member.handle] :]
         if owned[member.handle] > shares[member.handle]
     ]
-    off_by = max((abs(owned[s.handle] - shares[s.handle]) for s in recipients), default=0)
-    idle = any(owned[s.handle] == 0 and shares[s.handle] > 0 for s in recipients)
-    overloaded = any(0 < s.capacity < owned[s.handle] for s in recipients)
+    off_by = max((abs(owned[r.handle] - shares[r.handle]) for r in recipients), default=0)
+    idle = any(owned[r.handle] == 0 and shares[r.handle] > 0 for r in recipients)
+    overloaded = any(0 < r.capacity < owned[r.handle] for r in recipients)
     if off_by <= 1 and not idle and not overloaded:
         return []
     return list(zip(surplus, receivers, strict=False))

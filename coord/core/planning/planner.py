@@ -29,7 +29,7 @@ from coord.core.events import (
 )
 from coord.core.ids import NOBODY, GroupName, Handle, LogIndex, MonoMs, SlotIndex
 from coord.core.planning import moves
-from coord.core.planning.assignment import ORDERED, Choice, choose, is_paused, must_hold
+from coord.core.planning.assignment import OPERATOR_CAUSES, Choice, choose, is_paused, must_hold
 from coord.core.planning.drain_order import DrainQueue
 from coord.core.planning.view import View
 from coord.core.state import Cause, Group, Slot
@@ -414,7 +414,7 @@ class Planner:
         cause, actor = Cause.VACANT, ""
         if not moved:
             evidence = "the last owner came back" if first.term else "the first owner"
-        elif first.request and first.request.cause in ORDERED:
+        elif first.request and first.request.cause in OPERATOR_CAUSES:
             cause, evidence, actor = first.request.cause, first.request.reason, first.request.actor
         else:
             cause, evidence = free[moved[0]], "a member became eligible for the vacant slot"
