@@ -1,4 +1,8 @@
-"""Forwards API calls that only the leader can answer over the peer links."""
+"""Forwards API calls that only the leader can answer over the peer links.
+
+The call and its response travel as opaque bytes in a `Talk`, the protobuf name for any peer message
+outside Raft. On the leader, the server's handler (see `Coordinator.serve_calls`) runs the call.
+"""
 
 import asyncio
 import logging

@@ -135,7 +135,7 @@ class Replica:
             ) from error
         self.snapshot_index = snapshot.index
         self._appended = {
-            index: held for index, held in self._appended.items() if index > snapshot.index
+            index: entry for index, entry in self._appended.items() if index > snapshot.index
         }
         now_ms = self.leases.read(self._clock.node_ms())
         self.leases.clear()

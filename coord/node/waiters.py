@@ -102,7 +102,7 @@ class Waiters:
             stream.opened(session)
         else:
             self._drop(session.id)
-            stream.closed(session.id, "unknown", "this session was opened by somebody else")
+            stream.closed(session.id, "unknown", "this session was opened by another identity")
 
     def _forget(self, handle: Handle) -> None:
         attached = self._attached.pop(handle, None)
