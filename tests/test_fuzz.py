@@ -131,7 +131,7 @@ def test_bytes_before_a_handshake_are_not_delivered_and_are_bounded(
             if not wire.cut:
                 link.data_received(stream[start : start + step])
             assert len(link._received) <= HELLO_BYTES + 4
-        assert node.heard == []
+        assert node.received == []
         assert not link.ready
 
     asyncio.run(feed())
