@@ -58,7 +58,7 @@ def agent(context: click.Context, config: Path, log_level: str) -> None:
 
     \b
     coord-agent --config agent.toml -- COMMAND...   supervise COMMAND
-    coord-agent --config agent.toml                 supervise the programs or databases in the file
+    coord-agent --config agent.toml                 supervise the file's programs
 
     If the file names no program, the agent is only a witness: it reports the exit of local SDK
     members, so that failover does not wait for their leases.

@@ -4,6 +4,8 @@ Each connection carries one request and one response, a line of JSON each (see
 `coord.client.witness`). SO_PEERCRED identifies the caller. A registration can only end the caller's
 own session: the secret stays in the agent, and its digest has no effect until a member names it
 when opening a session.
+
+The request "entrust" adds a child process to a registration. "birth" is a process's start time.
 """
 
 import asyncio
@@ -119,7 +121,7 @@ class ControlSocket:
             child = request["pid"]
             if not isinstance(child, int):
                 raise InvalidArgument("'pid' must be a number")
-            self._witness.entrust(str(request["witness"]), pid, child, start_time)
+            self._witness.add_holder(str(request["witness"]), pid, child, start_time)
             return {}
         raise InvalidArgument("unknown request; expected register, entrust, reload or status")
 

@@ -261,11 +261,11 @@ class ManagedMember:
     def _new_member(self, handoff: Handoff | None) -> aio.Member:
         session = SessionHandoff.from_json(handoff.state["session"]) if handoff else None
         until_ms = handoff.until_ms if handoff else 0
-        keeper = HandoffTracker(self._set_session, session, until_ms)
+        lease_tracker = HandoffTracker(self._set_session, session, until_ms)
         if self._database is not None:
-            self._database.keeper = keeper
+            self._database.lease_tracker = lease_tracker
         return _create_member(
-            self._settings, self._connection, keeper, self._on_promote, self._on_demote
+            self._settings, self._connection, lease_tracker, self._on_promote, self._on_demote
         )
 
     def _on_promote(self, granted: records.Grant) -> None:
@@ -598,7 +598,7 @@ def _run_drill(
 def _create_member(
     settings: MemberConfig,
     connection: SharedConnection,
-    keeper: LeaseTracker,
+    lease_tracker: LeaseTracker,
     on_promote: Callback,
     on_demote: Callback,
 ) -> aio.Member:
@@ -618,5 +618,5 @@ def _create_member(
         witness=str(settings.socket),
         state_file=settings.state / SESSION_FILE,
         open_timeout_ms=JOIN_TIMEOUT_MS,
-        tracker=keeper,
+        tracker=lease_tracker,
     )

@@ -101,7 +101,7 @@ class DatabaseDriver(Driver):
 
     on_restart: Callable[[str], None] | None = None
     """Set by the agent."""
-    keeper: LeaseTracker | None = None
+    lease_tracker: LeaseTracker | None = None
     """The member's lease state. Set by the agent."""
 
     @abstractmethod
@@ -120,7 +120,7 @@ class DatabaseDriver(Driver):
 
     def session(self) -> bytes | None:
         """The member's current session id."""
-        return self.keeper.session if self.keeper else None
+        return self.lease_tracker.session if self.lease_tracker else None
 
     def request_restart(self, reason: str) -> None:
         """Has the server stopped, prepared and started again, without using the restart budget."""

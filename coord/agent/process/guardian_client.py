@@ -1,6 +1,7 @@
 """The agent's client for a guardian: starts and stops processes, and learns of their exit.
 
-`guardian.py` describes the protocol.
+`guardian.py` describes the protocol. Its keys "fuse", "will", "bequest" and "epitaph" are the kill
+deadline, the cleanup command, the handoff state and the exit report.
 """
 
 import asyncio

@@ -1,7 +1,8 @@
 """The guardian's logic: which processes start, stop and are killed, and when.
 
-No I/O: everything goes through a `Host`. `guardian.py` has the real one, and explains the messages
-and their keys.
+No I/O: everything goes through a `Host`. `guardian.py` has the real one, and lists the messages.
+Their keys "fuse", "will", "bequest" and "epitaph" are the kill deadline, the cleanup command, the
+handoff state and the exit report.
 """
 
 import signal

@@ -1,8 +1,7 @@
 """Watches the processes of local members, and detects when all of a member's have exited.
 
-A process registers itself, or is added by a registered one (`entrust`). The only proof of exit is a
-pidfd, which becomes readable when the process's last thread is gone. A closed connection proves
-nothing.
+A process registers itself, or is added by a registered one. The only proof of exit is a pidfd,
+which becomes readable when the process's last thread is gone. A closed connection proves nothing.
 """
 
 import asyncio
@@ -109,7 +108,7 @@ class Witness:
         self._save()
         return _digest(entry)
 
-    def entrust(self, witness: str, by: int, pid: int, start_time: int) -> None:
+    def add_holder(self, witness: str, by: int, pid: int, start_time: int) -> None:
         """Adds `pid` to the holders of a member's authority. The caller, `by`, must be a holder.
 
         Acknowledge only after `saved` has returned: the next agent must wait for this process too.

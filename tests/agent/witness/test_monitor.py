@@ -84,7 +84,7 @@ async def test_a_member_has_exited_when_all_holders_of_its_authority_have(
     parent, child = sleepers.start(), sleepers.start()
     witness_id = witness.register("payments", "forking", parent)
     witness.register("payments", "simple", parent)
-    witness.entrust(witness_id, *parent, *child, *child.values())
+    witness.add_holder(witness_id, *parent, *child, *child.values())
     sleepers.kill(parent)
     await until(lambda: witness.ended == ["simple"])
     sleepers.kill(child)
@@ -97,7 +97,7 @@ async def test_only_a_holder_can_add_another_holder(tmp_path: Path, sleepers: Sl
     parent, outsider = sleepers.start(), sleepers.start()
     witness_id = witness.register("payments", "a", parent)
     with pytest.raises(Conflict):
-        witness.entrust(witness_id, *outsider, *outsider, *outsider.values())
+        witness.add_holder(witness_id, *outsider, *outsider, *outsider.values())
     witness.close()
 
 

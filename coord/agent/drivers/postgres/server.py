@@ -34,7 +34,7 @@ FIRST: Final = "coord.first"
 """Exists until `first_sql` has run in a new database."""
 REWIND, CLONE = "coord.rewind", "coord.clone"
 """Exists when the data must be rewound, or cloned, before they can follow the primary."""
-NOBODY: Final = "coord_nobody"
+NO_STANDBY: Final = "coord_nobody"
 """A standby name that no server uses. Commits that wait for it block until the agent changes it."""
 
 
@@ -140,7 +140,7 @@ class Server:
     def follow(self, primary: str) -> None:
         """Configures a standby of `primary`; empty: the primary is not known yet."""
         # Commits block from the moment of a promotion until `lead` names the standbys.
-        awaited = (NOBODY,)
+        awaited = (NO_STANDBY,)
         if not primary:
             self._configure(awaited, None if self.keeps_upstream else ("", ""))
             return
@@ -171,7 +171,7 @@ class Server:
         """Configures a primary whose commits wait for these members."""
         slots = tuple(slot_of(one) for one in awaited)
         if not slots and self.settings.synchronous_mode == SynchronousMode.STRICT:
-            slots = (NOBODY,)
+            slots = (NO_STANDBY,)
         self._configure(slots, ("", ""))
 
     def _configure(self, awaited: tuple[str, ...], upstream: tuple[str, str] | None) -> None:

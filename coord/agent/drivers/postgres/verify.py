@@ -11,7 +11,7 @@ from typing import Final
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from coord.agent.drivers.postgres.server import NOBODY, Server, slot_of
+from coord.agent.drivers.postgres.server import NO_STANDBY, Server, slot_of
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.settings import SynchronousMode
 from coord.errors import CoordError
@@ -61,7 +61,7 @@ class EffectiveSettings:
         if synchronous_mode != SynchronousMode.OFF and not self.durable:
             return self._describe("synchronous_commit")
         wanted = set(map(slot_of, members)) or (
-            {NOBODY} if synchronous_mode == SynchronousMode.STRICT else set()
+            {NO_STANDBY} if synchronous_mode == SynchronousMode.STRICT else set()
         )
         if self.awaited != wanted or (not wanted and self.values["synchronous_standby_names"]):
             return self._describe("synchronous_standby_names")
