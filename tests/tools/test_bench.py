@@ -93,9 +93,7 @@ def test_the_best_value_is_bold_even_if_it_is_not_coords() -> None:
     samples = Samples("coord")
     for took_ms in (40, 90, 50):
         samples.add({"ack_p50_ms": took_ms})
-    format_table = format_scale_table(
-        {"many": {"coord": samples.figures(), "etcd": {"ack_p50_ms": 2}}}
-    )
-    *_, own, other = format_table.splitlines()
+    table = format_scale_table({"many": {"coord": samples.summarize(), "etcd": {"ack_p50_ms": 2}}})
+    *_, own, other = table.splitlines()
     assert "| 50 ms (40-90) |" in own
     assert "| **2 ms** |" in other

@@ -31,7 +31,7 @@ class Samples:
             self._values.setdefault(name, []).append(value)
             print_progress(f"{self._system}: {name} {format_number(value)}")
 
-    def measurements(self) -> dict[str, Any]:
+    def summarize(self) -> dict[str, Any]:
         """Return the medians, each with its range (NAME_spread) and sample count (NAME_n)."""
         found: dict[str, Any] = {}
         for name, values in self._values.items():

@@ -128,7 +128,7 @@ async def _measure_system(cluster: LocalCluster, plan: Plan, name: str) -> dict[
         if len(reports.ack_ms) > 1:
             percentiles = quantiles(reports.ack_ms, n=100)
             grown_mb = sum(map(rss_mb, pids)) - before_mb
-            found |= samples.measurements() | {
+            found |= samples.summarize() | {
                 "ack_p50_ms": round(percentiles[49], 1),
                 "ack_p99_ms": round(percentiles[98], 1),
                 "kib_per_member": round(grown_mb * 1e6 / 1024 / plan.members, 1),

@@ -131,7 +131,7 @@ async def measure(
         peer_clusters, samples, rounds=1 if quick else 3, seconds=3 if quick else 10
     )
     for name, system in systems.items():
-        found[name] |= samples[name].measurements() | {
+        found[name] |= samples[name].summarize() | {
             "lease": f"{system.lease_ms} ms",
             "settings": system.settings,
             "cut_off": system.when_partitioned,

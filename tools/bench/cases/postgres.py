@@ -40,7 +40,7 @@ async def measure(quick: bool) -> dict[str, object]:
             for database in both:
                 await database.kill_leader()
     coord_results, patroni_results = (
-        one.samples.measurements()
+        one.samples.summarize()
         | {"lost_transactions": one.lost, "lost_of": f"{one.replaced} of {rounds}"}
         for one in both
     )
