@@ -177,6 +177,9 @@ class LoopShare:
             # A step that was woken in the same batch may have emptied the bucket, and an earlier
             # one may have queued again for that reason.
             if self._refill() > 0 and not (queue and queue[0][0] < number):
+                # Virtual time advances when a step starts, not when it is woken. Otherwise a cheap
+                # client that has to queue again would lose its lead over the rest of its batch.
+                self._virtual_s = max(self._virtual_s, client.used_s)
                 return True
         return False
 
@@ -222,7 +225,6 @@ class LoopShare:
             position_s, _, client = heapq.heappop(self._heap)
             client.in_heap = False
             if len(client) and position_s == client.used_s:  # Else it was charged meanwhile.
-                self._virtual_s = max(self._virtual_s, position_s)
                 woken += _resolve((client.resumed or client.waiting).popleft()[1], True)
             if len(client):
                 self._push(client)

@@ -48,12 +48,19 @@ async def test_work_takes_no_more_than_its_share(calls, steps):
     assert 0.25 * clock.now_s + 1e-9 >= 0.2 - scheduler.BURST_S - 0.01
 
 
-async def test_a_cheap_client_overtakes_the_queue_of_an_expensive_one():
+async def test_a_cheap_client_overtakes_the_queue_of_an_expensive_one(monkeypatch):
     clock, order = Clock(), []
     share = LoopShare(clock, 0.5)
     work = [share.run("heavy", spend(clock, 0.03, order, "heavy")) for _ in range(10)]
     work += [share.run("light", spend(clock, 0.001, order, "light")) for _ in range(10)]
-    await drive(clock, [asyncio.create_task(one) for one in work])
+    with monkeypatch.context() as patch:
+        # The order depends on when the share's timers fire, so they follow the fake clock too.
+        patch.setattr(asyncio.get_running_loop(), "time", clock.engine_s)
+        tasks = [asyncio.create_task(one) for one in work]
+        while not all(task.done() for task in tasks):
+            for _ in range(20):
+                await asyncio.sleep(0)
+            clock.now_s += 0.002
     assert order[:12].count("light") == 10
 
 

@@ -40,9 +40,11 @@ LEADER_METHODS: Final = frozenset(
         "ListAppointments",
     }
 )
+"""Forwarded to the leader."""
 STALE_READ_METHODS: Final = frozenset(
     {"GetStatus", "GetGroup", "ListGroups", "ListMembers", "ListAppointments"}
 )
+"""Answered from this node's state, with a warning, if no leader answers."""
 READ_METHODS: Final = frozenset(
     path.rpartition("/")[2] for path in RPC_PERMISSIONS if RPC_PERMISSIONS[path] is Permission.READ
 )
