@@ -27,6 +27,7 @@ from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
 from tests.fencing.test_postgres import server as postgres  # noqa: F401
 from tests.fencing.test_redis import client as redis_client  # noqa: F401
+from tests.requirements import unavailable
 
 TIMEOUT_S = 60
 GROUPS = '[[group]]\nname = "payments"\n[[group]]\nname = "orders"\n'
@@ -74,7 +75,7 @@ def role(member, group="payments"):
     return invoke(f"coordctl role {group} --member {member}")[1].strip()
 
 
-class Testbed:
+class ExampleCluster:
     """A cluster with three gateways, and the examples that have not run yet."""
 
     def __init__(self, cluster, runner, cleanup):
@@ -121,7 +122,7 @@ def kill(process):
 def testbed(tmp_path, monkeypatch):
     for program in ("jq", "watch"):
         if not shutil.which(program):
-            pytest.skip(f"the examples use {program}, which is not installed")
+            unavailable(f"the examples use {program}, which is not installed")
     for name in [name for name in os.environ if name.startswith("COORD_")]:
         monkeypatch.delenv(name)
     cluster = LocalCluster(tmp_path, settings=GROUPS)
@@ -133,7 +134,7 @@ def testbed(tmp_path, monkeypatch):
     with asyncio.Runner() as runner, ExitStack() as cleanup:
         runner.run(cluster.__aenter__())
         cleanup.callback(lambda: runner.run(cluster.close()))
-        yield Testbed(cluster, runner, cleanup)
+        yield ExampleCluster(cluster, runner, cleanup)
 
 
 def check_roles(testbed):
@@ -260,7 +261,10 @@ def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):  # noq
 
 def test_every_example_of_coord_agent_runs(testbed):
     lines = re.findall(r"(?m)^ +(coord-agent .*?)  ", run("coord-agent --help"))
-    (with_program, from_file, check, status, reload, reinit) = lines
+    with_program, from_file = lines
+    check, status, reload, reinit = (
+        f"coord-agent {verb}" for verb in ("check", "status", "reload", "reinit")
+    )
     config = '[agent]\nstate = "agent"\n'
     member = '[member]\ngroup = "payments"\nid = "gateway-1"\n'
     member += f"endpoints = {json.dumps(testbed.cluster.endpoints)}\n"
