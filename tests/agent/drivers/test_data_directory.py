@@ -88,7 +88,7 @@ class Member:
         self.directory = directory_at(self.data)
 
     async def clone(self, text="new", expendable=False):
-        new = await self.directory.agent_group(expendable=expendable)
+        new = await self.directory.stage(expendable=expendable)
         space = await self.directory.stage_external(self.root / "space", "pg_tblspc/7", ["PG_15_1"])
         (new / "pg_tblspc").mkdir()
         (new / "pg_tblspc/7").symlink_to(space)
@@ -201,13 +201,13 @@ async def test_without_free_space_only_expendable_data_is_deleted(member):
     await member.clone("a")
     await member.clone("b", expendable=True)
     with pytest.raises(StorageError, match=r"no space.*reinit --discard"):
-        await member.directory.agent_group(2**60)
+        await member.directory.stage(2**60)
     assert read(member.data) == {"b"}
     assert [read(path) for path in member.set_aside()] == [{"old"}]
 
 
 async def test_a_copy_that_filled_the_disk_waits_for_more_space(member, monkeypatch):
-    new, free = await member.directory.agent_group(), 2 * files.FREE_BYTES_MIN
+    new, free = await member.directory.stage(), 2 * files.FREE_BYTES_MIN
     put(new, ["huge"], "")
     monkeypatch.setattr(files, "free_bytes", lambda _: 0 if (new / "huge").exists() else free)
     await member.directory.discard_staged()
@@ -248,7 +248,7 @@ async def test_wal_is_kept_once_and_up_to_a_limit(member):
 async def test_a_missing_disk_stops_the_replacement_before_the_copy(member, disk):
     (member.root / disk).rename(member.root / "unmounted")
     with pytest.raises(StorageError, match="mount its disk"):
-        await member.directory.agent_group()
+        await member.directory.stage()
 
 
 async def test_mysql_keeps_what_is_not_the_servers(tmp_path):
@@ -259,7 +259,7 @@ async def test_mysql_keeps_what_is_not_the_servers(tmp_path):
     put(tmp_path, own, "own")
     put(data, (*database, "errant/t.ibd", "../logs/bin.2"), "old")
     directory = directory_at(data, MYSQL)
-    put(await directory.agent_group(), database, "new")
+    put(await directory.stage(), database, "new")
     put(await directory.stage_external(logs, only=["bin.*"]), ["bin.1"], "new")
     await directory.install("test")
     assert read(tmp_path, own) == {"own"}
