@@ -87,12 +87,6 @@ def test_the_commands_that_readme_names_exist() -> None:
             assert command in programs, f"README names {command}"
 
 
-def test_the_files_that_readme_links_exist() -> None:
-    links = re.findall(r"\]\((?!https?:|#)([^)#]+)", (ROOT / "README.md").read_text())
-    missing = [link for link in links if not (ROOT / link).exists()]
-    assert not missing
-
-
 @pytest.mark.parametrize("script", ["demo", "test", "check", "bench", "gen_protos", "../.ci/run"])
 def test_scripts_can_be_run_and_parse(script: str) -> None:
     path = ROOT / "scripts" / script

@@ -1,0 +1,58 @@
+"""The manual refers only to files, sections and keys that exist."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from coord.config import parse, tables
+
+ROOT = Path(__file__).parent.parent
+PAGES = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*/README.md")]
+pages = pytest.mark.parametrize("page", sorted(PAGES), ids=lambda page: str(page.relative_to(ROOT)))
+
+
+def prose(page):
+    return re.sub(r"^```.*?^```", "", page.read_text(), flags=re.M | re.S)
+
+
+def anchors(page):
+    headings = re.findall(r"^#+ (.+)", prose(page), re.M)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@pages
+def test_links_lead_to_existing_files_and_sections(page):
+    for file, anchor in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", prose(page)):
+        target = page.parent / file if file else page
+        assert target.exists(), file
+        assert not anchor or anchor in anchors(target), f"{file}#{anchor}"
+
+
+@pages
+def test_quoted_source_paths_exist(page):
+    pattern = r"`(?:\./)?((?:coord|tools|tests|scripts|proto|deploy|examples)/[\w/.@-]+)"
+    paths = re.findall(pattern, prose(page))
+    assert [path for path in paths if not (ROOT / path).exists()] == []
+
+
+def test_the_readme_links_to_every_page():
+    readme = (ROOT / "README.md").read_text()
+    names = [str(page.relative_to(ROOT)) for page in ROOT.glob("docs/**/*.md")]
+    assert [name for name in names if f"({name})" not in readme] == []
+
+
+def test_the_example_configuration_shows_every_key(monkeypatch):
+    keys, read = set(), tables.Table._read
+
+    def record(table, key, *arguments):
+        keys.add(key)
+        return read(table, key, *arguments)
+
+    monkeypatch.setattr(tables.Table, "_read", record)
+    example = (ROOT / "cluster.toml").read_text()
+    parse(example + '[[access]]\nname = "a"\n[client]\n', ROOT / "cluster.toml")
+    assert len(keys) > 40
+    assert {
+        key for key in keys if not re.search(rf"^(# )?(\[+)?{key}( =|\])", example, re.M)
+    } == set()
