@@ -1,4 +1,4 @@
-"""The node's end of a session stream: a model of `server.members` and `server.sessions`.
+"""The node's end of a session stream: a model of `server.member`.
 
 Requests are parsed and responses are built by the server's own functions.
 """
