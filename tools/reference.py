@@ -71,10 +71,12 @@ def _format_default(setting: Setting) -> str:
 
 def render_metrics() -> Iterator[str]:
     yield "# Metrics reference\n"
-    yield "Every node serves these at `/metrics`, with the usual `process_*` metrics. All nodes report"
-    yield "the same groups, so aggregate those with `max by (group)`, not with `sum`. Counters start"
-    yield "at 0 with the process. [Alert rules](../../deploy/prometheus/alerts.yml) and a"
-    yield "[Grafana dashboard](../../deploy/grafana/coord.json) are included.\n"
+    yield (
+        "Every node serves these at `/metrics`, with the usual `process_*` metrics.\n"
+        "All nodes report the same groups, so aggregate with `max by (group)`, not `sum`.\n"
+        "Counters start at 0 with the process. [Alert rules](../../deploy/prometheus/alerts.yml)\n"
+        "and a [Grafana dashboard](../../deploy/grafana/coord.json) are included.\n"
+    )
     yield "| metric | type | labels | meaning |\n| --- | --- | --- | --- |"
     for metric in list_metrics():
         yield f"| `{metric.name}` | {metric.type} | {', '.join(metric.labels)} | {metric.help} |"
