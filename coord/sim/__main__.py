@@ -128,8 +128,8 @@ def _run_mutants(args: argparse.Namespace) -> int:
         seed = outcome.result.seed if outcome.result else "-"
         rows.append({"name": mutant.name, "seed": seed, "seconds": round(seconds, 1)})
         print(
-            f"{mutant.name:26}  seed {seed:>4}  {seconds:6.1f} s  disabled: {mutant.safeguard}"
-            f"\n{'':26}  {outcome.description}",
+            f"{mutant.name:27}  seed {seed:>4}  {seconds:6.1f} s  disabled: {mutant.safeguard}"
+            f"\n{'':27}  {outcome.description}",
             file=sys.stderr if args.json else sys.stdout,
             flush=True,
         )

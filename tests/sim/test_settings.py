@@ -18,7 +18,7 @@ SEEDS = [str(number) for number in range(1, 21)]
         ("max-lag-forgotten", "max_lag"),
         ("switchover-ignores-capacity", "capacity"),
         ("endless-handover", "max_lag"),
-        ("restored-standbys-trusted", "the promotable standbys"),
+        ("restored-standbys-trusted", "not being promotable"),
         ("hold-ignored", "hold"),
         ("failback-hold-ignored", "failback_hold"),
         ("manual-ignored", "failover = manual"),

@@ -82,7 +82,7 @@ class GrantChecker:
         spec, promotable = group.spec, self._promotable.get(group.name)
         # Without `data` the group is new, or its backup is older than the first list.
         if group.data and promotable and to.member not in promotable:
-            yield f"the promotable standbys: only {', '.join(promotable)} have every commit"
+            yield f"not being promotable: only {', '.join(promotable)} have every commit"
         lag = self.acknowledged.get(last, 0) - self.progress.get((group.name, to.member), 0)
         if lag > spec.max_lag > 0:
             yield f"max_lag = {spec.max_lag}: it is {lag} behind the last primary"
