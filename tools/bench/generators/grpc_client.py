@@ -1,4 +1,4 @@
-"""The gRPC client of the members in the benchmarks, the same for coord and etcd."""
+"""The gRPC client of coord's members in the benchmarks."""
 
 import asyncio
 import os
