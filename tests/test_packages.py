@@ -77,6 +77,7 @@ def test_programs_tell_their_version() -> None:
 
 
 @pytest.mark.parametrize("unit", UNITS)
+@pytest.mark.needs("systemd")
 def test_systemd_finds_no_fault_with_a_unit(unit: str, tmp_path: Path) -> None:
     text = (DEPLOY / "systemd" / unit).read_text()
     # The programs are not installed here: others stand for them.

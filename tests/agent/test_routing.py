@@ -4,6 +4,8 @@ import os
 import subprocess
 from pathlib import Path
 
+import pytest
+
 DEPLOY = Path(__file__).parents[2] / "deploy"
 MOVES = """
 set -e
@@ -42,11 +44,13 @@ ip netns exec new "$1" add 10.9.9.100/24 eth0
 """
 
 
+@pytest.mark.needs("haproxy")
 def test_the_shipped_haproxy_configuration_is_valid() -> None:
     config = DEPLOY / "haproxy/haproxy.cfg"
     subprocess.run(("/usr/sbin/haproxy", "-c", "-q", "-f", config), check=True)
 
 
+@pytest.mark.needs("namespaces")
 def test_adding_and_deleting_the_virtual_ip_is_idempotent() -> None:
     unshare = ("unshare", "--net", *(("--map-root-user",) if os.geteuid() else ()))
     script = ("sh", "-c", MOVES, "sh", str(DEPLOY / "virtual-ip"))
@@ -62,6 +66,7 @@ def test_the_virtual_ip_script_prints_its_usage() -> None:
     assert "add|del ADDRESS/BITS DEVICE" in wrong.stderr
 
 
+@pytest.mark.needs("namespaces", "arping")
 def test_moving_the_virtual_ip_updates_the_neighbours_arp_caches() -> None:
     unshare = ("unshare", "--mount", "--net", *(("--map-root-user",) if os.geteuid() else ()))
     script = ("sh", "-c", NEIGHBOURS, "sh", str(DEPLOY / "virtual-ip"))

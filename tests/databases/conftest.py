@@ -13,6 +13,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.requirements import unavailable
 from tools.harness.databases import DATABASES, Cluster, bin_dir
 
 
@@ -36,7 +37,10 @@ def make_cluster(database):
     if database not in os.environ.get("COORD_DATABASES", database).split(","):
         pytest.skip("not in COORD_DATABASES")
     if bin_dir(database) is None:
-        pytest.skip(f"{database} is not installed: see scripts/setup")
+        # MySQL does not come from Debian, so it is optional even in CI.
+        (pytest.skip if database == "mysql" else unavailable)(
+            f"{database} is not installed: see scripts/setup"
+        )
     with ExitStack() as stack:
 
         def make(**arguments):

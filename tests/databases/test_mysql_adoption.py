@@ -4,6 +4,7 @@ import pymysql
 import pytest
 
 from coord.agent.drivers.mysql.semisync_settings import find_server
+from tests.requirements import unavailable
 from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
@@ -103,7 +104,7 @@ def test_a_reclone_keeps_links_mounts_and_disks_and_sets_the_old_data_aside(clus
     b.options += [f"innodb-undo-directory={redo}"]
     b.prefix = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" "$0" && exec "$@"', str(disk)]
     if cluster.run(*b.prefix, "true").returncode:
-        pytest.skip("needs a private mount namespace")
+        unavailable("needs a private mount namespace")
     cluster.bootstrap(a, b)
     a.insert(3)
     b.stop()

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.requirements import unavailable
 from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("postgres")
@@ -39,7 +40,7 @@ def wrap(cluster):
 def mount(host, *pairs):
     """Bind mounts that only this host sees."""
     if subprocess.run(["unshare", "-m", "true"], capture_output=True).returncode:
-        pytest.skip("needs a mount namespace")
+        unavailable("needs a mount namespace")
     mounts = "".join(f"mount --bind {source} {target} && " for source, target in pairs)
     host.prefix = ["unshare", "-m", "sh", "-c", mounts + 'exec "$@"', "sh"]
 

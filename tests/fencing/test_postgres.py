@@ -16,17 +16,14 @@ import pytest
 
 from coord.errors import InvalidArgument, OutcomeUnknown, StaleTerm
 from coord.fencing.postgres import PostgresGuard
+from tests.requirements import find_program, require
 
 TIMEOUT_S = 60
 
 
 def program(name: str) -> str:
-    """Debian keeps the servers' programs off the path."""
-    found = shutil.which(name) or next(
-        (str(path) for path in sorted(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"))), None
-    )
-    assert found, f"{name} is missing; install PostgreSQL: apt-get install postgresql"
-    return found
+    require("postgres")
+    return find_program(name)
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,5 @@
 """coord.fencing.redis, against a real Redis."""
 
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -11,6 +10,7 @@ import redis
 
 from coord.errors import StaleTerm, TooMuch
 from coord.fencing.redis import RedisGuard
+from tests.requirements import find_program, require
 
 TIMEOUT_S = 60
 
@@ -18,8 +18,8 @@ TIMEOUT_S = 60
 @pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
     """Connected to a server of its own, on a socket in a folder of its own."""
-    server = shutil.which("redis-server")
-    assert server, "redis-server is missing; install Redis: apt-get install redis-server"
+    require("redis")
+    server = find_program("redis-server")
     folder: Path = tmp_path_factory.mktemp("redis")
     settings = ["--port", "0", "--unixsocket", "socket", "--save", "", "--daemonize", "no"]
     process = subprocess.Popen([server, *settings], cwd=folder, stdout=subprocess.DEVNULL)

@@ -13,6 +13,7 @@ import pytest
 from coord.agent.drivers.data_directory import DataDirectoryLock
 from coord.errors import StorageError
 from tests.agent.test_parent import kill_with_spare
+from tests.requirements import require
 from tools.harness.mysql import NO_MYSQL, find_mysql_bin_dir
 from tools.harness.postgres import PostgresGroup
 from tools.harness.workload import PaymentClient, overlaps
@@ -22,6 +23,7 @@ class Pair(PostgresGroup):
     members = ("db-1", "db-2")
 
 
+@pytest.mark.needs("postgres")
 async def test_a_server_survives_agent_restarts_and_stops_with_its_lease_without_an_agent(
     is_alive: Any,
 ) -> None:
@@ -117,6 +119,8 @@ def test_the_spare_agent_has_imported_all_driver_code(tmp_path: Path, kind: str)
     where = ""
     if kind == "mysql":
         where = f'programs = "{find_mysql_bin_dir() or pytest.skip(NO_MYSQL)}"\n'
+    else:
+        require(kind)
     (tmp_path / "password").write_text("secret")
     config = tmp_path / "agent.toml"
     config.write_text(

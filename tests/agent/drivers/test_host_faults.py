@@ -4,12 +4,16 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from coord.agent.drivers.data_directory import DISK_FULL, check_disk_space
+from tests.requirements import unavailable
 from tools.chaos.namespaces import REAPER, UNSUPPORTED, build_namespace_prefix
 
 ROOT = Path(__file__).parents[3]
 
 
+@pytest.mark.needs("postgres")
 def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_full() -> None:
     done = subprocess.run(
         (
@@ -21,19 +25,17 @@ def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_ful
         text=True,
     )
     if done.returncode == UNSUPPORTED:
-        # Some sandboxes let nobody make hosts. Then it has to say just that, and to claim nothing.
-        assert "cannot create network namespaces" in done.stderr
-        assert not done.stdout
-        return
+        unavailable(done.stderr)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "lost 0, taken by two primaries at a time 0" in done.stdout
 
 
+@pytest.mark.needs("mariadb")
 def test_a_mariadb_primary_with_a_full_disk_fails_over_and_rejoins() -> None:
     try:
         prefix = build_namespace_prefix()
-    except OSError:
-        return  # Here nobody can give it a disk of its own: the test above says so.
+    except OSError as error:
+        unavailable(f"cannot create namespaces: {error}")
     program = (sys.executable, "-m", "tools.chaos.databases.mysql_full_disk")
     done = subprocess.run((*prefix, *REAPER, *program), cwd=ROOT, capture_output=True, text=True)
     assert done.stdout == "lost 0\n", done.stderr

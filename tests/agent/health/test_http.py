@@ -102,6 +102,7 @@ async def status(port, path, method="GET"):
             return response.status
 
 
+@pytest.mark.needs("haproxy")
 async def test_haproxy_follows_a_failover(agent_group, until, ports, tmp_path):
     writes, reads, *rest = ports
     config = HAPROXY.read_text().replace("500ms", "100ms")

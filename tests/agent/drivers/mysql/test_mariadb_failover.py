@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from tools.harness.mysql import MariaDbGroup, MysqlPaymentClient
 from tools.harness.postgres import until
 
@@ -10,6 +12,7 @@ class Pair(MariaDbGroup):
     members = ("db-1", "db-2")
 
 
+@pytest.mark.needs("mariadb")
 async def test_failover_keeps_every_acknowledged_commit() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()
@@ -32,6 +35,7 @@ async def test_failover_keeps_every_acknowledged_commit() -> None:
         assert await client.lost() == set()
 
 
+@pytest.mark.needs("mariadb")
 async def test_a_failed_clone_is_retried() -> None:
     async with Pair(synchronous="on", fsync=False, nodes=1) as pair:
         first = await pair.primary()
@@ -51,6 +55,7 @@ async def test_a_failed_clone_is_retried() -> None:
         assert await pair.wait_until_healthy() == first
 
 
+@pytest.mark.needs("mariadb")
 async def test_received_but_unapplied_transactions_survive_the_loss_of_both_hosts() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()
@@ -76,6 +81,7 @@ async def test_received_but_unapplied_transactions_survive_the_loss_of_both_host
         assert await client.lost() == set()
 
 
+@pytest.mark.needs("mariadb")
 async def test_a_standby_that_cannot_apply_what_it_received_is_not_promoted() -> None:
     async with Pair(synchronous="strict", fsync=False, nodes=1) as pair:
         first = await pair.primary()
@@ -108,6 +114,7 @@ class GroupWithNofailover(MariaDbGroup):
         await super().start(name)
 
 
+@pytest.mark.needs("mariadb")
 async def test_a_new_primary_fetches_from_a_standby_that_is_ahead_without_recloning_it() -> None:
     async with GroupWithNofailover(synchronous="strict", fsync=False, nodes=1) as group:
         first = await group.primary()
@@ -129,6 +136,7 @@ async def test_a_new_primary_fetches_from_a_standby_that_is_ahead_without_reclon
         assert "re-cloning" not in group.log("db-3")
 
 
+@pytest.mark.needs("mariadb")
 async def test_unapplied_transactions_of_another_standby_survive_the_loss_of_all_hosts() -> None:
     async with GroupWithNofailover(synchronous="strict", fsync=False, nodes=1) as group:
         first = await group.primary()

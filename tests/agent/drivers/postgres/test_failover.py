@@ -4,6 +4,8 @@ import struct
 import time
 from pathlib import Path
 
+import pytest
+
 from coord.agent.actions import Grant, Start, Stop
 from coord.agent.config.load import load
 from coord.agent.supervisor import Rules, Supervisor
@@ -23,6 +25,7 @@ class QuietGroup(PostgresGroup):
     )
 
 
+@pytest.mark.needs("postgres", "haproxy")
 async def test_no_acknowledged_commit_is_lost_and_two_servers_never_accept_writes_at_once() -> None:
     async with (
         QuietGroup(synchronous="on", fsync=False, nodes=1) as group,
