@@ -11,7 +11,7 @@ from tools.harness.mysql import MariaDbGroup, MysqlGroup, MysqlPaymentClient
 
 
 async def main(kind: str) -> None:
-    print(f"starting three nodes, three {kind} servers and a customer ...", flush=True)
+    print(f"starting three nodes, three {kind} servers and a client ...", flush=True)
     async with GROUPS[kind](synchronous="strict") as group:
         client = MysqlPaymentClient(group)
         await client.wait_for_payment()
