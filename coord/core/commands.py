@@ -128,7 +128,7 @@ class Grant:
     slot: SlotIndex
     judged_term: Term
     judged_owner: Handle
-    """NOBODY, or the owner that this same entry ends or releases."""
+    """NO_SESSION, or the owner that this same entry ends or releases."""
     to: Handle
     forced: bool = False
     """An operator named this member although it is drained or `nofailover`."""
@@ -164,6 +164,8 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AskedRelease:
+    """One slot in an `AskRelease`."""
+
     group: GroupName
     slot: SlotIndex
     term: Term

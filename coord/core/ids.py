@@ -27,7 +27,8 @@ MonoMs = NewType("MonoMs", int)
 WallMs = NewType("WallMs", int)
 """Milliseconds since 1970 (UTC), for display and schedules. No safety rule depends on them."""
 
-NOBODY = Handle(0)
+NO_SESSION = Handle(0)
+"""The owner of a vacant slot, and the session of a member that has none."""
 TERM_COUNTER_BITS = 40
 """The low bits of a term count grants; the bits above are the cluster's restore epoch."""
 

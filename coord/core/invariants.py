@@ -4,7 +4,7 @@ The simulator checks them after every step, and `coordctl verify` checks them on
 Each function returns one message for each violation.
 """
 
-from coord.core.ids import NOBODY, TERM_COUNTER_BITS
+from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS
 from coord.core.state import State
 
 
@@ -21,7 +21,7 @@ def check(state: State) -> list[str]:
             if slot.term and slot.term in seen:
                 violations.append(f"term {slot.term} is used by both {seen[slot.term]} and {where}")
             seen[slot.term] = where
-            if slot.owner == NOBODY:
+            if slot.owner == NO_SESSION:
                 continue
             owner = state.sessions.get(slot.owner)
             if owner is None:
@@ -57,6 +57,6 @@ def check_step(before: State, after: State) -> list[str]:
         for index, (old, new) in enumerate(zip(group.slots, later.slots, strict=False)):
             if new.term < old.term and new.term != 0:
                 violations.append(f"{name}/{index}: term fell from {old.term} to {new.term}")
-            if new.term == old.term and old.owner != new.owner and new.owner != NOBODY:
+            if new.term == old.term and old.owner != new.owner and new.owner != NO_SESSION:
                 violations.append(f"{name}/{index}: term {new.term} has two owners")
     return violations

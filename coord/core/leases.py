@@ -1,8 +1,8 @@
 """Lease arithmetic, which prevents two members from acting as primary at the same time.
 
 A member counts its lease from the moment it sent a heartbeat that a majority then committed. A node
-counts from the moment it held that heartbeat's log entry, and waits longer before it proposes that
-the session expires:
+counts from the moment that heartbeat's entry reached its log (it then "holds" the entry), and waits
+longer before it proposes that the session expires:
 
     member:  sent s ........................... steps down at s + ttl * (1 - drift)
     node:            held h >= s ........................... may propose at h + ttl * (1 + drift)
@@ -65,9 +65,9 @@ class LeaseClock:
         # One dictionary per wait duration, ordered by renewal time. Entries arrive in log order, so
         # moving a renewed session to the end keeps the order.
         self._waits: dict[int, dict[Handle, tuple[MonoMs, LogIndex]]] = {}
-        self._usual_ms = 0
+        self._default_wait_ms = 0
         """The wait of the first session. Usually all sessions have the same."""
-        self._unusual: dict[Handle, int] = {}
+        self._other_waits: dict[Handle, int] = {}
         """The waits of sessions that have a different one."""
 
     def read(self, reading_ms: int) -> MonoMs:
@@ -100,31 +100,31 @@ class LeaseClock:
     ) -> None:
         wait_ms = expiry_wait_ms(ttl_ms, drift_ppm)
         if not self._waits:
-            self._usual_ms = wait_ms
-        elif wait_ms != self._usual_ms:
-            self._unusual[handle] = wait_ms
+            self._default_wait_ms = wait_ms
+        elif wait_ms != self._default_wait_ms:
+            self._other_waits[handle] = wait_ms
         self._waits.setdefault(wait_ms, {})[handle] = (held_ms, index)
 
     def renewed(self, handles: Iterable[Handle], index: LogIndex, held_ms: MonoMs) -> None:
         """Records that entry `index`, which this node first held at `held_ms`, renewed these
         sessions."""
         renewal = (held_ms, index)
-        usual = self._waits.get(self._usual_ms, {})
+        default_queue = self._waits.get(self._default_wait_ms, {})
         for handle in handles:
-            if usual.pop(handle, None):
-                usual[handle] = renewal
-            elif handle in self._unusual:
-                queue = self._waits[self._unusual[handle]]
+            if default_queue.pop(handle, None):
+                default_queue[handle] = renewal
+            elif handle in self._other_waits:
+                queue = self._waits[self._other_waits[handle]]
                 del queue[handle]
                 queue[handle] = renewal
 
     def _wait_of(self, handle: Handle) -> int | None:
-        usual = handle in self._waits.get(self._usual_ms, ())
-        return self._usual_ms if usual else self._unusual.get(handle)
+        is_default = handle in self._waits.get(self._default_wait_ms, ())
+        return self._default_wait_ms if is_default else self._other_waits.get(handle)
 
     def ended(self, handle: Handle) -> None:
         wait_ms = self._wait_of(handle)
-        self._unusual.pop(handle, None)
+        self._other_waits.pop(handle, None)
         if wait_ms is not None:
             del self._waits[wait_ms][handle]
             if not self._waits[wait_ms]:
@@ -132,7 +132,7 @@ class LeaseClock:
 
     def clear(self) -> None:
         self._waits.clear()
-        self._unusual.clear()
+        self._other_waits.clear()
 
     def due(self) -> list[tuple[Handle, LogIndex]]:
         """The sessions whose lease has expired, each with the log index of its latest renewal."""

@@ -7,7 +7,7 @@ it is replicated (`Group.progress`), in the same log entry as the heartbeat that
 from collections.abc import Mapping
 
 from coord.core.commands import Progress
-from coord.core.ids import NOBODY, GroupName, Handle
+from coord.core.ids import NO_SESSION, GroupName, Handle
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import GRANT_RULES_LEVEL, State
 
@@ -23,8 +23,8 @@ class OwnerProgress:
     def pending(self) -> bool:
         return bool(self._changed)
 
-    def changed(self, name: GroupName) -> None:
-        """Notes that the group's reports, owners or settings have changed."""
+    def mark_changed(self, name: GroupName) -> None:
+        """Records that the group's reports, owners or settings have changed."""
         self._changed[name] = None
 
     def take(self, state: State, reports: Mapping[Handle, Report]) -> tuple[Progress, ...]:
@@ -37,7 +37,7 @@ class OwnerProgress:
                 continue
             owners = {slot.owner for slot in group.slots if slot.term}
             reported = [(reports.get(owner, NO_REPORT).progress, owner) for owner in owners]
-            progress, owner = max(reported, default=(-1, NOBODY))
+            progress, owner = max(reported, default=(-1, NO_SESSION))
             if progress < 0:
                 continue
             before = self.latest.get(name, group.progress)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 
 from coord.core.ids import (
-    NOBODY,
+    NO_SESSION,
     GroupName,
     Handle,
     LogIndex,
@@ -96,7 +96,7 @@ class Slot:
     """The unit of ownership. `term` is that of the last grant, even while the slot is vacant."""
 
     term: Term = Term(0)
-    owner: Handle = NOBODY
+    owner: Handle = NO_SESSION
     last_member: MemberId = MemberId("")
     """The current owner or, if the slot is vacant, the last one."""
     granted_at_ms: WallMs = WallMs(0)
@@ -179,7 +179,7 @@ class Member:
     """What is recorded about a member across its sessions."""
 
     id: MemberId
-    session: Handle = NOBODY
+    session: Handle = NO_SESSION
     queued: Opening | None = None
     """A session that opens in the entry that ends the current one."""
     drained: str = ""
@@ -294,7 +294,7 @@ class Outcome:
     """The name of a class in `coord.errors`, or empty on success."""
     message: str = ""
     index: LogIndex = LogIndex(0)
-    handle: Handle = NOBODY
+    handle: Handle = NO_SESSION
     term: Term = Term(0)
     generation: int = 0
 

@@ -279,8 +279,8 @@ def _create_coordinator(
         engine=engine,
         links=links,
         rng=rng,
-        founders=peers.initial_roster,
-        describe=_create_reporter(config, peers, clock, disk, links),
+        initial_roster=peers.initial_roster,
+        build_report=_create_reporter(config, peers, clock, disk, links),
     )
     return coordinator, replica, engine
 
@@ -291,7 +291,7 @@ def _create_reporter(
     """Returns a function that builds this node's report, except for the engine's fields."""
     node_config, started_ms = config.node(peers.name), clock.node_ms()
 
-    def describe() -> peer_pb2.NodeReport:
+    def build_report() -> peer_pb2.NodeReport:
         report = peer_pb2.NodeReport(
             version=coord_version(),
             free_bytes=disk.free_bytes(),
@@ -310,7 +310,7 @@ def _create_reporter(
             links.acks.add_to_report(report)
         return report
 
-    return describe
+    return build_report
 
 
 async def _connect_peers(

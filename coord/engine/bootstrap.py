@@ -22,7 +22,7 @@ NO_COMMAND = b"\x01"
 FIRST_TERM = 1
 
 
-def seed(
+def create_data_dir(
     disk: Disk, rng: RandomSource, *, cluster_id: str, node: NodeName, index: LogIndex, state: bytes
 ) -> None:
     """Initializes an empty directory for `node`, with `state` as the snapshot at `index`.

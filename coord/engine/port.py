@@ -71,15 +71,14 @@ class PeerStatus:
     connected: bool
     match_index: LogIndex = LogIndex(0)
     """On the leader: the peer has all entries up to this index on disk."""
-    answered_s: float = 0.0
+    last_contact_s: float = 0.0
     """On the leader: the `engine_s` send time of the newest message that the peer replied to."""
 
 
 class Leadership(NamedTuple):
     """This node's view of who the leader is. It may be stale, so it never grants authority."""
 
-    leads: bool
-    """This node is the leader."""
+    is_leader: bool
     leader: NodeName | None
     raft_term: int
     noop_index: LogIndex
@@ -120,7 +119,7 @@ class Engine(Protocol):
         ...
 
     def propose(self, command: bytes) -> int:
-        """Queues a command and returns its proposal number; the next step places or drops it.
+        """Queues a command and returns its proposal number; the next step appends or drops it.
 
         Raises TooMuch if the queue is full, the command too large, or the disk nearly full. For a
         membership change it raises Conflict if the change is invalid, and Unavailable if it is not
@@ -150,9 +149,9 @@ class Engine(Protocol):
         """`engine_s` at which the next step is needed even if nothing happens."""
         ...
 
-    def fit_backoff(self, lease_ms: int | None) -> None:
-        """Limits the election backoff to what the shortest lease in use outlasts. None: there is no
-        lease."""
+    def limit_backoff(self, lease_ms: int | None) -> None:
+        """Limits the election backoff so that an election ends before the shortest lease expires.
+        None: there is no lease."""
         ...
 
     def leadership(self) -> Leadership:

@@ -98,17 +98,17 @@ class Coordinator:
         engine: Engine,
         links: Links,
         rng: RandomSource,
-        founders: Callable[[], Roster],
-        describe: Callable[[], peer_pb2.NodeReport],
+        initial_roster: Callable[[], Roster],
+        build_report: Callable[[], peer_pb2.NodeReport],
     ) -> None:
-        """`founders` returns the initial nodes, used until the state has a roster. `describe`
-        returns this node's report, without the fields that come from the engine."""
+        """`initial_roster` returns the cluster configuration to use until the state has one.
+        `build_report` returns this node's report, without the fields that come from the engine."""
         self._replica = replica
         self._engine = engine
         self._links = links
         self._rng = rng
-        self._initial_roster = founders
-        self._describe = describe
+        self._initial_roster = initial_roster
+        self._build_report = build_report
         self._waiters = Waiters()
         self._listeners: list[Listener] = []
         self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
@@ -244,10 +244,10 @@ class Coordinator:
             self._send(peer, message)
 
     def report(self) -> peer_pb2.NodeReport:
-        report = fill_report(self._describe(), self.status(), self._replica.leases, self.state)
+        report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
         report.node = self.name
         report.streams = len(self._waiters.streams)
-        self._state_check.describe(report)
+        self._state_check.add_to_report(report)
         if report.role == RaftRole.LEADER.value:
             self._fitness.publish(self.state, report)
         return report

@@ -1,4 +1,4 @@
-"""Tracks, on every node, which standbys are unfit to serve clients.
+"""Tracks, on every node, which standbys are unfit (unhealthy or lagging) to serve clients.
 
 Only the leader has the members' reports. It lists the unfit members in each of its node reports, so
 that `/standby` and DNS agree on all nodes without a log entry.
@@ -31,7 +31,7 @@ class Fitness:
     def publish(self, state: State, report: peer_pb2.NodeReport) -> None:
         """Adds the unfit members to the leader's own node report."""
         reports = self._leader.reports.items()
-        suspects = self._unfit.union(h for h, one in reports if one.health or one.replication)
+        suspects = self._unfit.union(h for h, r in reports if r.health or r.replication)
         report.unfit.extend(h for h in suspects if self.is_unfit(state, h))
         self.receive(report)
 

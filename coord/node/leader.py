@@ -124,7 +124,7 @@ class Leader:
     def update_phase(self, leadership: Leadership, state: State, now_ms: int) -> list[NodeName]:
         """Follows changes of Raft leadership and advances the phase. Returns the peers to ask for
         their buffered heartbeats."""
-        if not leadership.leads:
+        if not leadership.is_leader:
             if self.phase is not Phase.FOLLOWING:
                 self._step_down()
             return []
@@ -236,9 +236,9 @@ class Leader:
         if previous is None or previous.health != report.health:
             self.planner.touch(session.group)
         if report.progress != (previous or NO_REPORT).progress:
-            self._progress.changed(session.group)
+            self._progress.mark_changed(session.group)
             if group.spec.max_lag:
-                self.planner.progressed(session.group, self._leases.now_ms)
+                self.planner.on_progress(session.group, self._leases.now_ms)
 
     def has_report(self, session: Handle) -> bool:
         """Whether this node has received a report of the session since it became leader."""
@@ -312,15 +312,15 @@ class Leader:
                     self._opened_ms.pop(session.handle, None)
                 case GroupChanged(name) if name in self._progress.latest:
                     if name in state.groups:
-                        self._progress.changed(name)
+                        self._progress.mark_changed(name)
                     else:
                         del self._progress.latest[name]
                 case NodesChanged():  # The feature level may have been raised.
                     for name in self._progress.latest:
-                        self._progress.changed(name)
+                        self._progress.mark_changed(name)
                 case Moved(transition):
                     if self.reports:
-                        self._progress.changed(transition.group)
+                        self._progress.mark_changed(transition.group)
                     since_ms = self._decided_ms.pop(transition.group, now_ms)
                     for move in transition.moves:
                         if move.new:

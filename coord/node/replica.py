@@ -149,7 +149,7 @@ class Replica:
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> peer_pb2.Envelope | None:
         """Queues a peer's message, or returns a reply that may be sent at once. Afterwards
-        `has_input` says whether a step should follow now, and `due_in_ms` when one must."""
+        `has_input` indicates whether a step should follow now, and `due_in_ms` when one must."""
         if envelope.HasField("raft"):
             answer = self._engine.receive(peer, envelope.raft)
             return None if answer is None else peer_pb2.Envelope(raft=answer)
@@ -238,7 +238,7 @@ class Replica:
         if self._heartbeats.waiting or self._pending:
             self._forward(now_ms)
         self.leader.propose_due(self.state, now_ms)
-        self._engine.fit_backoff(self.leases.shortest_wait_ms())
+        self._engine.limit_backoff(self.leases.shortest_wait_ms())
         ready = self._engine.step()
         # Read the clock again: an entry's time must not be earlier than its arrival.
         if ready.appended or ready.committed:
@@ -477,7 +477,7 @@ class Replica:
         if leader_ms is not None:
             delays.append(leader_ms)
         leadership = self._engine.leadership()
-        if (leadership.leader, leadership.leads) != (
+        if (leadership.leader, leadership.is_leader) != (
             self._leader_name,
             self.leader.phase is not Phase.FOLLOWING,
         ):

@@ -82,7 +82,7 @@ class StateCheck:
         self._pending = state
         self._wake.set()
 
-    def describe(self, report: peer_pb2.NodeReport) -> None:
+    def add_to_report(self, report: peer_pb2.NodeReport) -> None:
         report.checkpoints.extend(self._digests)
         report.divergences.extend(self._findings.values())
 
@@ -137,7 +137,7 @@ def compare(
     removed, replaced, or agrees with the others at a later checkpoint.
     """
     incarnations = {report.node: report.incarnation for report in reports}
-    findings = {one.node: one for one in previous if incarnations.get(one.node) == one.incarnation}
+    findings = {old.node: old for old in previous if incarnations.get(old.node) == old.incarnation}
     # Versions with different feature levels may encode the same state differently.
     digests: dict[tuple[int, int], dict[bytes, set[str]]] = defaultdict(lambda: defaultdict(set))
     for report in reports:
@@ -162,7 +162,10 @@ def divergences(cluster: Cluster) -> list[peer_pb2.Divergence]:
     """What this node has found so far, updated with the newest reports."""
     reports = cluster.nodes()
     previous = [
-        one for report in reports if report.node == cluster.name for one in report.divergences
+        finding
+        for report in reports
+        if report.node == cluster.name
+        for finding in report.divergences
     ]
     return list(compare(reports, cluster.roster, previous).values())
 

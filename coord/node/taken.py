@@ -1,8 +1,8 @@
-"""Validates the slots that a heartbeat reports as taken over, checking their count first."""
+"""Validates a heartbeat's `taken` field: the slots whose takeover the member confirms."""
 
 from collections.abc import Sequence
 
-from coord.core.ids import NOBODY, TERM_COUNTER_BITS, SessionId, SlotIndex, Term
+from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, SessionId, SlotIndex, Term
 from coord.core.state import Group, State
 from coord.errors import CoordError, InvalidArgument, Unavailable
 
@@ -15,7 +15,7 @@ def check_taken(
     The entries only measure how long a failover took. So if the session is unknown or there are
     more than `capacity`, they are dropped unchecked and the heartbeat still counts.
     """
-    live = state.sessions.get(state.handles.get(session, NOBODY))
+    live = state.sessions.get(state.handles.get(session, NO_SESSION))
     if live is None:
         return []
     group = state.groups[live.group]

@@ -235,7 +235,7 @@ class Simulation:
 
     def leader(self) -> SimNode | None:
         """The leader with the highest Raft term."""
-        leaders = [node for node in self.nodes if node.alive and node.engine.leadership().leads]
+        leaders = [node for node in self.nodes if node.alive and node.engine.leadership().is_leader]
         return max(leaders, key=lambda node: node.engine.leadership().raft_term, default=None)
 
     @property

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from coord.core.ids import NOBODY, GroupName, Handle, MemberId
+from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
 from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
 from coord.node.port import Coordinator
@@ -118,7 +118,7 @@ class Probes:
 
 
 def owners_of(group: Group) -> frozenset[Handle]:
-    return frozenset(slot.owner for slot in group.slots if slot.owner != NOBODY)
+    return frozenset(slot.owner for slot in group.slots if slot.owner != NO_SESSION)
 
 
 def check_standby(

@@ -16,13 +16,13 @@ _CODECS: dict[str, Codec[Any]] = {
 }
 """Keyed by the field name in the message's `oneof`: AskRelease is stored in `ask_release`."""
 
-_NAMES = {one.kind: name for name, one in _CODECS.items()}
+_NAMES = {entry.kind: name for name, entry in _CODECS.items()}
 
 
 def encode_command(command: Command) -> bytes:
     """Raises ValueError for a number that does not fit (64 bits) or text that is not Unicode."""
     name = _NAMES[type(command)]
-    message = command_pb2.Command(**{name: _CODECS[name].fields_of(command)})
+    message = command_pb2.Command(**{name: _CODECS[name].to_fields(command)})
     return message.SerializeToString(deterministic=True)
 
 
@@ -34,7 +34,7 @@ def decode_command(data: bytes) -> Command:
         name = message.WhichOneof("kind")
         if name is None:
             raise ValueError("a command of an unknown kind; was it written by a newer version?")
-        command: Command = _CODECS[name].record_of(getattr(message, name))
+        command: Command = _CODECS[name].from_proto(getattr(message, name))
     except DecodeError as error:
         raise ValueError(f"not a command: {error}") from error
     except KeyError as error:

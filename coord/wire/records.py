@@ -29,7 +29,7 @@ class Codec(Generic[Record]):
 
     def __init__(self, kind: type[Record]) -> None:
         self.kind = kind
-        self.message = message_of(kind)
+        self.message = find_message_class(kind)
         self.names = tuple(field.name for field in fields(cast(Any, kind)))
         missing = set(self.names) - set(self.message.DESCRIPTOR.fields_by_name)
         if missing:
@@ -63,7 +63,7 @@ class Codec(Generic[Record]):
     def _read_one(self, source: object) -> tuple[Any, ...]:
         return (getattr(source, self.names[0]),)
 
-    def fields_of(self, record: Record) -> dict[str, Any]:
+    def to_fields(self, record: Record) -> dict[str, Any]:
         """The constructor arguments for the record's message. Zero values, which most fields have,
         are omitted for speed."""
         values = {
@@ -74,7 +74,7 @@ class Codec(Generic[Record]):
                 values[name] = encode(values[name])
         return values
 
-    def record_of(self, message: Message) -> Record:
+    def from_proto(self, message: Message) -> Record:
         """Raises ValueError if a required submessage is missing, and KeyError for an unknown enum
         value."""
         for name in self._records:
@@ -96,7 +96,7 @@ def codec(kind: type[Record]) -> Codec[Record]:
     return Codec(kind)
 
 
-def message_of(kind: type) -> type[Message]:
+def find_message_class(kind: type) -> type[Message]:
     """The message class with the same name as the record class."""
     message_class = getattr(command_pb2, kind.__name__, None) or getattr(record_pb2, kind.__name__)
     return cast(type[Message], message_class)
@@ -108,9 +108,9 @@ def _make_converters(hint: Any) -> tuple[Converter | None, Converter | None]:
     inner = _optional_record(hint)
     if inner is not None:
         nested = codec(inner)
-        return _unless_none(nested.fields_of), _unless_none(nested.record_of)
+        return _unless_none(nested.to_fields), _unless_none(nested.from_proto)
     if _is_record(hint):
-        return codec(hint).fields_of, codec(hint).record_of
+        return codec(hint).to_fields, codec(hint).from_proto
     if get_origin(hint) is tuple:
         return _make_tuple_converters(_unwrap(get_args(hint)[0]))
     if issubclass(hint, IntEnum):
@@ -124,8 +124,8 @@ def _make_tuple_converters(item: Any) -> tuple[Converter | None, Converter | Non
     if _is_record(item):
         nested = codec(item)
         return (
-            lambda records: [nested.fields_of(record) for record in records],
-            lambda messages: tuple([nested.record_of(message) for message in messages[:]]),
+            lambda records: [nested.to_fields(record) for record in records],
+            lambda messages: tuple([nested.from_proto(message) for message in messages[:]]),
         )
     if get_origin(item) is tuple:
         return encode_labels, decode_labels

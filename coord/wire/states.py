@@ -51,7 +51,7 @@ def _encode_chunks(state: State) -> Iterator[bytes]:
     state is not in memory twice. Concatenated protobuf messages decode as one merged message. The
     fields are in the order of their numbers, so the bytes equal those of a single message."""
     yield _encode_fields(
-        settings=codec(Settings).fields_of(state.settings),
+        settings=codec(Settings).to_fields(state.settings),
         applied=state.applied,
         digest=state.digest,
         highest_term=state.highest_term,
@@ -59,9 +59,9 @@ def _encode_chunks(state: State) -> Iterator[bytes]:
     )
     yield from _encode_records("groups", Group, state.groups.values())
     for group, members in state.members.items():
-        fields_of = codec(Member).fields_of
+        to_fields = codec(Member).to_fields
         yield _encode_fields(
-            members=[{"group": group, "members": [fields_of(one) for one in members.values()]}]
+            members=[{"group": group, "members": [to_fields(one) for one in members.values()]}]
         )
     yield from _encode_records("sessions", Session, state.sessions.values())
     renewals = record_pb2.State(closed_places=encode_labels(state.closed_places.items()))
@@ -73,7 +73,7 @@ def _encode_chunks(state: State) -> Iterator[bytes]:
     for transitions in state.history.values():
         yield from _encode_records("history", Transition, transitions)
     yield from _encode_records("audit", Audit, state.audit)
-    outcome = codec(Outcome).fields_of
+    outcome = codec(Outcome).to_fields
     for batch in _batches(state.requests.items()):
         answers = [{"request_id": id_, "outcome": outcome(answer)} for id_, answer in batch]
         yield _encode_fields(requests=answers)
@@ -81,7 +81,7 @@ def _encode_chunks(state: State) -> Iterator[bytes]:
     yield from _encode_records("appointments", Appointment, state.appointments.values())
     for drills in state.drills.values():
         yield from _encode_records("drills", Audit, drills)
-    yield _encode_fields(quiet_ms=state.quiet_ms, roster=codec(Roster).fields_of(state.roster))
+    yield _encode_fields(quiet_ms=state.quiet_ms, roster=codec(Roster).to_fields(state.roster))
     yield _encode_fields(feature_level=state.feature_level)
 
 
@@ -114,29 +114,31 @@ def state_digest(state: State) -> bytes:
 def _state_from_proto(message: record_pb2.State) -> State:
     if not len(message.sessions) == len(message.renewed_index) == len(message.renewed_sequence):
         raise ValueError("a state with different numbers of sessions and renewals")
-    sessions = {record.handle: record for record in map(codec(Session).record_of, message.sessions)}
+    sessions = {
+        record.handle: record for record in map(codec(Session).from_proto, message.sessions)
+    }
     pairs = zip(message.renewed_index[:], message.renewed_sequence[:], strict=True)
     renewals = zip(sessions, pairs, strict=True)
-    member = codec(Member).record_of
+    member = codec(Member).from_proto
     history: dict[GroupName, list[Transition]] = {
         GroupName(group): [] for group in message.history_groups
     }
-    for transition in map(codec(Transition).record_of, message.history):
+    for transition in map(codec(Transition).from_proto, message.history):
         history[transition.group].append(transition)
     drills: dict[GroupName, tuple[Audit, ...]] = {}
-    for drill in map(codec(Audit).record_of, message.drills):
+    for drill in map(codec(Audit).from_proto, message.drills):
         drills[GroupName(drill.target)] = (*drills.get(GroupName(drill.target), ()), drill)
-    outcome = codec(Outcome).record_of
+    outcome = codec(Outcome).from_proto
     return State(
-        settings=codec(Settings).record_of(message.settings),
+        settings=codec(Settings).from_proto(message.settings),
         applied=LogIndex(message.applied),
         digest=message.digest,
         highest_term=message.highest_term,
         quiet_ms=message.quiet_ms,
-        roster=codec(Roster).record_of(message.roster),
+        roster=codec(Roster).from_proto(message.roster),
         feature_level=message.feature_level,
         last_handle=message.last_handle,
-        groups={record.name: record for record in map(codec(Group).record_of, message.groups)},
+        groups={record.name: record for record in map(codec(Group).from_proto, message.groups)},
         members={
             GroupName(part.group): {record.id: record for record in map(member, part.members)}
             for part in message.members
@@ -150,12 +152,12 @@ def _state_from_proto(message: record_pb2.State) -> State:
         },
         closed_places=dict(decode_labels(message.closed_places)),
         history={group: load_history(transitions) for group, transitions in history.items()},
-        audit=tuple(map(codec(Audit).record_of, message.audit)),
+        audit=tuple(map(codec(Audit).from_proto, message.audit)),
         requests={answer.request_id: outcome(answer.outcome) for answer in message.requests},
         seeded=tuple(map(GroupName, message.seeded)),
         drills=drills,
         appointments={
-            record.id: record for record in map(codec(Appointment).record_of, message.appointments)
+            record.id: record for record in map(codec(Appointment).from_proto, message.appointments)
         },
     )
 
@@ -165,9 +167,9 @@ def _encode_fields(**fields: Any) -> bytes:
 
 
 def _encode_records(field: str, kind: type, records: Iterable[Any]) -> Iterator[bytes]:
-    fields_of = codec(kind).fields_of
+    to_fields = codec(kind).to_fields
     for batch in _batches(records):
-        yield _encode_fields(**{field: [fields_of(record) for record in batch]})
+        yield _encode_fields(**{field: [to_fields(record) for record in batch]})
 
 
 def _batches(records: Iterable[T]) -> Iterator[list[T]]:

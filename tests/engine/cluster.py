@@ -96,7 +96,7 @@ class Cluster:
         self.settings = settings
         self.snapshot_every = snapshot_every
         self.payload_bytes = payload_bytes
-        names = self.founders = [NodeName(name(f"n{i + 1}")) for i in range(size)]
+        names = self.initial_nodes = [NodeName(name(f"n{i + 1}")) for i in range(size)]
         self.members = {
             name: Member(name, MemoryDisk(), NodeClock(self, 1000.0 * i))
             for i, name in enumerate(names)
@@ -120,7 +120,7 @@ class Cluster:
         member = self.members[name]
         engine = SyncObjEngine(
             name=name,
-            peers=self.founders,
+            peers=self.initial_nodes,
             joins=member.joins,
             clock=member.clock,
             rng=self.rng.child(f"{name} {member.starts}"),

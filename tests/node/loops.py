@@ -70,8 +70,8 @@ class Node:
             engine=self.engine,
             links=self,
             rng=SystemRandomSource(),
-            founders=lambda: initial_roster(NAMES),
-            describe=lambda: peer_pb2.NodeReport(feature_level=FEATURE_LEVEL),
+            initial_roster=lambda: initial_roster(NAMES),
+            build_report=lambda: peer_pb2.NodeReport(feature_level=FEATURE_LEVEL),
         )
 
     @property

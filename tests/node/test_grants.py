@@ -412,7 +412,7 @@ def test_resume_holds_when_the_grant_is_delayed(replicas, spec):
     assert s.owners == ["a"]
 
 
-def test_a_failover_by_hand_waits_for_the_hold_whatever_the_wall_clock_says(replicas):
+def test_a_manual_failover_waits_for_the_hold_regardless_of_the_wall_clock(replicas):
     s = pair(replicas, "manual", hold_ms=2000)
     expiry(s)
     s.run(1500)

@@ -27,7 +27,7 @@ def test_a_lagging_minority_is_outvoted():
     assert outvoted(reports) == {"n3": True}
 
 
-def test_nobody_stops_without_a_majority_of_voters():
+def test_no_node_stops_without_a_majority_of_voters():
     roster = replace(THREE, nodes=(*THREE.nodes, Node(name="o", role=NodeRole.OBSERVER)))
     reports = [report("n1", {5: b"a"}), report("o", {5: b"a"}), report("n2", {5: b"x"})]
     assert outvoted(reports, roster) == {"n1": False, "n2": False, "o": False}

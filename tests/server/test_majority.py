@@ -49,10 +49,10 @@ async def test_no_vote_is_sent_before_it_is_synced():
             assert cluster.leader.coordinator.transfer_leadership(candidate.name)
             await until(lambda: len(blocked) == 2)
             await asyncio.sleep(0.3)
-            assert not candidate.engine.leadership().leads
+            assert not candidate.engine.leadership().is_leader
         finally:
             release.set()
-        await until(lambda: candidate.engine.leadership().leads)
+        await until(lambda: candidate.engine.leadership().is_leader)
 
 
 @pytest.mark.parametrize("method", ["CheckTerm", "GetPrimary", "ListMembers"])

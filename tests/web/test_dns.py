@@ -207,10 +207,10 @@ async def test_pipelined_questions_are_answered_up_to_a_limit():
 
 
 async def test_datagrams_wait_while_the_share_is_used_up(monkeypatch):
-    clock, answered_s = SystemClock(), []
+    clock, last_contact_s = SystemClock(), []
 
     def answer_slowly(self, packet, *, over_tcp=False):
-        answered_s.append(clock.engine_s())
+        last_contact_s.append(clock.engine_s())
         time.sleep(0.02)
         return packet
 
@@ -222,7 +222,7 @@ async def test_datagrams_wait_while_the_share_is_used_up(monkeypatch):
                 client.sendto(QUERY, (LOCAL, port.server.udp_port))
             for _ in range(6):
                 await asyncio.get_running_loop().sock_recv(client, 512)
-    assert answered_s[-1] - answered_s[0] >= (5 * 0.02 - BURST_S) / dns_server.SHARE
+    assert last_contact_s[-1] - last_contact_s[0] >= (5 * 0.02 - BURST_S) / dns_server.SHARE
 
 
 EDNS_QUERY = dns.message.make_query("payments.coord.internal", "A", use_edns=0).to_wire()

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
 from coord.core import commands, schedule, spec, state
-from coord.wire.records import message_of
+from coord.wire.records import find_message_class
 
 RECORDS = [
     value
@@ -29,7 +29,7 @@ PLAIN = {
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: record.__name__)
 def test_a_record_and_its_message_have_the_same_fields(record: type) -> None:
-    message = message_of(record).DESCRIPTOR
+    message = find_message_class(record).DESCRIPTOR
     names = [field.name for field in fields(record)]
     assert sorted(names) == sorted(message.fields_by_name)
     hints = get_type_hints(record)
@@ -38,7 +38,7 @@ def test_a_record_and_its_message_have_the_same_fields(record: type) -> None:
 
 
 def test_snapshots_store_every_field_of_the_state() -> None:
-    stored = set(message_of(state.State).DESCRIPTOR.fields_by_name)
+    stored = set(find_message_class(state.State).DESCRIPTOR.fields_by_name)
     rebuilt = {"handles", "renewed", "unshared"}
     """Derived from the sessions, from `renewed_index` and `renewed_sequence`, and at run time."""
     assert {field.name for field in fields(state.State)} - rebuilt <= stored

@@ -248,12 +248,12 @@ def build_initial_state(config: Config, state: State, epoch: int | None) -> Stat
 
 def write_data_directory(config: Config, node: str, index: LogIndex, stored: bytes) -> None:
     # Imported here because it loads the engine, which no other command needs.
-    from coord.engine.bootstrap import seed
+    from coord.engine.bootstrap import create_data_dir
 
     directory = config.data_dir(node)
     disk = SystemDisk(directory)
     try:
-        seed(
+        create_data_dir(
             disk,
             SystemRandomSource(),
             cluster_id=config.cluster.id,

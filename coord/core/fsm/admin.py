@@ -21,7 +21,7 @@ from coord.core.commands import (
 )
 from coord.core.events import NodesChanged
 from coord.core.fsm.transaction import Transaction, rejected
-from coord.core.ids import NOBODY, GroupName, WallMs
+from coord.core.ids import NO_SESSION, GroupName, WallMs
 from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, PROBES, SLOTS_MAX, SettingKind
 from coord.core.state import (
     DRILL,
@@ -112,7 +112,7 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
             f"{command.generation}); read it again and repeat the change",
         )
     slots = group.slots + (Slot(),) * (command.spec.slots - len(group.slots))
-    while len(slots) > command.spec.slots and slots[-1].owner == NOBODY:
+    while len(slots) > command.spec.slots and slots[-1].owner == NO_SESSION:
         slots = slots[:-1]
     generation = group.generation + 1
     state.groups[name] = replace(group, spec=command.spec, slots=slots, generation=generation)
@@ -191,7 +191,7 @@ def remove_member(txn: Transaction, command: RemoveMember) -> Outcome:
     if member is None:
         return rejected("NotFound", f"group '{command.group}' has no member '{command.member}'")
     members = txn.state.mutable_members(command.group)
-    if member.session == NOBODY:
+    if member.session == NO_SESSION:
         del members[command.member]
     else:
         members[command.member] = replace(member, removing=True, queued=None)

@@ -13,7 +13,7 @@ from coord.core.audit import append_entry
 from coord.core.commands import Reasoning
 from coord.core.events import Ended, Event, GroupChanged, Moved, Opened, SlotsChanged
 from coord.core.ids import (
-    NOBODY,
+    NO_SESSION,
     TERM_COUNTER_BITS,
     GroupName,
     Handle,
@@ -90,7 +90,7 @@ class Transaction:
             slot,
             replace(
                 old,
-                owner=NOBODY,
+                owner=NO_SESSION,
                 vacant_since_ms=self.at_ms,
                 vacant_cause=cause,
                 vacant_detect_ms=self.reasons[group].detect_ms if group in self.reasons else 0,
@@ -184,7 +184,7 @@ class Transaction:
         queued = member.queued
         members[session.member] = replace(
             member,
-            session=NOBODY,
+            session=NO_SESSION,
             queued=None,
             last_session=session.id,
             ended_at_ms=self.at_ms,
@@ -206,7 +206,7 @@ class Transaction:
         members = self.state.members[group]
         if len(members) - len(self.state.sessions) <= 2 * DEPARTED_KEPT:
             return
-        departed = [m for m in members.values() if m.session == NOBODY and not m.drained]
+        departed = [m for m in members.values() if m.session == NO_SESSION and not m.drained]
         if len(departed) > DEPARTED_KEPT:
             departed.sort(key=lambda member: (member.ended_at_ms, member.id))
             for member in departed[: len(departed) - DEPARTED_KEPT]:
@@ -256,7 +256,7 @@ class Transaction:
             del appointments[id_]
 
     def _has_sessions(self, group: GroupName) -> bool:
-        return any(m.session != NOBODY for m in self.state.members.get(group, {}).values())
+        return any(m.session != NO_SESSION for m in self.state.members.get(group, {}).values())
 
     def _record_transition(
         self, group: GroupName, before: dict[SlotIndex, Slot], slots: list[Slot]
@@ -264,9 +264,9 @@ class Transaction:
         moves = [
             Move(
                 slot=slot,
-                term=slots[slot].term if slots[slot].owner != NOBODY else Term(0),
-                old=old.last_member if old.owner != NOBODY else MemberId(""),
-                new=slots[slot].last_member if slots[slot].owner != NOBODY else MemberId(""),
+                term=slots[slot].term if slots[slot].owner != NO_SESSION else Term(0),
+                old=old.last_member if old.owner != NO_SESSION else MemberId(""),
+                new=slots[slot].last_member if slots[slot].owner != NO_SESSION else MemberId(""),
             )
             for slot, old in before.items()
             if old.owner != slots[slot].owner
@@ -298,6 +298,6 @@ class Transaction:
 def _trim_slots(slots: list[Slot], configured: int) -> tuple[Slot, ...]:
     """Drops trailing slots beyond the configured number once they are vacant."""
     count = len(slots)
-    while count > configured and slots[count - 1].owner == NOBODY:
+    while count > configured and slots[count - 1].owner == NO_SESSION:
         count -= 1
     return tuple(slots[:count])

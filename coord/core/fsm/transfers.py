@@ -10,7 +10,7 @@ from dataclasses import replace
 from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning, SetHeirs, Transfer
 from coord.core.events import ReleaseAsked
 from coord.core.fsm.transaction import Transaction, rejected
-from coord.core.ids import NOBODY, GroupName, Handle, SlotIndex, Term
+from coord.core.ids import NO_SESSION, GroupName, Handle, SlotIndex, Term
 from coord.core.state import (
     GRANT_RULES_LEVEL,
     UNKNOWN_HEIRS,
@@ -77,7 +77,9 @@ def split(command: Transfer) -> list[Transfer]:
         for reason in command.reasons
     )
     for start in range(GRANTS_PER_ENTRY, len(grants), GRANTS_PER_ENTRY):
-        batch = [replace(g, judged_owner=NOBODY) for g in grants[start : start + GRANTS_PER_ENTRY]]
+        batch = [
+            replace(g, judged_owner=NO_SESSION) for g in grants[start : start + GRANTS_PER_ENTRY]
+        ]
         parts.append(Transfer(grants=tuple(batch), reasons=reasons, at_ms=command.at_ms))
     return parts
 
@@ -136,7 +138,7 @@ def _grant(txn: Transaction, grant: Grant, owned: dict[GroupName, Counter[Handle
     to = txn.state.sessions.get(txn.successors.get(grant.to, grant.to))
     if slot is None or group is None or to is None or txn.state.quiet_ms:
         return None
-    if slot.owner != NOBODY or group.deleting or grant.slot >= group.spec.slots:
+    if slot.owner != NO_SESSION or group.deleting or grant.slot >= group.spec.slots:
         return None
     if to.group != grant.group or to.refused:
         return None
@@ -208,7 +210,7 @@ def may_lack_data(state: State, session: Session) -> bool:
 
 def set_heirs(txn: Transaction, command: SetHeirs) -> Outcome:
     slot, group = txn.slot(command.group, command.slot), txn.state.groups.get(command.group)
-    if group is None or slot is None or slot.owner == NOBODY or slot.term != command.term:
+    if group is None or slot is None or slot.owner == NO_SESSION or slot.term != command.term:
         return rejected(
             "Conflict",
             f"only the present owner of slot {command.slot} of group '{command.group}' names its "
@@ -250,7 +252,7 @@ def ask_release(txn: Transaction, command: AskRelease) -> Outcome:
     for item in command.asked:
         slot = txn.slot(item.group, item.slot)
         group = txn.state.groups.get(item.group)
-        if slot is None or group is None or slot.owner == NOBODY or slot.term != item.term:
+        if slot is None or group is None or slot.owner == NO_SESSION or slot.term != item.term:
             rejection = rejected(
                 "Conflict",
                 f"slot {item.slot} of group '{item.group}' changed hands meanwhile; look again "

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from coord.core.commands import Grant
 from coord.core.fsm.transfers import at_capacity, count_slots
-from coord.core.ids import NOBODY, TERM_COUNTER_BITS, Handle, SlotIndex, WallMs
+from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, Handle, SlotIndex, WallMs
 from coord.core.planning.placement import Recipient, spread
 from coord.core.planning.ranking import Candidate, Ranking, rank, why_ineligible
 from coord.core.planning.view import View
@@ -50,7 +50,7 @@ def rank_for(
     """Ranks the live members, except `without`, as successors for these slots."""
     slots = [group.slots[index] for index in indexes]
     last_owners = {slot.last_member for slot in slots}
-    if all(slot.owner == NOBODY for slot in slots):
+    if all(slot.owner == NO_SESSION for slot in slots):
         last_owners.update(group.heirs[:1])  # The last one that accepted writes.
     load = count_slots(view.state, group, indexes)
     last = view.state.members.get(group.name, {}).get(slots[0].last_member) if slots else None
@@ -166,7 +166,7 @@ class _Assignment:
             return False
         if request.cause not in OPERATOR_CAUSES:
             # After a failure, rank the candidates again instead of using the request's target.
-            released = slot.owner != NOBODY and slot.owner not in self._ended
+            released = slot.owner != NO_SESSION and slot.owner not in self._ended
             if blocked or not released or request.cause == Cause.UNHEALTHY:
                 return False
         elif _paused_since_vacant(self._view, self._group, slot):
@@ -186,7 +186,7 @@ class _Assignment:
                 return self._wait_for(queued)
             return self._grant(index, queued)
         last = self._eligible.get(slot.last_member)
-        if last is None or slot.owner != NOBODY:
+        if last is None or slot.owner != NO_SESSION:
             return False
         if last.session.opened_at_ms != slot.vacant_since_ms or last.silent:
             return False  # A queued session opens in the entry that vacates the slot.
@@ -281,7 +281,7 @@ def why_blocked_by_restore(view: View, group: Group) -> str:
     state = view.state
     if state.quiet_ms:
         return "restored from a backup: the old cluster's leases must expire first"
-    if not state.settings.epoch or any(slot.owner != NOBODY for slot in group.slots):
+    if not state.settings.epoch or any(slot.owner != NO_SESSION for slot in group.slots):
         return ""
     first_term = state.settings.epoch << TERM_COUNTER_BITS
     stale = 0 < max(slot.term for slot in group.slots) < first_term
@@ -309,7 +309,7 @@ def why_blocked_by_restore(view: View, group: Group) -> str:
 
 def _paused_since_vacant(view: View, group: Group, slot: Slot) -> bool:
     """Whether a pause began after the slot became vacant. It then overrides the earlier request."""
-    if group.pause is None or slot.owner != NOBODY:
+    if group.pause is None or slot.owner != NO_SESSION:
         return False
     return is_paused(group, view.wall_ms) and group.pause.since_ms > slot.vacant_since_ms
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from coord.core.ids import NOBODY, GroupName, Handle, MemberId, SlotIndex
+from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId, SlotIndex
 from coord.core.leases import expiry_wait_ms
 from coord.core.planning.assignment import (
     FULL,
@@ -49,7 +49,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     empty, the question is what happens if the primary crashes."""
     group = get_group(view, name)
     if all(slot.term == 0 for slot in group.slots):
-        summary = [f"{group.name}: nobody has been primary yet."]
+        summary = [f"{group.name}: no member has been primary yet."]
     else:
         summary = [_describe_slot(view, group, index) for index in range(min(len(group.slots), 8))]
     if len(group.slots) > 8 and len(summary) > 1:
@@ -118,7 +118,7 @@ def _count_unplaced(count: int, choice: Choice, ranking: Ranking) -> int:
 
 def _find_unfit(group: Group, ranking: Ranking) -> dict[MemberId, str]:
     """Eligible standbys that do not replicate although there is a primary."""
-    owners = {slot.owner for slot in group.slots} - {NOBODY}
+    owners = {slot.owner for slot in group.slots} - {NO_SESSION}
     return {
         candidate.session.member: why
         for candidate in ranking.eligible
@@ -148,7 +148,7 @@ def _describe_replication(view: View, group: Group) -> list[str]:
 def _vacant_slots(group: Group) -> list[SlotIndex]:
     """Slots that have lost their owner."""
     return [
-        SlotIndex(i) for i, slot in enumerate(group.slots) if slot.owner == NOBODY and slot.term
+        SlotIndex(i) for i, slot in enumerate(group.slots) if slot.owner == NO_SESSION and slot.term
     ]
 
 
@@ -202,7 +202,7 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
         return Explanation(
             summary=(f"{member} is not live ({cause}), so it owns nothing.{queued}",)
         )
-    lost = frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NOBODY)
+    lost = frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NO_SESSION)
     ranking = rank_for(view, group, _vacant_slots(group) or [SlotIndex(0)], lost)
     verdict = next(v for v in ranking.verdicts if v.member == member)
     unfit = _find_unfit(group, ranking)
@@ -287,7 +287,7 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
         moving = f"; being handed over to {slot.release.to or 'another'}" if slot.release else ""
         return f"{label}: {owner.member} is primary under term {slot.term}{why}{moving}."
     if slot.term == 0:
-        return f"{label}: nobody has been primary yet."
+        return f"{label}: no member has been primary yet."
     blocker = choose(view, group, {SlotIndex(index): slot.vacant_cause}).waiting
     if not blocker and must_hold(group, slot.vacant_cause):
         blocker = f"waiting for the group's hold of {group.spec.hold_ms} ms"
@@ -300,10 +300,10 @@ def _find_lost_sessions(view: View, group: Group, what_if: str) -> frozenset[Han
     """The sessions that `what_if` removes. Raises NotFound for an unknown member, zone or
     region."""
     members = view.state.members.get(group.name, {}).values()
-    live = [view.state.sessions[m.session] for m in members if m.session != NOBODY]
+    live = [view.state.sessions[m.session] for m in members if m.session != NO_SESSION]
     match what_if.split():
         case []:
-            return frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NOBODY)
+            return frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NO_SESSION)
         case ["lose", "zone" | "region" as kind, name]:
             handles = {s.handle for s in live if getattr(s, kind) == name}
         case ["lose", name]:

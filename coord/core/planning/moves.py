@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
 from coord.core.fsm.transfers import drained_place, is_eligible
-from coord.core.ids import NOBODY, Handle, MemberId, MonoMs, SlotIndex, Term
+from coord.core.ids import NO_SESSION, Handle, MemberId, MonoMs, SlotIndex, Term
 from coord.core.planning.assignment import choose, is_paused, rank_for, why_blocked
 from coord.core.planning.drain_order import POLL_MS, DrainQueue
 from coord.core.planning.placement import Recipient, rebalance, spread
@@ -61,7 +61,7 @@ def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue)
     proposal, drain_ms = _plan_drain(view, group, drain_queue)
     if proposal or is_paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
         return proposal, drain_ms
-    if any(slot.owner == NOBODY for slot in group.slots):
+    if any(slot.owner == NO_SESSION for slot in group.slots):
         return None, drain_ms
     if why_blocked(view, group, group.slots[0], Cause.NONE):
         return None, POLL_MS
@@ -134,7 +134,7 @@ def _plan_removal(view: View, group: Group) -> Proposal | None:
     extra = [
         SlotIndex(index)
         for index, slot in enumerate(group.slots)
-        if slot.owner != NOBODY
+        if slot.owner != NO_SESSION
         and slot.release is None
         and (group.deleting or index >= group.spec.slots)
     ]
@@ -161,7 +161,7 @@ def _plan_removal(view: View, group: Group) -> Proposal | None:
 def _plan_drain(view: View, group: Group, drain_queue: DrainQueue) -> Plan:
     """Moves slots off drained members as soon as another member can take them."""
     state = view.state
-    for handle in {slot.owner: None for slot in group.slots if slot.owner != NOBODY}:
+    for handle in {slot.owner: None for slot in group.slots if slot.owner != NO_SESSION}:
         session = state.sessions[handle]
         member = state.members[group.name][session.member]
         place = drained_place(state, session)

@@ -27,7 +27,7 @@ from coord.core.events import (
     SlotsChanged,
     TakenOver,
 )
-from coord.core.ids import NOBODY, GroupName, Handle, LogIndex, MonoMs, SlotIndex
+from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex
 from coord.core.planning import moves
 from coord.core.planning.assignment import OPERATOR_CAUSES, Choice, choose, is_paused, must_hold
 from coord.core.planning.drain_order import DrainQueue
@@ -38,10 +38,10 @@ RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""
 REPORT_DELAY_MS = 50
 """New progress is evaluated after this delay, so that busy members cause few passes."""
-GROUPS_AT_ONCE = 50
+GROUPS_PER_PASS = 50
 """Groups per pass, which is a few ms of work. Between passes the node handles heartbeats and
 proposes the decisions."""
-EXPIRIES_AT_ONCE = 2000
+EXPIRIES_PER_ENTRY = 2000
 """The most sessions without slots that one entry expires."""
 VERDICTS_RECORDED = 16
 """The most verdicts stored with a transition. Each group's history holds 200 transitions."""
@@ -63,7 +63,7 @@ class _ReleaseTimers:
         self._requested_ms: dict[tuple[GroupName, SlotIndex, int], MonoMs] = {}
         self._prune_at = PRUNE_ABOVE
 
-    def note(self, group: GroupName, index: SlotIndex, slot: Slot, now_ms: MonoMs) -> MonoMs:
+    def start(self, group: GroupName, index: SlotIndex, slot: Slot, now_ms: MonoMs) -> MonoMs:
         """Starts the timer for a request if it is new. Returns when this leader first saw it."""
         return self._requested_ms.setdefault((group, index, int(slot.term)), now_ms)
 
@@ -73,14 +73,14 @@ class _ReleaseTimers:
         return max((now_ms - at for at in times if at is not None), default=0)
 
     def overdue(self, view: View, group: Group) -> tuple[Sequence[tuple[Command, str]], int | None]:
-        """Refuses the sessions of owners that missed `release_timeout`. Also returns the next
-        deadline."""
+        """Returns `Refuse` commands, which stop lease renewal, for the owners that missed
+        `release_timeout`, and the next deadline."""
         refusals: dict[Handle, tuple[Command, str]] = {}
         now_ms, next_ms = view.leases.now_ms, None
         for index, slot in enumerate(group.slots):
-            if slot.release is None or slot.owner == NOBODY:
+            if slot.release is None or slot.owner == NO_SESSION:
                 continue
-            requested_ms = self.note(group.name, SlotIndex(index), slot, now_ms)
+            requested_ms = self.start(group.name, SlotIndex(index), slot, now_ms)
             due_ms = MonoMs(requested_ms + group.spec.release_timeout_ms)
             session = view.state.sessions[slot.owner]
             if session.refused or slot.owner in refusals:
@@ -137,7 +137,7 @@ class Planner:
         self.__init__()  # type: ignore[misc]
         self._dirty = dict.fromkeys(view.state.groups)
         for group in view.state.groups.values():
-            self._note_slots(view, group, range(len(group.slots)))
+            self._update_slot_timers(view, group, range(len(group.slots)))
 
     def observe(self, view: View, events: Iterable[Event]) -> None:
         """Marks the groups that applied entries have changed."""
@@ -145,7 +145,7 @@ class Planner:
             match event:
                 case SlotsChanged(name, slots):
                     if (group := view.state.groups.get(name)) is not None:
-                        self._note_slots(view, group, slots)
+                        self._update_slot_timers(view, group, slots)
                     self.touch(name)
                 case GroupChanged(name):
                     self.touch(name)
@@ -167,23 +167,23 @@ class Planner:
         self._dirty[group] = None
         self._decided_ms.pop(group, None)
 
-    def progressed(self, group: GroupName, now_ms: MonoMs) -> None:
+    def on_progress(self, group: GroupName, now_ms: MonoMs) -> None:
         """A member's progress has changed, and with it perhaps who is eligible."""
         self._wake_at(MonoMs(now_ms + REPORT_DELAY_MS), group)
 
-    def _note_slots(self, view: View, group: Group, slots: Iterable[int]) -> None:
+    def _update_slot_timers(self, view: View, group: Group, slots: Iterable[int]) -> None:
         now_ms = view.leases.now_ms
         for index in slots:
             slot = SlotIndex(index)
             if index >= len(group.slots):
                 continue
             state = group.slots[index]
-            if state.owner == NOBODY and not view.state.quiet_ms:
+            if state.owner == NO_SESSION and not view.state.quiet_ms:
                 self.vacant_ms.setdefault((group.name, slot), now_ms)
             else:
                 self.vacant_ms.pop((group.name, slot), None)
             if state.release is not None:
-                self._releases.note(group.name, slot, state, now_ms)
+                self._releases.start(group.name, slot, state, now_ms)
 
     def next_due_ms(self) -> MonoMs | None:
         """When `plan` must run next, even if no event occurs."""
@@ -203,7 +203,7 @@ class Planner:
         decisions = self._plan_expiries(view) + (
             self._plan_end_quiet(view) if view.state.quiet_ms else []
         )
-        for name in list(islice(self._dirty, GROUPS_AT_ONCE)):
+        for name in list(islice(self._dirty, GROUPS_PER_PASS)):
             del self._dirty[name]
             group = view.state.groups.get(name)
             if group is None:
@@ -248,7 +248,7 @@ class Planner:
         now_ms = view.leases.now_ms
         by_group: dict[GroupName, list[tuple[Handle, LogIndex]]] = {}
         owners: dict[GroupName, set[Handle]] = {}
-        idle: list[Ending] = []
+        standbys: list[Ending] = []
         for handle, index in view.leases.due():
             session = view.state.sessions[handle]
             name = session.group
@@ -256,14 +256,14 @@ class Planner:
                 owners[name] = {slot.owner for slot in view.state.groups[name].slots}
             if handle in owners[name]:
                 by_group.setdefault(name, []).append((handle, index))
-            elif len(idle) < EXPIRIES_AT_ONCE:
-                idle.append(Ending(handle=handle, cause=Cause.EXPIRED, renewed_index=index))
+            elif len(standbys) < EXPIRIES_PER_ENTRY:
+                standbys.append(Ending(handle=handle, cause=Cause.EXPIRED, renewed_index=index))
         decisions: list[Decision] = []
         self._more_expired = False
         for name, due in by_group.items():
             if now_ms < self._decided_ms.get(name, -RETRY_MS) + RETRY_MS:
                 continue
-            if len(decisions) >= GROUPS_AT_ONCE:
+            if len(decisions) >= GROUPS_PER_PASS:
                 self._more_expired = True
                 break
             endings = tuple(
@@ -274,10 +274,10 @@ class Planner:
                 self._expire_owners(view, endings, detect_ms=self._longest_silence_ms(view, due))
             )
             self._mark_decided(name, now_ms)
-        if idle and now_ms >= self._decided_ms.get(GroupName(""), -RETRY_MS) + RETRY_MS:
+        if standbys and now_ms >= self._decided_ms.get(GroupName(""), -RETRY_MS) + RETRY_MS:
             self._mark_decided(GroupName(""), now_ms)
-            command = Transfer(endings=tuple(idle), at_ms=view.wall_ms)
-            decisions.append(Decision(command, f"{len(idle)} standby sessions expired"))
+            command = Transfer(endings=tuple(standbys), at_ms=view.wall_ms)
+            decisions.append(Decision(command, f"{len(standbys)} standby sessions expired"))
         return decisions
 
     @staticmethod
@@ -368,7 +368,7 @@ class Planner:
             )
         overdue, deadline_ms = self._releases.overdue(view, group)
         if overdue:
-            return [Decision(*one) for one in overdue]
+            return [Decision(*refusal) for refusal in overdue]
         if deadline_ms is not None:
             self._wake_at(MonoMs(deadline_ms), group.name)
         vacant = self._fill_vacant(view, group)
@@ -388,7 +388,7 @@ class Planner:
         free: dict[SlotIndex, Cause] = {}
         since_ms = now_ms
         for index, slot in enumerate(group.slots[: group.spec.slots]):
-            if slot.owner != NOBODY:
+            if slot.owner != NO_SESSION:
                 continue
             vacant_ms = self.vacant_ms.setdefault((group.name, SlotIndex(index)), now_ms)
             if must_hold(group, slot.vacant_cause) and now_ms < vacant_ms + group.spec.hold_ms:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, why_ineligible_by_state
-from coord.core.ids import NOBODY, GroupName, MemberId, SlotIndex
+from coord.core.ids import NO_SESSION, GroupName, MemberId, SlotIndex
 from coord.core.planning.assignment import choose, must_hold, rank_for
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
 from coord.core.planning.view import View
@@ -39,7 +39,7 @@ def _get_live_session(view: View, group: Group, member: str) -> Session:
     if session is not None:
         return session
     live = sorted(
-        m.id for m in view.state.members.get(group.name, {}).values() if m.session != NOBODY
+        m.id for m in view.state.members.get(group.name, {}).values() if m.session != NO_SESSION
     )
     raise Conflict(
         f"member '{member}' of group '{group.name}' is not live (live: "

@@ -18,13 +18,13 @@ from coord.core.ids import NodeName
 from coord.engine.settings import EngineSettings
 from coord.ports import Clock
 
-MEMORY_S = 30.0
-"""A delay counts for this long."""
+DELAY_WINDOW_S = 30.0
+"""A delay affects the backoff for this long."""
 MAX_EXTRA = 3
 """The largest backoff, in shortest election timeouts. With the defaults the longest timeout is then
 1 s, after which a silent link is closed anyway."""
-KEPT = 32
-"""Stalls and delays that are remembered."""
+SAMPLES_MAX = 32
+"""How many stalls, and how many delays, are kept."""
 
 
 class _Span(NamedTuple):
@@ -44,14 +44,14 @@ class Backoff:
         self._tick_s = self._timeout_s / 2
         self._limit_s = MAX_EXTRA * self._timeout_s
         self._ran_s: float | None = None
-        self._stalls: deque[_Span] = deque(maxlen=KEPT)
-        self._delays: deque[_Span] = deque(maxlen=KEPT)
+        self._stalls: deque[_Span] = deque(maxlen=SAMPLES_MAX)
+        self._delays: deque[_Span] = deque(maxlen=SAMPLES_MAX)
         self._awaited: dict[NodeName, float] = {}
         """Peers whose silence can cause an election, and since when each is silent."""
 
-    def fit_lease(self, lease_ms: int | None) -> None:
-        """Limit the backoff so that a lease of this length outlasts the failover from a leader that
-        dies silently. A third of the lease may have passed since the last heartbeat, and three
+    def limit_for_lease(self, lease_ms: int | None) -> None:
+        """Limits the backoff so that a lease of this length outlasts the failover from a leader
+        that dies silently. A third of the lease may have passed since the last heartbeat, and three
         append periods are left for the election and the renewal."""
         self._limit_s = MAX_EXTRA * self._timeout_s
         if lease_ms is not None:
@@ -63,7 +63,7 @@ class Backoff:
         return (self._clock.engine_s() if self._ran_s is None else self._ran_s) + self._tick_s
 
     def observe(self) -> float:
-        """Record that the engine runs. Returns the time to add to a running election timer.
+        """Records that the engine runs. Returns the time to add to a running election timer.
 
         One tick of every stall counts, so a node that stalls all the time still times out.
         """
@@ -116,7 +116,7 @@ class Backoff:
     def _update(self, now_s: float) -> None:
         """The second longest delay counts, so that a single one has no effect. It counts twice,
         because a heartbeat and its answer can each be delayed."""
-        while self._delays and self._delays[0].end_s < now_s - MEMORY_S:
+        while self._delays and self._delays[0].end_s < now_s - DELAY_WINDOW_S:
             self._delays.popleft()
         lengths = sorted(delay.length_s for delay in self._delays)
         self.extra_s = min(self._limit_s, 2 * lengths[-2]) if len(lengths) > 1 else 0.0

@@ -28,7 +28,7 @@ class _Sent(NamedTuple):
 class Progress:
     """One follower's progress during one leader's term."""
 
-    answered_s: float
+    last_contact_s: float
     """The send time of the newest message that the follower has replied to."""
     sequence: int = 0
     sending: SnapshotSender | None = None
@@ -59,7 +59,7 @@ class Progress:
             sent = self._in_flight.popleft()
             self._in_flight_bytes -= sent.size
             if sent.sequence == sequence:
-                self.answered_s = max(self.answered_s, sent.at_s)
+                self.last_contact_s = max(self.last_contact_s, sent.at_s)
 
     def may_rewind(self, sequence: int) -> bool:
         """True once per repair: rejections of messages that were sent before it are ignored."""
@@ -69,7 +69,7 @@ class Progress:
         return True
 
     def clear_in_flight(self) -> None:
-        """Writes off everything in flight: the follower cannot use it, or the link broke."""
+        """Discards everything in flight: the follower cannot use it, or the link broke."""
         self._repaired_at = self.sequence
         self._in_flight.clear()
         self._in_flight_bytes = 0

@@ -101,7 +101,7 @@ class Replicator:
             recent = self._recent(self.membership.voters, self._election_min_s)
             for peer in self.membership.voters:
                 if peer not in recent and self.core.is_connected(peer):
-                    self.backoff.expect(peer, self.progress[peer].answered_s)
+                    self.backoff.expect(peer, self.progress[peer].last_contact_s)
 
     # ---- membership ----
 
@@ -289,7 +289,7 @@ class Replicator:
             return
         progress = self.progress[peer]
         progress.record_reply(reply.sequence)
-        self.core.set_last_response(peer, progress.answered_s)
+        self.core.set_last_response(peer, progress.last_contact_s)
         if reply.success:
             self.core.handle_ack(peer, reply.next_index - 1)
         elif reply.reset and progress.may_rewind(reply.sequence):
@@ -328,7 +328,7 @@ class Replicator:
             case "append_reply" if self._is_idle_reply(peer, message):
                 reply, progress = message.append_reply, self.progress[peer]
                 progress.record_reply(reply.sequence)
-                self.core.set_last_response(peer, progress.answered_s)
+                self.core.set_last_response(peer, progress.last_contact_s)
                 self.core.handle_ack(peer, reply.next_index - 1)
                 return True, None
             case _:
@@ -452,7 +452,7 @@ class Replicator:
     def _recent(self, peers: Sequence[NodeName], within_s: float) -> list[NodeName]:
         """The peers that have replied within `within_s`."""
         since_s = self._clock.engine_s() - within_s
-        return [peer for peer in peers if self.progress[peer].answered_s > since_s]
+        return [peer for peer in peers if self.progress[peer].last_contact_s > since_s]
 
     def status(self) -> EngineStatus:
         role, leader = self.core.role(), self.core.leader()
@@ -472,7 +472,7 @@ class Replicator:
                     peer,
                     self.core.is_connected(peer),
                     LogIndex(self.core.match_index(peer)),
-                    self.progress[peer].answered_s if leads else 0.0,
+                    self.progress[peer].last_contact_s if leads else 0.0,
                 )
                 for peer in self.membership.others
             ),

@@ -51,7 +51,7 @@ class Stepper(ABC):
     def __init__(
         self,
         name: NodeName,
-        founders: Sequence[NodeName],
+        initial_nodes: Sequence[NodeName],
         clock: Clock,
         disk: Disk,
         settings: EngineSettings,
@@ -63,7 +63,7 @@ class Stepper(ABC):
         self._store = SnapshotStore(disk)
         self._saving = threading.Lock()
         self._replicator = Replicator(
-            Membership(name, founders), name, self._journal, settings, clock
+            Membership(name, initial_nodes), name, self._journal, settings, clock
         )
         self._linked: set[NodeName] = set()
         self._inbox: list[tuple[NodeName, peer_pb2.Raft | bool]] = []
@@ -243,8 +243,8 @@ class Stepper(ABC):
             return now_s
         return max(now_s, min(self._replicator.core.due_s(), self._replicator.backoff.due_s()))
 
-    def fit_backoff(self, lease_ms: int | None) -> None:
-        self._replicator.backoff.fit_lease(lease_ms)
+    def limit_backoff(self, lease_ms: int | None) -> None:
+        self._replicator.backoff.limit_for_lease(lease_ms)
 
     def leadership(self) -> Leadership:
         return self._leadership

@@ -9,7 +9,7 @@ from typing import Final
 from coord.api.v1 import admin_pb2
 from coord.core.commands import Note
 from coord.core.events import Event, Moved, TakenOver
-from coord.core.ids import NOBODY, GroupName, SlotIndex, WallMs
+from coord.core.ids import NO_SESSION, GroupName, SlotIndex, WallMs
 from coord.core.planning.explain import explain
 from coord.core.planning.ranking import HEALTHY
 from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
@@ -118,16 +118,17 @@ class Drills:
         """Reasons to postpone an unattended drill, for which every standby must be eligible."""
         state = self._coordinator.state
         members = state.members.get(group.name, {})
-        results = [
+        reasons = [
             f"{verdict.member}: {verdict.reason}"
             for verdict in explain(self._coordinator.leader_view(), group.name).verdicts
             if not verdict.accepted and not _has_nofailover(state, members[verdict.member])
         ]
-        return results + [
+        return reasons + [
             f"{member.id}: lost; if it will not come back: coordctl member remove {group.name} "
             f"{member.id}"
             for member in members.values()
-            if member.session == NOBODY and member.ended_cause not in (Cause.CLOSED, Cause.REMOVED)
+            if member.session == NO_SESSION
+            and member.ended_cause not in (Cause.CLOSED, Cause.REMOVED)
         ]
 
     async def run_once(

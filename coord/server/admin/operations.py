@@ -18,7 +18,7 @@ from coord.core.commands import (
     SetDrain,
     SetPause,
 )
-from coord.core.ids import NOBODY, GroupName, LogIndex, MemberId, NodeName, SlotIndex, WallMs
+from coord.core.ids import NO_SESSION, GroupName, LogIndex, MemberId, NodeName, SlotIndex, WallMs
 from coord.core.planning.explain import explain
 from coord.core.spec import SLOTS_MAX
 from coord.core.state import Transition
@@ -226,7 +226,7 @@ class Operations:
         )
         leaving: list[admin_pb2.Departure] = []
         for group in groups:
-            owners = Counter(slot.owner for slot in group.slots if slot.owner != NOBODY)
+            owners = Counter(slot.owner for slot in group.slots if slot.owner != NO_SESSION)
             affected = {
                 owner.member: slots
                 for owner, slots in ((state.sessions[handle], n) for handle, n in owners.items())

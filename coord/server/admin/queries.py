@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
-from coord.core.ids import NOBODY, GroupName, Handle
+from coord.core.ids import NO_SESSION, GroupName, Handle
 from coord.core.invariants import check
 from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
@@ -125,7 +125,7 @@ class Queries:
             message.appointments.extend(appointments_to_proto(state, now_ms, group.name))
         message.delays.CopyFrom(delays_to_proto(state, group))
         proposal = ""
-        vacant = any(slot.owner == NOBODY for slot in group.slots)
+        vacant = any(slot.owner == NO_SESSION for slot in group.slots)
         # A dry run's group is not in the state, so the planner cannot explain it.
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal

@@ -7,7 +7,7 @@ on other nodes. A retry with a known request id submits nothing and only waits f
 import asyncio
 
 from coord.core.commands import Command, Transfer
-from coord.core.ids import NOBODY, GroupName, LogIndex, SlotIndex
+from coord.core.ids import NO_SESSION, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests
 from coord.core.state import State
 from coord.errors import CoordError, OutcomeUnknown, rejected_at
@@ -115,7 +115,7 @@ def _find_grant(
     if group not in state.groups or slot >= len(state.groups[group].slots):
         raise _not_moved(group, slot, "the slot was deleted")
     current = state.groups[group].slots[slot]
-    if current.owner == NOBODY or current.release or state.sessions[current.owner].refused:
+    if current.owner == NO_SESSION or current.release or state.sessions[current.owner].refused:
         return None
     for transition in transitions:
         # A large transition lists only its first moves.

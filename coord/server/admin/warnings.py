@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord.api.v1 import types_pb2
-from coord.core.ids import NOBODY
+from coord.core.ids import NO_SESSION
 from coord.core.planning.assignment import FAILOVERS, recent_failovers
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
 from coord.server.admin.drills import recorded_drills
@@ -45,7 +45,7 @@ def group_warnings(
 
 def _vacancy_warnings(state: State, group: Group, wall_ms: int, proposal: str) -> list[str]:
     """Slots without an owner, and why they stay vacant."""
-    vacant = [slot for slot in group.slots if slot.owner == NOBODY]
+    vacant = [slot for slot in group.slots if slot.owner == NO_SESSION]
     warnings = []
     if vacant and state.quiet_ms:
         wait_s = state.quiet_ms // 1000

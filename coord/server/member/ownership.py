@@ -1,7 +1,7 @@
 """Checks that the caller owns the session that a request names."""
 
 from coord.config.access import Role
-from coord.core.ids import NOBODY, SessionId
+from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Opening, Session, State
 from coord.server.rpc.auth import current_caller
 
@@ -15,7 +15,7 @@ def check_owner(session: Session | Opening) -> None:
 
 def owned_session(state: State, session: SessionId) -> Session | None:
     """The session, or None if this node has not applied it. Raises as `check_owner`."""
-    found = state.sessions.get(state.handles.get(session, NOBODY))
+    found = state.sessions.get(state.handles.get(session, NO_SESSION))
     if found is not None:
         check_owner(found)
     return found

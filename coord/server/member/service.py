@@ -20,7 +20,7 @@ from typing import Any, Final
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.core.ids import NOBODY, SessionId
+from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Session
 from coord.errors import CoordError, InvalidArgument, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
@@ -289,7 +289,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         """
         self._registry.attach(outbox, session)
         state = self._coordinator.state
-        live = state.sessions.get(state.handles.get(session, NOBODY))
+        live = state.sessions.get(state.handles.get(session, NO_SESSION))
         if live is not None:
             if self._roles.is_current(live, mark):
                 outbox.discard_roles(live)

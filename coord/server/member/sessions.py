@@ -9,7 +9,7 @@ from coord.api.v1 import member_pb2
 from coord.core.commands import Ending, Open, Release, SetHeirs, Transfer
 from coord.core.fsm.transfers import SESSIONS_MAX
 from coord.core.ids import (
-    NOBODY,
+    NO_SESSION,
     GroupName,
     MemberId,
     SessionId,
@@ -75,7 +75,7 @@ class SessionCommands:
         await self._check_open(command, timeout_ms)
         outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
         state = self._coordinator.state
-        if outcome.handle != NOBODY:
+        if outcome.handle != NO_SESSION:
             session = state.sessions.get(outcome.handle)
         else:
             member = state.members.get(opening.group, {}).get(opening.member)

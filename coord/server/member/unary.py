@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord.api.v1 import member_pb2
-from coord.core.ids import NOBODY, LogIndex, SessionId, SlotIndex, Term
+from coord.core.ids import NO_SESSION, LogIndex, SessionId, SlotIndex, Term
 from coord.core.state import Session
 from coord.errors import (
     InvalidArgument,
@@ -103,7 +103,7 @@ class UnaryHandler:
         return response
 
     async def _check_owner(self, request: member_pb2.HeartbeatRequest) -> None:
-        """Before the first step, because the parts may name different sessions."""
+        """Checks that the caller owns every session in the request, before any part runs."""
         if required_identity():
             named = {request.beat.session_id, request.released.session_id, request.close.session_id}
             for session in named - {b""}:
@@ -111,7 +111,7 @@ class UnaryHandler:
 
     def _add_roles(self, session: SessionId, response: member_pb2.HeartbeatResponse) -> None:
         state = self._coordinator.state
-        live = state.sessions.get(state.handles.get(session, NOBODY))
+        live = state.sessions.get(state.handles.get(session, NO_SESSION))
         if live is not None:
             response.roles.CopyFrom(self._roles.encode(live))
             response.release_requested.extend(self._roles.pending_releases(live))
@@ -122,7 +122,7 @@ class UnaryHandler:
         self._attach(started)
         await self._wait_for_ack(started, 0)
         state = self._coordinator.state
-        session = state.sessions.get(state.handles.get(started, NOBODY))
+        session = state.sessions.get(state.handles.get(started, NO_SESSION))
         if session is None:
             raise SessionLost("the session ended right after it started; open a new one")
         return session

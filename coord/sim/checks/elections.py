@@ -66,7 +66,7 @@ def _had_quorum(node: SimNode, now_us: int, won_s: float) -> bool:
     answering = [
         peer
         for peer in replicator.membership.voters
-        if replicator.progress[peer].answered_s > since_s
+        if replicator.progress[peer].last_contact_s > since_s
         and node._network.linked_us(node.name, peer) <= since_us
     ]
     return len(answering) + 1 >= replicator.membership.quorum

@@ -342,7 +342,7 @@ class SimNode:
             self._complete_requests(effects.events)
             self.waiters.notify(state, effects.events)
         leadership = self.engine.leadership()
-        led_term = leadership.raft_term if leadership.leads else 0
+        led_term = leadership.raft_term if leadership.is_leader else 0
         if led_term != self._led_term:
             self._led_term = led_term
             (self._watcher.leads if led_term else self._watcher.deposed)(self, leadership.raft_term)

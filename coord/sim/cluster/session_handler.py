@@ -9,7 +9,7 @@ from typing import cast
 
 from coord.api.v1 import member_pb2
 from coord.core.commands import Ending, Open, Release, Transfer
-from coord.core.ids import NOBODY, SessionId, SlotIndex, Term
+from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
 from coord.errors import CoordError, SessionLost, error_from_name
 from coord.node.port import Coordinator, MemberStream
@@ -96,7 +96,7 @@ class SessionHandler(MemberStream):
             return error_from_name(outcome.error, outcome.message)
         state = self._node.replica.state
         session: Opening | Session | None = state.sessions.get(outcome.handle)
-        if outcome.handle == NOBODY:
+        if outcome.handle == NO_SESSION:
             member = state.members.get(opening.group, {}).get(opening.member)
             candidates = (
                 member.queued if member else None,

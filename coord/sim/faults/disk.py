@@ -148,7 +148,7 @@ def _restore(sim: FaultContext, node: SimNode, copy: MemoryDisk, leader: SimNode
 
     def poll(left: int) -> None:
         leadership = leader.engine.leadership()
-        leads = leader.alive and leadership.leads and leadership.raft_term == raft_term
+        leads = leader.alive and leadership.is_leader and leadership.raft_term == raft_term
         met = node.alive and node.engine.leadership().leader == leader.name
         if leads and node.alive and not met and left:
             sim.world.after(20 * MS * sim.options.time_scale, lambda: poll(left - 1))

@@ -9,7 +9,7 @@ from dataclasses import replace
 from coord.core.fsm.restore import restore_state
 from coord.core.nodes import Roster
 from coord.core.state import State
-from coord.engine.bootstrap import seed
+from coord.engine.bootstrap import create_data_dir
 from coord.sim.cluster.identity import ACTIVE, SPARE, SimIdentity
 from coord.sim.cluster.node import SimNode
 from coord.sim.env.network import StaleReplies
@@ -46,7 +46,7 @@ def restore(sim: FaultContext, backup: State) -> None:
         if initial:
             _check_old_disk_refused(sim, node)
             node.empty_disk()
-            seed(
+            create_data_dir(
                 node.disk,
                 sim.rng,
                 cluster_id=settings.cluster_id,

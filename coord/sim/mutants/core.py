@@ -17,7 +17,7 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.fsm import admin, machine, transaction, transfers
-from coord.core.ids import NOBODY
+from coord.core.ids import NO_SESSION
 from coord.core.planning import moves, planner, ranking
 from coord.core.state import Cause, Group, State
 from coord.engine.storage import identity
@@ -50,8 +50,8 @@ def grants_unchecked(patches: Patches) -> None:
     def transfer(txn: Any, command: Transfer) -> Any:
         for grant in command.grants:
             slot = txn.slot(grant.group, grant.slot)
-            if slot is not None and slot.owner != NOBODY:
-                txn.put_slot(grant.group, grant.slot, replace(slot, owner=NOBODY))
+            if slot is not None and slot.owner != NO_SESSION:
+                txn.put_slot(grant.group, grant.slot, replace(slot, owner=NO_SESSION))
         grants = tuple(
             replace(grant, judged_term=slot.term, judged_owner=slot.owner)
             for grant in command.grants

@@ -23,7 +23,16 @@ from coord.core.commands import (
 )
 from coord.core.events import Ended, Passed, Renewed, TakenOver
 from coord.core.fsm.machine import apply, update_digest
-from coord.core.ids import NOBODY, GroupName, Handle, LogIndex, MemberId, SessionId, SlotIndex, Term
+from coord.core.ids import (
+    NO_SESSION,
+    GroupName,
+    Handle,
+    LogIndex,
+    MemberId,
+    SessionId,
+    SlotIndex,
+    Term,
+)
 from coord.core.state import DEPARTED_KEPT, REQUESTS_KEPT, Cause, Group, GroupSpec, Settings, State
 
 
@@ -180,7 +189,7 @@ def test_the_error_for_an_unknown_group_shows_how_to_create_it(cluster):
 def test_a_resuming_member_waits_for_its_old_session_to_end(pair):
     old = pair.session("a")
     again = pair.request(pair.opening("a", resume=old.id))
-    assert (again.error, again.handle) == ("", NOBODY), "queued, not opened"
+    assert (again.error, again.handle) == ("", NO_SESSION), "queued, not opened"
     pair.advance_ms(1100, alive=["b"])
     assert pair.session("a").handle != old.handle
     assert pair.primary() == "b", "it comes back as a standby"
@@ -251,8 +260,8 @@ def test_a_changed_lease_counts_for_later_sessions_only(pair):
 def test_an_invalid_spec_is_rejected_with_every_reason(cluster):
     outcome = cluster.create(slots=0, lease_ms=1, max_lag=-1)
     assert outcome.error == "InvalidArgument"
-    for word in ("slots", "lease", "max_lag"):
-        assert word in outcome.message
+    for field in ("slots", "lease", "max_lag"):
+        assert field in outcome.message
 
 
 def test_an_objective_below_the_lease_is_rejected(cluster):
@@ -329,10 +338,10 @@ def test_invalid_commands_change_nothing_and_never_raise(pair):
                     group=nowhere,
                     slot=SlotIndex(-5),
                     judged_term=Term(0),
-                    judged_owner=NOBODY,
+                    judged_owner=NO_SESSION,
                     to=Handle(1),
                 ),
-                grant(pair, "b", slot=0, judged_owner=NOBODY),
+                grant(pair, "b", slot=0, judged_owner=NO_SESSION),
             ),
         ),
         Refuse(handle=Handle(99), reason=""),

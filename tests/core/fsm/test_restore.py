@@ -8,7 +8,7 @@ from coord.core import invariants
 from coord.core.audit import find_broken_link
 from coord.core.commands import Grant, Note, SetPause, Transfer
 from coord.core.fsm.restore import EPOCH_MAX, EPOCH_START_MS, epoch_at, restore_state
-from coord.core.ids import NOBODY, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
+from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests
 from coord.core.planning.explain import explain
 from coord.core.state import Cause, State
@@ -58,7 +58,7 @@ def test_restoring_is_deterministic(pair: Harness) -> None:
     )
 
 
-def test_nobody_is_primary_before_every_old_lease_has_run_out(pair: Harness) -> None:
+def test_no_slot_is_granted_before_every_old_lease_has_expired(pair: Harness) -> None:
     new = in_a_new_cluster(pair.state)
     new.join("a")
     new.advance_ms(LONGEST_MS - 100, alive=["a"])
@@ -88,7 +88,7 @@ def test_an_operator_cannot_cut_the_wait_short(pair: Harness) -> None:
         group=new.group,
         slot=SlotIndex(0),
         judged_term=slot.term,
-        judged_owner=NOBODY,
+        judged_owner=NO_SESSION,
         to=session.handle,
         forced=True,
     )

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from coord.core.commands import Grant, Refuse, SetHeirs, Transfer
-from coord.core.ids import NOBODY, MemberId, SlotIndex, Term
+from coord.core.ids import NO_SESSION, MemberId, SlotIndex, Term
 from coord.core.state import Outcome
 
 
@@ -77,7 +77,7 @@ def test_a_session_refused_after_the_decision_gets_no_slot(cluster, forced, refu
     cluster.create()
     to = cluster.join("a").handle
     grant = Grant(
-        group=cluster.group, slot=0, judged_term=0, judged_owner=NOBODY, to=to, forced=forced
+        group=cluster.group, slot=0, judged_term=0, judged_owner=NO_SESSION, to=to, forced=forced
     )
     if refused:
         cluster.apply(Refuse(handle=to, reason="release timed out"))

@@ -6,7 +6,7 @@ from coord.core.commands import AskRelease, Ending, RemoveMember, SetDrain, SetP
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
 from coord.core.planning import requests
 from coord.core.planning.explain import explain
-from coord.core.planning.planner import GROUPS_AT_ONCE
+from coord.core.planning.planner import GROUPS_PER_PASS
 from coord.core.state import Cause, Failback, FailoverMode, ZonePreference
 from coord.errors import Conflict, InvalidArgument, NotFound
 
@@ -361,12 +361,12 @@ def test_a_repeated_release_request_is_idempotent(pair):
 
 
 def test_a_pass_checks_a_bounded_number_of_groups(cluster):
-    names = [f"g{number}" for number in range(GROUPS_AT_ONCE + 1)]
+    names = [f"g{number}" for number in range(GROUPS_PER_PASS + 1)]
     for name in names:
         cluster.create(name)
         cluster.request(cluster.opening("a", group=GroupName(name)))
     first = cluster.planner.plan(cluster.view)
-    assert len(first) == GROUPS_AT_ONCE
+    assert len(first) == GROUPS_PER_PASS
     assert cluster.planner.next_due_ms() == 0, "the next pass is due immediately"
     assert len(cluster.planner.plan(cluster.view)) == 1
 

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.engine.port import RaftRole
-from coord.engine.raft.backoff import MEMORY_S
+from coord.engine.raft.backoff import DELAY_WINDOW_S
 from tests.engine.cluster import Cluster
 
 SEEDS = range(5)
@@ -130,7 +130,7 @@ def test_machines_that_die_silently_cause_no_backoff(seed):
 def test_the_backoff_is_bounded_and_fits_the_shortest_lease(seed, lease_ms, backoff_ms):
     cluster = settled(seed)
     for member in cluster.members.values():
-        member.engine.fit_backoff(lease_ms)
+        member.engine.limit_backoff(lease_ms)
     starve(cluster, cluster.members, 10, stall_s=0.9)
     cluster.run(2.0)
     assert backoffs(cluster) == {backoff_ms}
@@ -142,7 +142,7 @@ def test_the_backoff_ends_after_a_stable_period(seed):
     cluster = settled(seed)
     starve(cluster, cluster.members, 10)
     assert 0 not in backoffs(cluster)
-    cluster.run(MEMORY_S + 1)
+    cluster.run(DELAY_WINDOW_S + 1)
     assert backoffs(cluster) == {0}
     assert failover_s(cluster) < 0.42
 

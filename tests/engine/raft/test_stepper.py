@@ -113,7 +113,7 @@ def test_leadership_is_transferred_within_a_few_round_trips_under_load() -> None
 def test_a_leader_whose_disk_is_nearly_full_transfers_leadership() -> None:
     cluster = Cluster(3, settings=EngineSettings(tail_kept=20, free_bytes_min=1 << 20))
     leader = cluster.wait_for_leader()
-    cluster.commit(b"with room")
+    cluster.commit(b"with space")
     cluster.members[leader].disk.capacity_bytes = 1 << 19
     cluster.until(lambda: cluster.leader() not in (leader, None))
     cluster.run(0.3)

@@ -136,7 +136,7 @@ def test_d6_an_answer_from_an_earlier_leadership_commits_nothing() -> None:
     earlier = node.become_leader()
     node.engine.propose(b"a")
     node.step()
-    node.run(0.3)  # Nobody answers: it steps down.
+    node.run(0.3)  # No peer replies: it steps down.
     node.become_leader()
     late = peer_pb2.AppendReply(success=True, next_index=5, sequence=2)
     node.deliver("n2", earlier, append_reply=late)

@@ -157,10 +157,10 @@ async def test_taken_must_fit_the_group(serving, call, taken):
 
 def test_taken_is_not_read_without_buffer_space_and_may_be_ahead_of_this_node():
     state = populated().state
-    assert check_taken(state, PRIMARY, [(0, 1)], room=1) == [(0, 1)]
-    assert check_taken(state, PRIMARY, [None], room=0) == []
+    assert check_taken(state, PRIMARY, [(0, 1)], capacity=1) == [(0, 1)]
+    assert check_taken(state, PRIMARY, [None], capacity=0) == []
     with pytest.raises(Unavailable):
-        check_taken(state, PRIMARY, [(1, 2)], room=1)
+        check_taken(state, PRIMARY, [(1, 2)], capacity=1)
 
 
 @pytest.mark.parametrize(("count", "status"), [(8, "OK"), (1_001, INVALID)])

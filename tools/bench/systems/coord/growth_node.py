@@ -72,8 +72,8 @@ class GrowthNode:
             engine=engine,
             links=NoPeers(),
             rng=rng,
-            founders=Roster,
-            describe=peer_pb2.NodeReport,
+            initial_roster=Roster,
+            build_report=peer_pb2.NodeReport,
         )
 
     @property
