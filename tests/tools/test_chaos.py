@@ -48,7 +48,7 @@ def chaos(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
 
 def run_campaign(*options):
     done = chaos("--json", *options)
-    if done.returncode == UNSUPPORTED:
+    if re.search("cannot (create network namespaces|mount a FUSE)", done.stderr):
         unavailable(done.stderr)
     return done
 

@@ -14,8 +14,8 @@ Exit status:
     0   passed
     1   a safety guarantee was violated
     2   an outage lasted too long
-    3   invalid fault selection, or the run was aborted
-    77  this system cannot create namespaces or mount FUSE, so nothing was tested
+    3   no result: the fault selection is invalid, the run was aborted, or this system cannot
+        create namespaces or mount FUSE
 """
 
 import argparse
@@ -36,8 +36,8 @@ from tools.chaos.faults import Fault
 from tools.chaos.namespaces import UNSUPPORTED, build_namespace_prefix
 from tools.chaos.nemesis import CLEAN, NO_FUSE, OUTAGE, VIOLATION
 
-EXIT_STATUS = {CLEAN: 0, VIOLATION: 1, OUTAGE: 2, NO_FUSE: UNSUPPORTED}
-"""Maps the nemesis's exit status to this program's. Any other status means that it crashed."""
+EXIT_STATUS = {CLEAN: 0, VIOLATION: 1, OUTAGE: 2}
+"""Maps the nemesis's exit status to this program's. Any other status means no result."""
 NO_RESULT = 3
 
 
@@ -132,12 +132,12 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with subprocess.Popen(command) as process:
         try:
-            code = EXIT_STATUS.get(process.wait(), NO_RESULT)
+            process.wait()
         except KeyboardInterrupt:
             process.kill()
-            code = NO_RESULT
+    code = EXIT_STATUS.get(process.returncode, NO_RESULT)
     cgroups.remove(folder.name)
-    if code == UNSUPPORTED or (code == 0 and not args.keep):
+    if process.returncode == NO_FUSE or (code == 0 and not args.keep):
         shutil.rmtree(folder)
         return code
     if code == NO_RESULT:

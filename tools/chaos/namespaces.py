@@ -3,9 +3,9 @@
 import os
 import subprocess
 
-UNSUPPORTED = 77
+UNSUPPORTED = 3
 """Exit status when this system cannot create namespaces or mount FUSE, so that nothing was tested.
-It is Automake's status for a skipped test."""
+Other runs without a result share it; the message distinguishes them."""
 UNSHARE = (
     *("setpriv", "--pdeathsig", "KILL"),
     *("unshare", "--mount", "--pid", "--net", "--ipc"),

@@ -8,7 +8,7 @@ import pytest
 
 from coord.agent.drivers.data_directory import DISK_FULL, check_disk_space
 from tests.requirements import unavailable
-from tools.chaos.namespaces import REAPER, UNSUPPORTED, build_namespace_prefix
+from tools.chaos.namespaces import REAPER, build_namespace_prefix
 
 ROOT = Path(__file__).parents[3]
 
@@ -24,7 +24,7 @@ def test_nothing_acknowledged_is_lost_when_the_network_is_cut_or_the_disk_is_ful
         capture_output=True,
         text=True,
     )
-    if done.returncode == UNSUPPORTED:
+    if "cannot create network namespaces" in done.stderr:
         unavailable(done.stderr)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "lost 0, taken by two primaries at a time 0" in done.stdout

@@ -18,7 +18,7 @@ Events, which hit the primary unless noted:
     cut-standby    partition a standby from the primary, then kill the primary's host
     disk           fill its disk
 
-Exit status: 0 passed; 1 a guarantee was violated; 77 this system cannot create namespaces, which
+Exit status: 0 passed; 1 a guarantee was violated; 3 this system cannot create namespaces, which
 the events cut, cut-standby and disk need.
 """
 
