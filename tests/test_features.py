@@ -35,7 +35,7 @@ def test_every_feature_has_a_test_that_exists() -> None:
         assert re.search(rf"def {name}\(", (ROOT / file).read_text()), f"{feature}: no {test_id}"
 
 
-def test_every_line_of_the_tables_is_read_by_these_tests() -> None:
+def test_every_table_line_is_parsed() -> None:
     lines = [line for line in PAGE.read_text().splitlines() if line.startswith("| ")]
     headers = sum(line.startswith(("| feature", "| ---")) for line in lines)
     assert len(lines) - headers == len(features())

@@ -1,7 +1,7 @@
-"""The guides in docs/ do what they say: their commands are run, in their order.
+"""Runs the commands of the guides in docs/, in order.
 
-What a test machine lacks is played: `systemctl` starts and stops real nodes in a folder that stands
-for / , and setup-debian only tells what it would do.
+System tools are stubbed: `systemctl` starts and stops real nodes under a temporary root directory,
+and setup-debian runs with --dry-run.
 """
 
 import asyncio
@@ -38,16 +38,16 @@ SUDO = """#!/bin/bash
 [[ $1 == -u ]] && shift 2
 case $1 in
   deploy/setup-debian)
-    told=$("$CHECKOUT/$1" --dry-run "${@:2}")
-    echo "$told"
-    eval "$(grep "^systemctl restart" <<<"$told")" ;;
+    plan=$("$CHECKOUT/$1" --dry-run "${@:2}")
+    echo "$plan"
+    eval "$(grep "^systemctl restart" <<<"$plan")" ;;
   *) exec "$@" ;;
 esac
 """
 
 
-class Reader:
-    """An operator who types what a guide says."""
+class GuideShell:
+    """Runs shell commands under a temporary root directory, with stubs for system tools."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -57,28 +57,28 @@ class Reader:
         for name, script in stubs.items():
             (programs / name).write_text(script)
             (programs / name).chmod(0o755)
-        own = Path(sys.executable).parent
+        venv_bin = Path(sys.executable).parent
         self.environment = {
             **{name: value for name, value in os.environ.items() if not name.startswith("COORD_")},
-            "PATH": f"{programs}:{own}:{os.environ['PATH']}",
+            "PATH": f"{programs}:{venv_bin}:{os.environ['PATH']}",
             "ROOT": str(root),
             "CHECKOUT": str(ROOT),
         }
 
-    def follow(self, guide: str, *, until: str = "", since: str = "") -> str:
-        """Saves the guide's files and types its commands; returns what they print."""
+    def run_guide(self, guide: str, *, until: str = "", since: str = "") -> str:
+        """Writes the guide's files, runs its commands and returns their output."""
         text = (ROOT / "docs" / guide).read_text()
         text = text[text.index(since) :]
         text = text[: text.index(until)] if until else text
         for name, content in re.findall(r"^```toml\n# (\S+)\n(.*?)^```", text, re.M | re.S):
             (self.root / name).write_text(content)
         commands = "".join(re.findall(r"^```sh\n(.*?)^```", text, re.M | re.S))
-        return self.type(commands)
+        return self.run(commands)
 
-    def type(self, commands: str) -> str:
-        for place in ("/etc/coord", "/var/lib/coord"):
-            commands = commands.replace(place, f"{self.root}{place}")
-        done = subprocess.run(
+    def run(self, commands: str) -> str:
+        for directory in ("/etc/coord", "/var/lib/coord"):
+            commands = commands.replace(directory, f"{self.root}{directory}")
+        completed = subprocess.run(
             ["bash", "-euo", "pipefail", "-c", commands],
             cwd=self.root,
             env=self.environment,
@@ -86,84 +86,84 @@ class Reader:
             text=True,
             timeout=TIMEOUT_S,
         )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+        assert completed.returncode == 0, completed.stdout + completed.stderr
+        return completed.stdout
 
 
 @pytest.fixture
-def reader(tmp_path: Path) -> Reader:
-    return Reader(tmp_path)
+def shell(tmp_path: Path) -> GuideShell:
+    return GuideShell(tmp_path)
 
 
 @pytest.fixture
-def running(reader: Reader) -> Iterator[Reader]:
-    """With a cluster of three on this machine, kept by `systemctl`."""
-    places = LocalCluster(reader.root / "places", settings='[[group]]\nname = "payments"\n')
-    text = places.config.read_text()
+def cluster_shell(shell: GuideShell) -> Iterator[GuideShell]:
+    """A shell with a local three-node cluster, started through the `systemctl` stub."""
+    template = LocalCluster(shell.root / "template", settings='[[group]]\nname = "payments"\n')
+    text = template.config.read_text()
     text = text.replace('name = "local"', 'name = "shop"\nid = "shop-1"', 1)
-    text = re.sub("^dir = .*", f'dir = "{reader.root}/var/lib/coord"', text, flags=re.M)
-    etc = reader.root / "etc/coord"
+    text = re.sub("^dir = .*", f'dir = "{shell.root}/var/lib/coord"', text, flags=re.M)
+    etc = shell.root / "etc/coord"
     etc.mkdir(parents=True)
     (etc / "cluster.toml").write_text(text)
-    reader.environment["COORD_ENDPOINTS"] = ",".join(places.endpoints)
-    nodes = "\n".join(f"systemctl enable coordd@{name}" for name in places.nodes)
-    reader.type(nodes)
+    shell.environment["COORD_ENDPOINTS"] = ",".join(template.endpoints)
+    nodes = "\n".join(f"systemctl enable coordd@{name}" for name in template.nodes)
+    shell.run(nodes)
     try:
         wait = "until coordctl status --timeout 2s | grep -q ', leader n[123] '; do sleep 0.2; done"
-        reader.type(wait)
-        yield reader
+        shell.run(wait)
+        yield shell
     finally:
-        reader.type("\n".join(f"systemctl disable coordd@{name} || true" for name in places.nodes))
-        asyncio.run(places.close())
+        shell.run("\n".join(f"systemctl disable coordd@{name} || true" for name in template.nodes))
+        asyncio.run(template.close())
 
 
-def test_three_machines_are_set_up_as_told(reader: Reader) -> None:
-    told = reader.follow("install.md", until="## 4.")
-    assert "cluster.toml is valid: 3 nodes, 1 group" in told
-    assert "systemctl restart coordd@n1.service" in told
+def test_install_guide_sets_up_three_machines(shell: GuideShell) -> None:
+    output = shell.run_guide("install.md", until="## 4.")
+    assert "cluster.toml is valid: 3 nodes, 1 group" in output
+    assert "systemctl restart coordd@n1.service" in output
 
 
-def test_certificates_and_tokens_are_made_as_told(reader: Reader) -> None:
-    told = reader.follow("security.md", until="## The audit log")
-    assert "[[access]]" in told
+def test_security_guide_creates_certificates_and_tokens(shell: GuideShell) -> None:
+    output = shell.run_guide("security.md", until="## The audit log")
+    assert "[[access]]" in output
 
 
-def test_the_audit_log_is_read_as_told(running: Reader) -> None:
-    running.type("coordctl pause payments --reason upgrade")
-    told = running.follow("security.md", since="## The audit log")
-    assert "pause" in told
-    assert "none modified or missing" in told
+def test_security_guide_reads_the_audit_log(cluster_shell: GuideShell) -> None:
+    cluster_shell.run("coordctl pause payments --reason upgrade")
+    output = cluster_shell.run_guide("security.md", since="## The audit log")
+    assert "pause" in output
+    assert "none modified or missing" in output
 
 
-def test_nodes_come_and_go_as_told(running: Reader) -> None:
-    first_free = int(running.environment["COORD_ENDPOINTS"].rpartition(":")[2]) + 2
+def test_nodes_guide_adds_replaces_and_removes_a_node(cluster_shell: GuideShell) -> None:
+    first_free = int(cluster_shell.environment["COORD_ENDPOINTS"].rpartition(":")[2]) + 2
     guide = (ROOT / "docs/nodes.md").read_text()
     for number in range(3):
         guide = guide.replace(f"10.0.0.4:7{number}01", f"127.0.0.1:{first_free + number}")
     commands = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)
     try:
-        running.type("".join(commands[:4]))
-        running.type("until coordctl node list | grep -q 'n4 .*follower'; do sleep 0.2; done")
-        told = running.type("".join(commands[4:]))
-        assert "n4 was replaced" in told
-        assert "n4 was removed" in told
+        cluster_shell.run("".join(commands[:4]))
+        cluster_shell.run("until coordctl node list | grep -q 'n4 .*follower'; do sleep 0.2; done")
+        output = cluster_shell.run("".join(commands[4:]))
+        assert "n4 was replaced" in output
+        assert "n4 was removed" in output
     finally:
-        running.type("systemctl disable coordd@n4 || true")
+        cluster_shell.run("systemctl disable coordd@n4 || true")
 
 
-def test_nodes_are_upgraded_as_told(running: Reader) -> None:
-    first = running.type('cat "$ROOT/n1.pid"')
-    told = running.follow("nodes.md", since="## Upgrade", until="## When")
-    assert "Same state on 3 nodes: n1, n2 and n3" in told
-    assert running.type('cat "$ROOT/n1.pid"') != first
+def test_nodes_guide_performs_a_rolling_upgrade(cluster_shell: GuideShell) -> None:
+    first = cluster_shell.run('cat "$ROOT/n1.pid"')
+    output = cluster_shell.run_guide("nodes.md", since="## Upgrade", until="## When")
+    assert "Same state on 3 nodes: n1, n2 and n3" in output
+    assert cluster_shell.run('cat "$ROOT/n1.pid"') != first
 
 
-def test_a_lost_majority_is_replaced_as_told(running: Reader) -> None:
-    running.type("coordctl pause payments --reason upgrade")
-    running.follow("backup.md", until="**5. Wait.**")
-    running.type(
+def test_backup_guide_recovers_from_quorum_loss(cluster_shell: GuideShell) -> None:
+    cluster_shell.run("coordctl pause payments --reason upgrade")
+    cluster_shell.run_guide("backup.md", until="**5. Wait.**")
+    cluster_shell.run(
         "until coordctl status --timeout 2s | grep -q ', leader n[123] '; do sleep 0.2; done"
     )
-    told = running.follow("backup.md", since="**5. Wait.**")
-    assert "paused" in told
-    assert "from a backup of 'shop-1'" in told
+    output = cluster_shell.run_guide("backup.md", since="**5. Wait.**")
+    assert "paused" in output
+    assert "from a backup of 'shop-1'" in output

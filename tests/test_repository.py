@@ -15,9 +15,9 @@ ROOT = Path(__file__).parent.parent
 DIRECTORIES = ("coord", "examples", "scripts", "tools", "tests", "proto", "docs", "deploy", ".ci")
 GENERATED = (ROOT / "coord/api/v1", ROOT / "coord/store/v1")
 
-FOREIGN = re.compile(
-    r"/(?:home|Users|root|wor[k])/"  # folders of somebody's machine
-    r"|(?:index|find)[-_](?:url|links)"  # somebody's package index
+FORBIDDEN = re.compile(
+    r"/(?:home|Users|root|wor[k])/"  # a developer's local directories
+    r"|(?:index|find)[-_](?:url|links)"  # a private package index
     r"|BEGIN (?:RSA |EC )?PRIVATE KEY"
 )
 
@@ -32,7 +32,7 @@ def files(*suffixes: str) -> Iterator[Path]:
                 yield path
 
 
-def written_python() -> Iterator[Path]:
+def handwritten_python_files() -> Iterator[Path]:
     return (path for path in files(".py") if path.parent not in GENERATED)
 
 
@@ -41,14 +41,14 @@ def name(path: Path) -> str:
 
 
 def test_every_package_has_a_docstring() -> None:
-    packages = [path for path in written_python() if path.name == "__init__.py"]
+    packages = [path for path in handwritten_python_files() if path.name == "__init__.py"]
     assert packages
     assert not [
         name(path) for path in packages if not ast.get_docstring(ast.parse(path.read_text()))
     ]
 
 
-def test_generated_code_is_what_proto_gives() -> None:
+def test_generated_code_matches_the_proto_files() -> None:
     subprocess.run(
         [ROOT / "scripts/gen_protos", "--check"],
         env={**os.environ, "PYTHON": sys.executable},
@@ -63,7 +63,7 @@ def test_no_file_contains_a_local_path_or_a_private_key() -> None:
             "", ".py", ".md", ".toml", ".txt", ".proto", ".sh", ".yaml", ".html", ".js"
         )
         for number, line in enumerate(path.read_text(errors="replace").splitlines(), 1)
-        if FOREIGN.search(line) and path != Path(__file__)
+        if FORBIDDEN.search(line) and path != Path(__file__)
     ]
     assert not found, "\n".join(found)
 
@@ -76,7 +76,7 @@ def readme_commands() -> set[str]:
     return {found for block in blocks for found in command.findall(block)}
 
 
-def test_the_commands_that_readme_names_exist() -> None:
+def test_the_commands_in_the_readme_exist() -> None:
     programs = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
     commands = readme_commands()
     assert {"./scripts/demo", "./scripts/test"} <= commands
@@ -88,7 +88,7 @@ def test_the_commands_that_readme_names_exist() -> None:
 
 
 @pytest.mark.parametrize("script", ["demo", "test", "check", "bench", "gen_protos", "../.ci/run"])
-def test_scripts_can_be_run_and_parse(script: str) -> None:
+def test_scripts_are_executable_and_parse(script: str) -> None:
     path = ROOT / "scripts" / script
     assert os.access(path, os.X_OK)
     if "bash" in path.read_text().splitlines()[0]:

@@ -1,8 +1,8 @@
 """coord-agent: runs any program as a group member, and reports the exit of local members.
 
 The agent solves two problems that only the member's own host can solve. Most programs have no
-coord support, yet need at most one primary. And a remote node cannot tell a dead process from a
-network partition, so it has to wait for the lease to expire, whereas the local kernel knows.
+coord support, yet need at most one primary. And a remote node cannot distinguish a dead process
+from a network partition, so it has to wait for the lease to expire, whereas the local kernel knows.
 
 Supervision. The session belongs to the agent, so a crashed program restarts under the same term;
 the role moves only if restarts do not help. The safety rule is that every process that works under

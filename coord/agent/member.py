@@ -152,7 +152,7 @@ class ManagedMember:
             running=supervisor.phase == Phase.READY,
             connected=member.lease_left_ms() > 0,
             has_primary=primary is not None,
-            trouble=supervisor.trouble or self._driver.trouble,
+            problem=supervisor.problem or self._driver.problem,
             replication=self._replication(),
         )
 
@@ -178,7 +178,7 @@ class ManagedMember:
             "guardian": self._processes.guardian,
             "primary": self._role_context(None).primary,
             "lease_left_ms": self._member.lease_left_ms(),
-            "trouble": self._join_error or condition.trouble or self._waiting or unfit,
+            "trouble": self._join_error or condition.problem or self._waiting or unfit,
             **condition.replication_fields(),
         }
 
@@ -516,9 +516,9 @@ class ManagedMember:
         )
 
     def _report(self) -> None:
-        healthy = self._healthy and not self._driver.trouble
+        healthy = self._healthy and not self._driver.problem
         # Report both texts: the driver's includes the remedy for the operator.
-        advice = "" if self._driver.trouble in self._detail else self._driver.trouble
+        advice = "" if self._driver.problem in self._detail else self._driver.problem
         detail = "; ".join(filter(None, (self._detail, advice)))
         self._member.report(
             "healthy" if healthy else "failed",

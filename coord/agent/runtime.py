@@ -93,6 +93,7 @@ class AgentRuntime:
                 status["http"] = self._http[member.name].state
             identity = {"group": member.member.group, "member": member.member.id, "role": "none"}
             error = self._errors.get(member.name)
+            # "trouble" is the released JSON key for a member's current problem.
             members.append({**identity, **status, **({"trouble": error} if error else {})})
         top: dict[str, object] = members[0] if len(members) == 1 else {}
         agent_fields = {

@@ -140,7 +140,7 @@ class Supervisor:
         they have stopped."""
         self.change: RoleChange | None = None
         """The role change in progress."""
-        self.trouble = ""
+        self.problem = ""
         """Why the member is unhealthy; empty if it is healthy."""
         self._granted: Grant | None = None
         """The coordinator's current grant to this member."""
@@ -179,7 +179,7 @@ class Supervisor:
         """One of "primary" (serving), "standby" (ready for promotion) and "none"."""
         if self.active_grant is not None and self._serving:
             return "primary"
-        healthy = self._joined and not self.trouble and not self._leaving
+        healthy = self._joined and not self.problem and not self._leaving
         return (
             "standby"
             if healthy and (self.phase == Phase.READY or not self.rules.always)
@@ -199,7 +199,7 @@ class Supervisor:
             self._retry_ms,
             self._start_deadline_ms(),
         ]
-        if self.trouble:
+        if self.problem:
             times.append(self._started_ms + UNHEALTHY_MS)
         return min((at_ms for at_ms in times if at_ms > now), default=None)
 
@@ -212,7 +212,7 @@ class Supervisor:
         # Right after `resume`, the current grant is still unknown. The next agent can learn it just
         # as well, so that is not a change.
         changing = self._joined and self.active_grant != self._granted
-        if ending or changing or self.trouble or self._revoked:
+        if ending or changing or self.problem or self._revoked:
             return None
         return SupervisorHandoff(
             working=self.active_grant,
@@ -480,8 +480,8 @@ class Supervisor:
                 if not rule.host:
                     self._health[name] = _CheckState()
             return [Start(self.active_grant)]
-        if self.trouble and self._recovered(now):
-            self.trouble = ""
+        if self.problem and self._recovered(now):
+            self.problem = ""
             return [Report(True)]
         if self.phase != Phase.READY or not self._joined:
             return []
@@ -534,7 +534,7 @@ class Supervisor:
         return self._failures
 
     def _step_down(self, reason: str) -> list[Action]:
-        self.trouble = reason
+        self.problem = reason
         actions: list[Action] = [Log(reason, is_error=True), Report(False, reason)]
         if self._granted is not None:
             actions.append(StepDown(self._granted.slot))

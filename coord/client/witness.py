@@ -1,11 +1,11 @@
 """Client of the local agent's control socket, used to register with its witness.
 
-A killed process cannot close its session, and the nodes cannot tell its death from a network
-partition, so its slots would wait for the lease to expire. The local kernel knows at once. The
+A killed process cannot close its session, and the nodes cannot distinguish its death from a
+network partition, so its slots would wait for the lease to expire. The local kernel knows. The
 witness, a part of `coord.agent`, watches registered processes through the kernel and reports their
 exit to the coordinator.
 
-Each connection carries one request and one reply, each a line of JSON. A closed connection says
+Each connection carries one request and one reply, each a line of JSON. A closed connection proves
 nothing about a process: only the kernel's exit notification counts.
 """
 

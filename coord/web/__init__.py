@@ -3,7 +3,7 @@
 The node that answers may be partitioned from the rest, and stale roles presented as current are
 worse than none. `freshness` therefore measures how current the node's state is (quorum, time
 without one, log entries behind). Probes return 503 and DNS returns SERVFAIL from a stale node, and
-the dashboard says so in its headline. DNS records have a TTL of 0, so none outlives a failover.
+the dashboard's headline reports it. DNS records have a TTL of 0, so none outlives a failover.
 
 The JSON API calls the same AdminService methods as `coordctl`, through a callable that the daemon
 passes in, so the two cannot diverge. Only signed-in operators (`sessions`) can change anything.

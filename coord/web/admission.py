@@ -25,9 +25,9 @@ log = logging.getLogger(__name__)
 
 PAGES_SHARE: Final = 0.15
 PROBES_SHARE: Final = 0.15
-"""Also pays for parsing, which precedes the choice of a share."""
+"""Parsing is charged to this share too, because it happens before the path is known."""
 REQUEST_OVERHEAD_S: Final = 0.00005
-"""What aiohttp spends on a request outside the handler."""
+"""The time that aiohttp spends on a request outside the handler."""
 
 
 class Admission:
@@ -57,7 +57,7 @@ class Admission:
             self.guards.log.warning(
                 "refused an HTTP request", extra={"client": guard.client, "reason": error.message}
             )
-            # No share pays for a refusal. Closing subjects the next try to the accept rate.
+            # Refusals are charged to no share, so close: the accept rate then limits retries.
             response = error_response(request, error)
             response.force_close()
             return response

@@ -38,7 +38,7 @@ ZONE: Final = dns.name.from_text("coord.internal.")
 """The `internal` TLD is reserved for private use and never exists in the public DNS."""
 TTL_S: Final = 0
 QUERY_BYTES_MAX: Final = 512
-"""A name has at most 255 bytes; the rest leaves room for EDNS options."""
+"""A name has at most 255 bytes; the rest is for EDNS options."""
 UDP_BYTES_MAX: Final = 1232
 """Fits any network without fragmentation. Longer responses are truncated, forcing TCP."""
 TCP_BYTES_MAX: Final = 65_535

@@ -22,11 +22,14 @@ Call = Callable[[str, bytes], Awaitable[bytes]]
 TRANSITIONS_MAX: Final = 1000
 """More than any group retains, so a larger limit is invalid."""
 LARGE_BYTES: Final = 16_384
-"""A serialized response beyond this waits for its turn to be converted."""
+"""Larger responses are converted to JSON through the build queue."""
 
 
 async def call_in_task(call: Callable[..., Awaitable[bytes]], *arguments: str | bytes) -> bytes:
-    """The API meters its own work. In a separate task the pages' share is not charged for it."""
+    """Run an API call in its own task, so that it is not charged to the web server's CPU share.
+
+    The API accounts for its own work.
+    """
 
     async def run() -> bytes:
         return await call(*arguments)

@@ -122,7 +122,7 @@ HISTOGRAMS: Final[dict[str, tuple[str, tuple[str, ...], tuple[float, ...]]]] = {
 COMMIT_TIMEOUT_MS: Final = 1000
 """Well below Prometheus's scrape timeout of 10 s; a commit that takes 1 s is already alarming."""
 COMMIT_INTERVAL_S: Final = 1.0
-"""A timed commit costs every node a disk write, and anybody may be allowed to scrape."""
+"""A timed commit costs every node a disk write, and scrapes may be unauthenticated."""
 SLICE_SAMPLES: Final = 250
 """Read or encoded (about 2 ms) before the event loop may run other work."""
 OPENMETRICS_END: Final = b"# EOF\n"

@@ -243,7 +243,7 @@ def test_a_failed_promotion_causes_a_step_down() -> None:
     harness.renew()
     harness.do("promoted", FIRST)
     assert harness.do("role_change_finished", False, "timed out after 10000 ms") == [StepDown(0)]
-    assert harness.supervisor.trouble == "on_promote failed: timed out after 10000 ms"
+    assert harness.supervisor.problem == "on_promote failed: timed out after 10000 ms"
 
 
 def test_a_program_that_never_gets_ready_counts_as_failed() -> None:
@@ -251,10 +251,10 @@ def test_a_program_that_never_gets_ready_counts_as_failed() -> None:
     harness.do("started")
     harness.do("checked", "http", False, "connection refused")
     assert harness.wait(4999) == []
-    assert "missing" not in harness.supervisor.trouble
+    assert "missing" not in harness.supervisor.problem
     harness.wait(1)
     assert harness.stopping
-    assert "not ready within 5000 ms (checks: http)" in harness.supervisor.trouble
+    assert "not ready within 5000 ms (checks: http)" in harness.supervisor.problem
 
 
 def test_checks_follow_rise_and_fall() -> None:
@@ -387,7 +387,7 @@ def test_the_start_timeout_counts_from_the_last_progress():
     assert isinstance(harness.wait(1000)[0], Stop)
 
 
-def test_a_server_started_before_joining_follows_nobody_and_stops_if_refused():
+def test_a_server_started_before_joining_follows_no_primary_and_stops_if_refused():
     supervisor = Supervisor(Rules(role_changes=frozenset(RoleChange)))
     assert supervisor.join_failed(1, refused=False) == [Start(None)]
     assert supervisor.started(2) == []

@@ -26,7 +26,7 @@ def test_a_limit_that_the_log_has_recorded_is_not_retried(coordctl, node):
     assert len(node.requests) == 1
 
 
-def test_a_watch_starts_when_the_node_has_room(coordctl, node):
+def test_a_watch_starts_when_the_node_has_capacity(coordctl, node):
     first = discovery_pb2.WatchResponse(index=7)
     node.responses["Watch"] = [[OVERLOADED], [first, NotFound("the end")]]
     assert '"index": "7"' in coordctl("watch", "-o", "json").stdout

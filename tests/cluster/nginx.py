@@ -52,7 +52,7 @@ def write_prefix(prefix: Path, cluster: SecureCluster, address: str) -> None:
     (prefix / "nginx.conf").write_text(MAIN)
     proxy = issue(cluster.certs, "proxy", hosts=["127.0.0.1"])
     client = issue(cluster.certs, "nginx", kind="client")
-    # The program too, since another user may be unable to enter this checkout.
+    # Copy the executable too, since another user may be unable to enter this checkout.
     for file in (cluster.ca, *proxy, *client, find_nginx()):
         shutil.copy(file, prefix)
 
@@ -71,7 +71,7 @@ def start(prefix: Path, log: Path) -> subprocess.Popen[bytes]:
 
 @asynccontextmanager
 async def nginx(cluster: SecureCluster) -> AsyncIterator[str]:
-    """Yields its address."""
+    """Starts nginx in front of the cluster and yields its address."""
     port, log = cluster.spare_ports[0], cluster.folder / "nginx.log"
     with TemporaryDirectory(prefix="coord-nginx-") as folder:
         write_prefix(Path(folder), cluster, f"127.0.0.1:{port}")

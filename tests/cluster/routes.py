@@ -18,7 +18,7 @@ class Route:
     cluster: SecureCluster
     endpoints: list[str]
     variables: dict[str, str]
-    """COORD_CA, and COORD_TOKEN or COORD_CERT and COORD_KEY, of an identity that is a member."""
+    """COORD_CA, and COORD_TOKEN or COORD_CERT and COORD_KEY, for the member role."""
 
     def admin(self) -> coord.Client:
         """A client that talks to the nodes directly."""

@@ -1,4 +1,4 @@
-"""Real nodes come, go and lose their disks, and a primary notices nothing."""
+"""Adds, removes and replaces real nodes while a primary keeps its term."""
 
 import asyncio
 import shutil
@@ -15,24 +15,26 @@ from coord.daemon.local import LocalCluster, spawn
 TIMEOUT_S = 60
 
 
-class Growing(LocalCluster):
-    """Its nodes change while it runs. New ones get a configuration of their own."""
+class ResizableCluster(LocalCluster):
+    """A cluster whose membership changes. Each new node gets its own configuration file."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
-        self.late: dict[str, asyncio.subprocess.Process] = {}
-        self.places = {name: (node.peer, node.api, node.http) for name, node in self.nodes.items()}
+        self.added: dict[str, asyncio.subprocess.Process] = {}
+        self.addresses = {
+            name: (node.peer, node.api, node.http) for name, node in self.nodes.items()
+        }
         ports = iter(self.spare_ports)
         for name in ("n4", "n5"):
-            self.places[name] = tuple(f"127.0.0.1:{next(ports)}" for _ in range(3))
+            self.addresses[name] = tuple(f"127.0.0.1:{next(ports)}" for _ in range(3))
 
-    async def ctl(self, *words: str) -> str:
-        """What `coordctl` prints. Every node is asked, those that are gone, too."""
-        apis = ",".join(api for _, api, _ in self.places.values())
+    async def coordctl(self, *arguments: str) -> str:
+        """Runs `coordctl` with all endpoints, including stopped nodes, and returns its output."""
+        apis = ",".join(api for _, api, _ in self.addresses.values())
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-c", "from coord.cli.main import main; main()"),
             *("--endpoints", apis, "--timeout", "30s"),
-            *words,
+            *arguments,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
         )
@@ -41,47 +43,47 @@ class Growing(LocalCluster):
         return output.decode()
 
     async def add(self, name: str) -> None:
-        peer, api, http = self.places[name]
-        await self.ctl("node", "add", name, "--peer", peer, "--api", api, "--http", http)
+        peer, api, http = self.addresses[name]
+        await self.coordctl("node", "add", name, "--peer", peer, "--api", api, "--http", http)
         await self.join(name)
 
     async def join(self, name: str) -> None:
-        peer, api, http = self.places[name]
+        peer, api, http = self.addresses[name]
         config = self.folder / f"{name}.toml"
         text = self.config.read_text()
         if f'name = "{name}"' not in text:
             text += f'[[node]]\nname = "{name}"\npeer = "{peer}"\napi = "{api}"\nhttp = "{http}"\n'
         config.write_text(text)
-        self.late[name] = await spawn(
+        self.added[name] = await spawn(
             *(sys.executable, "-m", "coord.daemon.main", "--config", str(config)),
             *("--node", name),
             log=self.folder / f"{name}.log",
         )
 
-    async def told(self) -> admin_pb2.GetStatusResponse:
-        answer = admin_pb2.GetStatusResponse()
-        return json_format.Parse(await self.ctl("node", "list", "-o", "json"), answer)
+    async def list_nodes(self) -> admin_pb2.GetStatusResponse:
+        response = admin_pb2.GetStatusResponse()
+        return json_format.Parse(await self.coordctl("node", "list", "-o", "json"), response)
 
     async def until_voting(self, *names: str) -> None:
         async with asyncio.timeout(TIMEOUT_S):
             while True:
-                roles = {node.name: node.role for node in (await self.told()).nodes}
+                roles = {node.name: node.role for node in (await self.list_nodes()).nodes}
                 if roles.keys() == set(names) and set(roles.values()) <= {"leader", "follower"}:
                     return
                 await asyncio.sleep(0.1)
 
     async def __aexit__(self, *error: object) -> None:
-        for process in self.late.values():
+        for process in self.added.values():
             if process.returncode is None:
                 process.kill()
                 await process.wait()
         await super().__aexit__(*error)  # type: ignore[arg-type]
 
 
-async def test_a_cluster_changes_its_nodes_while_a_primary_goes_on(tmp_path: Path) -> None:
+async def test_membership_changes_do_not_disturb_a_primary(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
-        cluster = await stack.enter_async_context(Growing(tmp_path))
-        endpoints = [api for _, api, _ in cluster.places.values()]
+        cluster = await stack.enter_async_context(ResizableCluster(tmp_path))
+        endpoints = [api for _, api, _ in cluster.addresses.values()]
         demoted: list[coord.Grant] = []
         member = await stack.enter_async_context(
             coord.Member("payments", "a", endpoints=endpoints, on_demote=demoted.append)
@@ -93,8 +95,8 @@ async def test_a_cluster_changes_its_nodes_while_a_primary_goes_on(tmp_path: Pat
         await cluster.until_voting("n1", "n2", "n3", "n4", "n5")
 
         if await cluster.leader() != "n1":
-            await cluster.ctl("node", "transfer-leader", "n1")
-        await cluster.ctl("node", "remove", "n1")
+            await cluster.coordctl("node", "transfer-leader", "n1")
+        await cluster.coordctl("node", "remove", "n1")
         await cluster.until_voting("n2", "n3", "n4", "n5")
         removed = cluster.nodes["n1"].process
         assert removed is not None
@@ -104,7 +106,7 @@ async def test_a_cluster_changes_its_nodes_while_a_primary_goes_on(tmp_path: Pat
 
         await cluster.kill("n2")
         shutil.rmtree(tmp_path / "data" / "n2")
-        await cluster.ctl("node", "replace", "n2")
+        await cluster.coordctl("node", "replace", "n2")
         await cluster.join("n2")
         await cluster.until_voting("n2", "n3", "n4", "n5")
 

@@ -34,8 +34,8 @@ async def coordctl(cluster, *arguments):
     return process.returncode, json.loads(output)
 
 
-@pytest.mark.parametrize("leads", [False, True])
-async def test_a_diverged_node_is_reported_and_stays_stopped_until_replaced(tmp_path, leads):
+@pytest.mark.parametrize("is_leader", [False, True])
+async def test_a_diverged_node_is_reported_and_stays_stopped_until_replaced(tmp_path, is_leader):
     (tmp_path / "sitecustomize.py").write_text(CORRUPT_ON_SIGNAL)
     place = Place(enter=("/usr/bin/env", f"PYTHONPATH={tmp_path}"))
     cluster = LocalCluster(tmp_path / "cluster", places=[place] * 3)
@@ -44,7 +44,7 @@ async def test_a_diverged_node_is_reported_and_stays_stopped_until_replaced(tmp_
         assert (code, result["compared"]) == (0, ["n1", "n2", "n3"])
 
         leader = await cluster.leader()
-        node = next(node for node in cluster.running if (node.name == leader) == leads)
+        node = next(node for node in cluster.running if (node.name == leader) == is_leader)
         node.process.send_signal(signal.SIGUSR1)
         assert (await coordctl(cluster, "verify", "--wait", "30s"))[0] == 1
         assert await node.process.wait() == 1

@@ -1,4 +1,4 @@
-"""Drills with real processes: they are killed and frozen, and the record says how it went."""
+"""Drills kill and freeze real processes, and record the result."""
 
 import asyncio
 import sys
@@ -23,8 +23,8 @@ with socket.create_server(("127.0.0.1", 0)) as server:
 """
 
 
-async def standing(client: coord.Client, members: int) -> str:
-    """Waits until one is primary and the others stand by; returns the primary."""
+async def wait_for_primary(client: coord.Client, members: int) -> str:
+    """Waits until there is a primary and all members are live; returns the primary."""
     async with asyncio.timeout(TIMEOUT_S):
         while True:
             live = [one for one in await client.members("payments") if one.role]
@@ -35,7 +35,7 @@ async def standing(client: coord.Client, members: int) -> str:
 
 
 @pytest.mark.parametrize("kind", ["crash", "freeze"])
-async def test_a_drill_really_hits_the_primary(tmp_path: Path, kind: str) -> None:
+async def test_a_drill_crashes_or_freezes_the_primary(tmp_path: Path, kind: str) -> None:
     async with LocalCluster(tmp_path, settings=SETTINGS) as cluster:
         services = {}
         for name in ("gateway-1", "gateway-2"):
@@ -48,19 +48,21 @@ async def test_a_drill_really_hits_the_primary(tmp_path: Path, kind: str) -> Non
             coord.Client(cluster.endpoints) as client,
             grpc.aio.insecure_channel(cluster.endpoints[0]) as channel,
         ):
-            old = await standing(client, 2)
+            old = await wait_for_primary(client, 2)
             admin = admin_pb2_grpc.AdminServiceStub(channel)
             request = admin_pb2.RunDrillRequest(group="payments", kind=kind)
             drill = (await admin.RunDrill(request, timeout=TIMEOUT_S)).drill
             assert drill.passed, drill.detail
             new = next(name for name in services if name != old)
             assert drill.detail.startswith(f"{old} to {new}: no heartbeat for ")
-            assert drill.delay.ToMilliseconds() >= 1000, "the lease was waited for"
+            assert drill.delay.ToMilliseconds() >= 1000, "failover waits for the lease"
             if kind == "crash":
                 assert await services[old].wait() != 0
-                assert "refused" in drill.detail, "what was seen at its address is told"
+                assert "refused" in drill.detail, "the probe result is recorded"
             else:
-                assert await standing(client, 2) == new, "it woke up, and is a standby now"
+                assert await wait_for_primary(client, 2) == new, (
+                    "the old primary resumes as a standby"
+                )
         for service in services.values():
             if service.returncode is None:
                 service.kill()

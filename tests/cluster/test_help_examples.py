@@ -59,8 +59,8 @@ def invoke(line):
     """A plain command runs in this process, which saves starting an interpreter."""
     if re.search(r"[|$&;>]", line) or not line.startswith("coordctl"):
         command = ["bash", "-o", "pipefail", "-c", line]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S)
-        return done.returncode, done.stdout + done.stderr
+        completed = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S)
+        return completed.returncode, completed.stdout + completed.stderr
     result = CliRunner().invoke(cli, shlex.split(line, comments=True)[1:], input="y\n")
     return result.exit_code, result.output
 
@@ -143,7 +143,7 @@ def check_roles(testbed):
         Path(program).chmod(0o755)
     (cron,), (psql,) = testbed.take("nightly-job"), testbed.take("psql")
     assert "RAN" in run(cron)
-    for other in ("gateway-2", "nobody"):
+    for other in ("gateway-2", "unknown"):
         assert "RAN" not in invoke(cron.replace("gateway-1", other))[1]
     assert "RAN" not in invoke(psql)[1]  # Without hosts it would connect to a local database.
     testbed.join("orders", "db-1", "a")

@@ -1,4 +1,4 @@
-"""Real nodes, each a process of its own, that are killed, doubled and bothered."""
+"""Real node processes: crashes, quorum loss, a duplicate process and invalid peer traffic."""
 
 import asyncio
 import sys
@@ -14,7 +14,7 @@ from coord.errors import Unavailable
 TIMEOUT_S = 30
 
 
-async def test_killing_every_node_at_once_forgets_no_term(tmp_path: Path) -> None:
+async def test_killing_every_node_at_once_preserves_terms(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path) as cluster:
         async with coord.Member("payments", "a", endpoints=cluster.endpoints) as member:
             before = (await member.until_primary()).term
@@ -25,20 +25,20 @@ async def test_killing_every_node_at_once_forgets_no_term(tmp_path: Path) -> Non
             assert (await member.until_primary()).term > before
 
 
-async def test_a_node_without_a_majority_names_no_primary(tmp_path: Path) -> None:
+async def test_a_node_without_a_majority_rejects_primary_lookups(tmp_path: Path) -> None:
     async with (
         LocalCluster(tmp_path) as cluster,
         coord.Member("payments", "a", endpoints=cluster.endpoints) as member,
     ):
         await member.until_primary()
         await asyncio.gather(cluster.kill("n2"), cluster.kill("n3"))
-        alone = [cluster.nodes["n1"].api]
-        async with coord.Client(alone, timeout_ms=1000) as client:
+        minority = [cluster.nodes["n1"].api]
+        async with coord.Client(minority, timeout_ms=1000) as client:
             with pytest.raises(Unavailable):
                 await client.primary("payments")
 
 
-async def test_a_second_process_for_the_same_node_gives_up_and_says_why(tmp_path: Path) -> None:
+async def test_a_second_process_for_the_same_node_exits_with_an_error(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path) as cluster:
         log = tmp_path / "second.log"
         second = await spawn(
@@ -52,16 +52,16 @@ async def test_a_second_process_for_the_same_node_gives_up_and_says_why(tmp_path
         await cluster.ready()
 
 
-async def test_a_stranger_on_the_peer_port_is_cut_off_and_disturbs_nobody(tmp_path: Path) -> None:
+async def test_garbage_on_the_peer_port_only_closes_that_connection(tmp_path: Path) -> None:
     huge_length = b"\xff" * 5000
     browser = b"GET / HTTP/1.1\r\nHost: n1\r\n\r\n"
     pickle = b"\x80\x04cposix\nsystem\n(X\x02\x00\x00\x00idtR."
     async with LocalCluster(tmp_path) as cluster:
         leader = await cluster.leader()
         host, port = cluster.nodes[leader].peer.split(":")
-        for noise in (huge_length, browser, pickle):
+        for garbage in (huge_length, browser, pickle):
             reader, writer = await asyncio.open_connection(host, int(port))
-            writer.write(noise)
+            writer.write(garbage)
             async with asyncio.timeout(TIMEOUT_S):
                 with suppress(ConnectionError):
                     while await reader.read(1000):

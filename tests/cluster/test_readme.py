@@ -1,4 +1,4 @@
-"""README's first program does what it says: run it twice, kill the primary."""
+"""Runs two copies of the README's first program and kills the primary."""
 
 import asyncio
 import re
@@ -12,14 +12,14 @@ TIMEOUT_S = 60
 
 
 async def until_primary(gateway: asyncio.subprocess.Process) -> int:
-    """Reads what the program prints until it calls itself primary; returns the term."""
+    """Reads the program's output until it reports the primary role; returns the term."""
     assert gateway.stdout is not None
     async with asyncio.timeout(TIMEOUT_S):
         async for line in gateway.stdout:
             role, term = line.decode().split()
             if role == "primary":
                 return int(term)
-    raise AssertionError("it ended")
+    raise AssertionError("the program exited before it became primary")
 
 
 async def test_the_first_program_fails_over(tmp_path: Path) -> None:

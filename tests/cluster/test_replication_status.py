@@ -42,7 +42,7 @@ async def test_a_standby_that_does_not_replicate_is_unfit_on_every_node(tmp_path
         config = config.replace(f'name = "{name}"', f'name = "{name}"\ndns = "127.0.0.1:{port}"')
     cluster.config.write_text(config)
 
-    async def everywhere(*, served):
+    async def all_nodes_agree(*, served):
         query = dns.message.make_query("standby.g.coord.internal", "A")
         for node in cluster.running:
             code, _ = await get(node, "/standby/g/b")
@@ -55,11 +55,11 @@ async def test_a_standby_that_does_not_replicate_is_unfit_on_every_node(tmp_path
         await a.until_primary()
         async with Member("g", "b", endpoints=cluster.endpoints, address="127.0.0.1:1") as b:
             b.report("failed")
-            await eventually(lambda: everywhere(served=False))
+            await eventually(lambda: all_nodes_agree(served=False))
             b.report(replication=STREAMING)
-            await eventually(lambda: everywhere(served=True))
+            await eventually(lambda: all_nodes_agree(served=True))
             b.report(replication=BROKEN)
-            await eventually(lambda: everywhere(served=False))
+            await eventually(lambda: all_nodes_agree(served=False))
 
             leader = cluster.nodes[await cluster.leader()]
             follower = next(node for node in cluster.running if node is not leader)
@@ -81,8 +81,8 @@ async def test_a_standby_that_does_not_replicate_is_unfit_on_every_node(tmp_path
             await cluster.kill(leader.name)
             electing = asyncio.create_task(cluster.ready())
             await eventually(still_unfit)
-            await eventually(lambda: everywhere(served=False))
+            await eventually(lambda: all_nodes_agree(served=False))
 
-            # Every standby is disconnected when its primary dies, so this must not bar it.
+            # Every standby disconnects when its primary dies, so it must still be promotable.
             await a.step_down()
             await eventually(b.is_primary)

@@ -1,4 +1,4 @@
-"""A cluster whose majority is lost begins anew from its backup, with real nodes."""
+"""Restores a cluster of real nodes from a backup after it has lost its quorum."""
 
 import asyncio
 import sys
@@ -22,67 +22,67 @@ TIMEOUT_S = 60
 LEASE_MAX_S = 2
 
 
-async def coordctl(folder: Path, *words: str) -> str:
-    """What it printed. It must succeed."""
+async def coordctl(folder: Path, *arguments: str) -> str:
+    """Runs coordctl, asserts that it succeeds, and returns its output."""
     log = folder / "coordctl.log"
     program = await spawn(
-        *(sys.executable, "-c", "from coord.cli.main import main; main()", *words),
+        *(sys.executable, "-c", "from coord.cli.main import main; main()", *arguments),
         log=log,
         pipe=True,
     )
     async with asyncio.timeout(TIMEOUT_S):
-        told, _ = await program.communicate()
+        output, _ = await program.communicate()
     assert program.returncode == 0, log.read_text()
-    return told.decode()
+    return output.decode()
 
 
 def logs(folder: Path) -> str:
     return "".join(log.read_text() for log in folder.glob("n?.log"))
 
 
-def as_new_cluster(cluster: LocalCluster, epoch: int) -> None:
-    """Gives the nodes another id and another folder."""
+def reconfigure_as_new_cluster(cluster: LocalCluster, epoch: int) -> None:
+    """Changes the cluster ID and the data directory in the configuration."""
     text = cluster.config.read_text()
     text = text.replace('name = "local"', f'name = "local"\nid = "local-{epoch}"', 1)
     cluster.config.write_text(text.replace('/data"', f'/data-{epoch}"'))
 
 
-async def test_a_member_that_outlives_its_cluster_goes_on_with_a_higher_term(
+async def test_a_surviving_member_gets_a_higher_term_after_a_restore(
     tmp_path: Path,
 ) -> None:
-    saved = str(tmp_path / "last.backup")
+    backup = str(tmp_path / "last.backup")
     async with LocalCluster(tmp_path, settings=SETTINGS) as cluster:
-        at = ("-e", ",".join(cluster.endpoints))
+        endpoints_option = ("-e", ",".join(cluster.endpoints))
         async with coord.Member("payments", "a", endpoints=cluster.endpoints) as member:
             old = await member.until_primary()
-            await coordctl(tmp_path, "backup", "save", saved, *at)
+            await coordctl(tmp_path, "backup", "save", backup, *endpoints_option)
             await asyncio.gather(*(cluster.kill(name) for name in cluster.nodes))
 
-            as_new_cluster(cluster, 1)
-            restore = ("backup", "restore", saved, "--config", str(cluster.config), "--yes")
+            reconfigure_as_new_cluster(cluster, 1)
+            restore = ("backup", "restore", backup, "--config", str(cluster.config), "--yes")
             await coordctl(tmp_path, *restore)
             for name in cluster.nodes:
                 await cluster.start(name)
-            begun_s = asyncio.get_running_loop().time()
-            # The next leader waits anew.
+            started_s = asyncio.get_running_loop().time()
+            # The next leader starts the wait again.
             await cluster.kill(await cluster.leader())
             async with asyncio.timeout(TIMEOUT_S):
                 while (member.term() or 0) <= old.term:  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
-            assert asyncio.get_running_loop().time() - begun_s > LEASE_MAX_S
+            assert asyncio.get_running_loop().time() - started_s > LEASE_MAX_S
             assert (member.term() or 0) >> TERM_COUNTER_BITS > old.term >> TERM_COUNTER_BITS
-        assert "restored" in await coordctl(tmp_path, "history", "payments", *at)
+        assert "restored" in await coordctl(tmp_path, "history", "payments", *endpoints_option)
 
 
-async def test_nodes_that_begin_unlike_each_other_never_take_part(tmp_path: Path) -> None:
-    saved = str(tmp_path / "last.backup")
+async def test_nodes_with_different_initial_states_form_no_cluster(tmp_path: Path) -> None:
+    backup = str(tmp_path / "last.backup")
     async with LocalCluster(tmp_path, settings=SETTINGS) as cluster:
-        await coordctl(tmp_path, "backup", "save", saved, "-e", ",".join(cluster.endpoints))
+        await coordctl(tmp_path, "backup", "save", backup, "-e", ",".join(cluster.endpoints))
         for name in cluster.nodes:
             await cluster.kill(name)
-        as_new_cluster(cluster, 1)
+        reconfigure_as_new_cluster(cluster, 1)
         only_one = ("--config", str(cluster.config), "--yes", "--node", "n1")
-        await coordctl(tmp_path, "backup", "restore", saved, *only_one)
+        await coordctl(tmp_path, "backup", "restore", backup, *only_one)
         for name in cluster.nodes:
             await cluster.start(name)
         async with asyncio.timeout(TIMEOUT_S):

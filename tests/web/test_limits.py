@@ -89,7 +89,7 @@ async def test_a_keep_alive_client_never_notices_the_input_limit(serving):
             assert (await port.get("/healthz", Padding="x" * 7000))[0] == 200
 
 
-async def test_waiting_pages_leave_room_for_probes_and_other_addresses(serving):
+async def test_waiting_pages_leave_capacity_for_probes_and_other_addresses(serving):
     async with serving(connections_max=8) as port, connect(port.server.port, 3) as held:
         incomplete = request(
             b"POST /v1/session",

@@ -52,7 +52,7 @@ class Driver(Protocol):
     """The changes that `change_role` supports. Without DEMOTE, a former primary is stopped."""
     role_specific_start: bool
     """`prepare` does different work for a primary and a standby."""
-    trouble: str
+    problem: str
     """Why this member cannot be primary now; empty if it can. Read once per heartbeat."""
 
     async def prepare(self, context: RoleContext) -> None:
@@ -123,6 +123,6 @@ class DatabaseDriver(Driver):
         return self.lease_tracker.session if self.lease_tracker else None
 
     def request_restart(self, reason: str) -> None:
-        """Has the server stopped, prepared and started again, without using the restart budget."""
+        """Asks the supervisor to restart the server, without using the restart budget."""
         if self.on_restart is not None:
             self.on_restart(reason)

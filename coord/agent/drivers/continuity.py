@@ -14,7 +14,7 @@ from typing import Final
 FILE: Final = "coord.verified"
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 TOLERANCE_NS: Final = 50_000_000
-"""Between reading the file's change time and writing it into the file."""
+"""The allowed difference between the file's change time and the time stored in it."""
 
 
 def _identity(status: os.stat_result) -> str:
@@ -23,7 +23,7 @@ def _identity(status: os.stat_result) -> str:
 
 
 def mark(data: Path) -> None:
-    """A failure only makes the next agent more careful."""
+    """Rewrites the file. After a failure, the next agent treats the data as unverified."""
     with suppress(OSError):
         file = os.open(data / FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
         try:

@@ -253,16 +253,16 @@ class DataDirectoryLock:
         return pid if may_work_in(pid, owner, self._data) else 0
 
 
-def check_disk_space(data: Path, trouble: str) -> str:
-    """Returns `trouble` with the disk-full message added or removed. A server with a full disk
+def check_disk_space(data: Path, problem: str) -> str:
+    """Returns `problem` with the disk-full message added or removed. A server with a full disk
     still answers queries, so no health check would notice."""
     try:
         disk = os.statvfs(data)
     except OSError:
-        return trouble
+        return problem
     if disk.f_bavail * disk.f_frsize < FREE_BYTES_MIN:
-        return trouble or f"{DISK_FULL}: less than {FREE_BYTES_MIN >> 20} MiB are left for {data}"
-    return "" if trouble.startswith(DISK_FULL) else trouble
+        return problem or f"{DISK_FULL}: less than {FREE_BYTES_MIN >> 20} MiB are left for {data}"
+    return "" if problem.startswith(DISK_FULL) else problem
 
 
 async def run_tool(processes: GuardianClient, argv: Sequence[str], env: Mapping[str, str]) -> str:

@@ -17,7 +17,7 @@ class HookDriver:
     """Implements `base.Driver` with the commands or URLs in [hooks]."""
 
     role_specific_start = False
-    trouble = ""
+    problem = ""
 
     def __init__(self, program: Program, hooks: Hooks, processes: GuardianClient) -> None:
         self._program = program

@@ -75,7 +75,7 @@ class Candidate:
     synchronous_mode: SynchronousMode
     acks: Acks
     verified: bool = False
-    """Since its agent started, it has been primary or has caught up with one: it is no snapshot."""
+    """Not a restored snapshot: since its agent started, it was primary or caught up with one."""
     unchanged: bool = False
     """It was verified under an earlier agent, and there was no reboot or restore since."""
     forced: bool = False
@@ -87,7 +87,7 @@ Peers = Mapping[str, History | None]
 
 
 def promotion(me: Candidate, record: Record, peers: Peers) -> Decision:
-    """PROMOTE, FETCH or WAIT."""
+    """Decides whether the candidate may be promoted. Returns PROMOTE, FETCH or WAIT."""
     holders = {m: h for m, h in peers.items() if m in record.promotable or not record.promotable}
     ahead = _ahead(me, record, holders)
     problem = _excluded(me, record) or _diverged(me, record, holders)
@@ -235,7 +235,7 @@ def following(
     log_missing: bool = False,
     local_writer: str = "",
 ) -> Decision:
-    """FOLLOW, REWIND, RECLONE or WAIT.
+    """Decides how a standby can follow the primary: FOLLOW, REWIND, RECLONE or WAIT.
 
     `primary`: the history of a server that is open for writes, read after `own`; None: unknown.
     `log_missing`: there is proof that no source has the log that this copy needs next.

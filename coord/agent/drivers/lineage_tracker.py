@@ -19,9 +19,9 @@ log = logging.getLogger("coord.agent")
 
 PEER_TIMEOUT_S: Final = 3.0
 OPTIONAL_PEER_S: Final = 0.3
-"""For the last answer, if the decision does not need it. That host is usually dead."""
+"""How long to wait for the last peer if the decision does not need it. It is usually down."""
 ANSWER_MS: Final = 15_000
-"""How long an answer counts if there is no record to show that no primary has opened since."""
+"""How long a peer's answer stays valid, unless the record proves that no primary opened since."""
 RESTART_MS: Final = 5000
 """How long a group's first primary waits for the answer of a member that has data."""
 REFRESH_MS: Final = 900
@@ -29,7 +29,7 @@ REFRESH_MS: Final = 900
 
 
 class LineageTracker:
-    """One for each driver. Async methods raise CoordError."""
+    """Applies the lineage rules for one driver. Async methods raise CoordError."""
 
     def __init__(
         self,
@@ -126,7 +126,7 @@ class LineageTracker:
             continuity.mark(self._directory)
 
     def reset(self) -> None:
-        """The data is about to be replaced."""
+        """Call before the data is replaced."""
         self.verified, self._target = False, None
         continuity.clear(self._directory)
 

@@ -18,7 +18,7 @@ class Condition:
     connected: bool = False
     """The coordinator renews its lease, so `has_primary` is current."""
     has_primary: bool = False
-    trouble: str = ""
+    problem: str = ""
     """Why the member is unhealthy; empty if it is healthy."""
     replication: Replication | None = None
     """None: the program is not a database."""
@@ -26,8 +26,8 @@ class Condition:
     @property
     def unfit(self) -> str:
         """Why this standby should receive no clients; empty if it may."""
-        if self.trouble or self.replication is None:
-            return self.trouble
+        if self.problem or self.replication is None:
+            return self.problem
         return self.replication.why_unfit(has_primary=self.has_primary or not self.connected)
 
     @property
@@ -37,7 +37,7 @@ class Condition:
     @property
     def readable_offline(self) -> bool:
         """A read-only server that reaches no coordinator. Its data may be old."""
-        if self.connected or self.trouble or self.replication is None:
+        if self.connected or self.problem or self.replication is None:
             return False
         return self.standby and self.running and not self.replication.why_unfit(has_primary=False)
 

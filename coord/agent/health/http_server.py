@@ -18,7 +18,7 @@ from coord.system import SystemClock
 log = logging.getLogger("coord.agent")
 
 CONNECTIONS_MAX: Final = 128
-"""One more closes the oldest, so idle clients cannot lock a load balancer out."""
+"""At the limit the oldest connection is closed, so idle clients cannot block a load balancer."""
 PARSING_SHARE: Final = 0.1
 """The share of event loop time for parsing; the same loop sends the heartbeats. Each connection
 gets one response, so the port's accept rate bounds the remaining work."""

@@ -40,7 +40,7 @@ def drill() -> None:
     default="switchover",
     show_default=True,
     type=click.Choice(KINDS),
-    help="crash kills the primary and freeze suspends it; both need a member that opted in.",
+    help="crash kills the primary and freeze suspends it; both need a member with `drillable` set.",
 )
 @mutating
 @click.pass_obj

@@ -39,7 +39,7 @@ class _ReportingDriver(HookDriver):
 
     async def progress(self) -> int | None:
         report = self.member.report
-        self.trouble = "ill" if HEALTH[report.health] == "failed" else ""
+        self.problem = "ill" if HEALTH[report.health] == "failed" else ""
         return report.progress if report.progress >= 0 else None
 
 

@@ -218,7 +218,7 @@ function health(member) {
 
 function verdict(member, explanation) {
   const found = explanation.verdicts.find((item) => item.member === member.id);
-  if (!found || member.unfit) return null; // The group's warnings say why it is unfit.
+  if (!found || member.unfit) return null; // The group's warnings give the reason.
   const next = member.id === explanation.successor && html("strong", "Takes over");
   return [next || (found.accepted && "Eligible"), html("span.dim", found.reason)];
 }

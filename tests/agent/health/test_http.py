@@ -53,7 +53,7 @@ def standby(state=State.STREAMING, **fields):
         (standby(State.STOPPED), {"health"}),
         (standby(State.PRIMARY), {"health"}),
         (standby(State.DISCONNECTED), {"health"}),
-        (replace(standby(), trouble="its disk is full"), {"health"}),
+        (replace(standby(), problem="its disk is full"), {"health"}),
         (replace(standby(State.DISCONNECTED), connected=False), {"health", "read-only"}),
         (
             replace(standby(State.DISCONNECTED), has_primary=False),

@@ -51,7 +51,10 @@ def write_private(path: Path, text: str, settings: ServerSettings) -> Path:
 
 
 class Configuration:
-    """Methods raise OSError, or ValueError for a damaged file."""
+    """Builds the server's command line and files.
+
+    Methods raise OSError, or ValueError for a damaged file.
+    """
 
     def __init__(self, settings: ServerSettings, member: str) -> None:
         self._settings = settings
@@ -153,7 +156,7 @@ class Configuration:
         return options | ({PLUGINS: ";".join(plugins)} if plugins else {})
 
     def command(self) -> tuple[str, ...]:
-        """The contents of my.cnf stay off the command line: they may include secrets."""
+        """The server's command line. It omits the contents of my.cnf, which may include secrets."""
         settings, effective, managed = self._settings, self.effective(), self.managed()
         names = (
             self._defaults() | self.inherited() | self.required()

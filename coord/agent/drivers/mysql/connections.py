@@ -97,8 +97,11 @@ class Connections:
     async def _in_thread(
         self, endpoint: str, run: Callable[[], list[list[Row]]]
     ) -> list[list[Row]]:
-        """A cancelled query keeps its thread until it times out. In a shared pool, one hung peer
-        would therefore block the queries to all other servers, and the agent's exit."""
+        """Run a query in its own daemon thread.
+
+        A cancelled query keeps its thread until it times out. In a shared pool, one hung peer
+        would therefore block the queries to all other servers, and the agent's exit.
+        """
         slots = self._slots.setdefault(endpoint, threading.Semaphore(MAX_ACTIVE_PER_ENDPOINT))
         if not slots.acquire(blocking=False):
             raise Unavailable(

@@ -1,4 +1,4 @@
-"""What the parts of one MariaDB or MySQL driver share."""
+"""State and helpers shared by the components of one MariaDB or MySQL driver."""
 
 import asyncio
 import logging
@@ -48,7 +48,7 @@ class Context:
             identity, self.sync_state, clock, self.settings, Acks.ANY, self._read_peer
         )
         self.peer_states: dict[str, ServerState] = {}
-        """By address: the answers that the tracker was given."""
+        """The last state read from each peer for the lineage tracker, by address."""
         self.objection = ""
         """Why this copy must not be promoted."""
 
@@ -59,8 +59,11 @@ class Context:
         self.objection = reason
 
     def unmanaged_source(self, own: ServerState, group_state: GroupState) -> str:
-        """An objection for a replica that is adopted before its source, which may be writable or
-        ahead. Not with older nodes, which cannot report an operator's override."""
+        """Why a replica that was adopted before its source must not be promoted, or "".
+
+        The source may still be writable or ahead. The check is skipped with older nodes, which
+        cannot report an operator's override.
+        """
         if group_state.data or not group_state.has_lineage or own.replica is None:
             return ""
         return (

@@ -28,13 +28,13 @@ Variables = Mapping[str, int | str]
 
 
 class Control(ABC):
-    """Methods raise CoordError."""
+    """Replication commands for one server. Methods raise CoordError."""
 
     read_only: ClassVar[str]
     """The variable that rejects the writes of as many accounts as possible."""
     source_word: ClassVar[str]
     replica_word: ClassVar[str]
-    """As in the names of variables."""
+    """The word for a replica in this server's variable names."""
     required: ClassVar[Variables]
     """Further variables that failover depends on."""
     commits_block_clones: ClassVar[bool] = False
@@ -117,7 +117,7 @@ class Control(ABC):
         return (f"SET GLOBAL {name} = {value}",)
 
     async def reject_writes(self, timeout_s: int) -> bool:
-        """False: running statements or waiting commits have prevented it."""
+        """Make the server read-only. False if running statements or waiting commits prevent it."""
         try:
             await self.execute(
                 f"SET lock_wait_timeout = {timeout_s}", f"SET GLOBAL {self.read_only} = ON"

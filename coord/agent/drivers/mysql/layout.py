@@ -1,4 +1,4 @@
-"""Where a server keeps its logs and tablespaces, and what its files say about its settings."""
+"""Where a server keeps its logs and tablespaces, and the settings that its files reveal."""
 
 import struct
 from collections.abc import Iterator

@@ -46,7 +46,7 @@ def position(gtids: str) -> str:
 
 
 def _sequence_numbers(history: History) -> dict[str, int]:
-    """Return the newest of each domain."""
+    """Return the newest sequence number of each domain."""
     return {d: int(n) for d, n in re.findall(r"(\d+)-\d+-(\d+)", position(str(history)))}
 
 
@@ -113,7 +113,7 @@ class MariadbControl(Control):
             await self._change_server_id()
 
     async def _change_server_id(self) -> None:
-        """Until the next start."""
+        """Change the server id until the next start."""
         log.info("changing server_id: this copy may lack transactions that it once wrote")
         await self.enforce(
             {"server_id": 1 << 30 | int.from_bytes(SystemRandomSource().token(3), "big")}

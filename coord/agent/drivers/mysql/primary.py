@@ -34,7 +34,7 @@ DEMOTE_CATCH_UP_MS: Final = 2500
 
 
 class Primary:
-    """For one term and one run of the server. Methods raise CoordError."""
+    """Monitors the primary for one term and one server process. Methods raise CoordError."""
 
     def __init__(self, context: Context, role_context: RoleContext) -> None:
         self._context = context
@@ -48,7 +48,7 @@ class Primary:
         self._peers: dict[str, str] = {}
         self._probes: dict[str, asyncio.Task[ServerState | None]] = {}
         self._confirmed = History()
-        """Seen in the last cycle, so that it has reached the disk by the time it is recorded."""
+        """The previous cycle's position, which is on disk by the time it is recorded."""
 
     def replication(self) -> Replication:
         return Replication(
@@ -214,7 +214,7 @@ class Primary:
         return await control.read()
 
     async def _allow_first_clone(self, own: ServerState) -> None:
-        """A commit and the cloning of the only standby would wait for each other."""
+        """Break the deadlock between a waiting commit and the cloning of the only standby."""
         server = self._server
         if own.clients and server.marked(CLOSED):
             server.mark(CLOSED, on=False)

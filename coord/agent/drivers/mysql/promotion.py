@@ -30,7 +30,9 @@ async def catch_up(context: Context, term: int) -> None:
             _refuse(context, reason)
     failed: dict[str, str] = {}
     while True:
-        decision = await tracker.promotion(await _drain(context, term), term, without=failed)
+        decision = await tracker.promotion(
+            await _apply_relay_log(context, term), term, without=failed
+        )
         if decision.action is Action.PROMOTE:
             return
         if decision.action is Action.WAIT:
@@ -50,8 +52,8 @@ async def catch_up(context: Context, term: int) -> None:
 
 async def release_locks(server: Server) -> None:
     """Run during a promotion. A client's table lock, such as a backup's, would delay it
-    indefinitely. The server does not say who holds a lock, so all clients are disconnected."""
-    before: set[int] = set()
+    indefinitely. The server does not report a lock's holder, so all clients are disconnected."""
+    previously_blocked: set[int] = set()
     while True:
         await asyncio.sleep(LOCK_CHECK_S)
         try:
@@ -64,17 +66,17 @@ async def release_locks(server: Server) -> None:
             if one["User"] in (*INTERNAL_USERS, server.settings.role)
             and re.fullmatch("Waiting for .* lock", one["State"] or "")
         }
-        if blocked & before:
+        if blocked & previously_blocked:
             log.warning("a lock blocks the promotion; disconnecting clients")
             for one in sessions:
                 replication = one["User"] in INTERNAL_USERS or "Binlog" in one["Command"]
                 if not replication and one["Id"] not in blocked:
                     with suppress(Unavailable):  # It may have disconnected.
                         await server.query(f"KILL {one['Id']}")
-        before = blocked
+        previously_blocked = blocked
 
 
-async def _drain(context: Context, term: int) -> History:
+async def _apply_relay_log(context: Context, term: int) -> History:
     try:
         return (await context.control.drain()).applied
     except StorageError as error:

@@ -73,7 +73,7 @@ class Reloader:
         return self._applied
 
     def _infer(self) -> Applied:
-        """For a server that an earlier release started."""
+        """Infer the settings of a server that an earlier release started."""
         data = self._settings.data
         command = Path(f"/proc/{int((data / PID_FILE).read_text())}/cmdline").read_bytes()
         arguments = os.fsdecode(command).split("\0")[2:-1]

@@ -1,4 +1,4 @@
-"""The driver for MariaDB and MySQL: starts and ends the work of each role, and fences standbys.
+"""The driver for MariaDB and MySQL: runs the primary or standby task, and fences standbys.
 
 Every server starts read-only, and only a promotion changes that. The guardian kills a server before
 its lease ends, so two never accept writes at once.
@@ -61,20 +61,20 @@ class SemisyncDriver(DatabaseDriver):
         self._role_task: asyncio.Task[None] | None = None
         self._monitor_task: asyncio.Task[None] | None = None
         self._state: ServerState | None = None
-        self._no_state: Replication | None = Replication(state=ReplicationState.STARTING)
+        self._fallback_status: Replication | None = Replication(state=ReplicationState.STARTING)
         self._progress: int | None = None
         self._granted_term = 0
         self._disk_full = ""
         self._cold_start = os.path.exists(self._server.data / INIT_FILE)
-        """An agent has run this data before, and others may have moved on since."""
+        """The server restarts on existing data, which may be behind the rest of the group."""
         if not self._cold_start and os.path.isdir(self._server.data / "mysql"):
             self._progress = 0  # See `LineageTracker.creation_objection`.
         if self._lock.server_runs():
             # The first heartbeat precedes `resume`, and an objection would cost a primary its role.
-            self._cold_start, self._no_state = False, None
+            self._cold_start, self._fallback_status = False, None
 
     @property
-    def trouble(self) -> str:  # type: ignore[override]
+    def problem(self) -> str:  # type: ignore[override]
         unchecked = self._context.tracker.unchecked if self._cold_start else ""
         return self._disk_full or self._context.objection or unchecked
 
@@ -100,7 +100,7 @@ class SemisyncDriver(DatabaseDriver):
     def resume(self, role_context: RoleContext) -> None:
         self._lock.resume()
         self._cold_start = False
-        self._no_state = None  # The previous agent's status holds until the first read.
+        self._fallback_status = None  # The previous agent's status holds until the first read.
         self._run(Primary(self._context, role_context) if role_context.term else self._standby())
 
     def command(self, role_context: RoleContext) -> tuple[str, ...]:
@@ -127,7 +127,7 @@ class SemisyncDriver(DatabaseDriver):
         if isinstance(self._role, Primary) and self._role_task:
             status = self._role.replication()
         elif self._state is None:
-            return self._no_state
+            return self._fallback_status
         elif isinstance(self._role, Standby):
             status = self._role.replication(self._state)
         else:
@@ -188,7 +188,7 @@ class SemisyncDriver(DatabaseDriver):
         self._run(primary)
 
     async def _demote(self) -> None:
-        """The supervisor stops the server afterwards."""
+        """Make the primary reject writes. The supervisor stops the server afterwards."""
         role = self._role
         self._stop_tasks()
         if not isinstance(role, Primary):
@@ -230,7 +230,7 @@ class SemisyncDriver(DatabaseDriver):
             self._state = None
             raise
         finally:
-            self._no_state = Replication(state=ReplicationState.STARTING)
+            self._fallback_status = Replication(state=ReplicationState.STARTING)
         self._progress = (state.history or state.applied).progress
         if state.writable and not isinstance(self._role, Primary):
             log.error("the server is writable but not primary; making it read-only")

@@ -30,7 +30,7 @@ DIVERGED: Final = "coord.astray"
 
 
 class Server:
-    """Methods raise CoordError."""
+    """The local server: its data, its command line and queries. Methods raise CoordError."""
 
     provisioner: ClassVar[type[Provisioner]]
     source_keyword: ClassVar[str]

@@ -28,12 +28,12 @@ JOIN_CYCLE_S: Final = 0.1
 JOIN_MS: Final = 3000
 """After a change of primary or source, cycles are short for at most this long."""
 RETRY_MS: Final = 5000
-"""Between restarts of a replication thread that fails."""
+"""The delay between restarts of a replication thread that fails."""
 REINIT: Final = "fix the cause, or replace this copy: coord-agent reinit"
 
 
 class Standby:
-    """For one run of the server."""
+    """The standby's monitoring loop. A new one is created for each start of the server."""
 
     def __init__(self, context: Context, reclone: Callable[[Decision], None]) -> None:
         self.following = asyncio.Event()

@@ -8,7 +8,7 @@ from coord.agent.drivers.history import History
 RELAY_LOG_ERRORS: Final = (1594, 1872, 13121, 13124)
 """The relay log cannot be read. The tables are intact."""
 SOURCE_ERRORS: Final = (1236, 13114)
-"""The source cannot send its binary log. Only the text says why, and most causes are temporary."""
+"""The source cannot send its binary log. The cause is only in the text; most are temporary."""
 PURGED: Final = ("purged required binary logs", "Could not find GTID state requested")
 UNKNOWN_GTID: Final = ("is not in the master's binlog", "on the master is missing the GTID")
 FILTERS: Final = (
@@ -78,7 +78,7 @@ class ReplicaStatus:
 
     @property
     def log_missing(self) -> bool:
-        """The source says that its binary log does not continue from this replica's position."""
+        """The source reports that its binary log does not continue from this replica's position."""
         return self._refused(PURGED + UNKNOWN_GTID)
 
     def _refused(self, texts: tuple[str, ...]) -> bool:

@@ -70,7 +70,7 @@ class Adoption:
         if record is None or record.keeps_upstream:
             return
         unused = {connector.local: record.member_slots}
-        # Outside of Patroni, a slot of that name on another server may be somebody else's.
+        # Outside of Patroni, a slot of that name on another server may have another owner.
         patroni = (self._settings.data / PATRONI_STATE).exists()
         if record.upstream_slot and (
             patroni or await _resolve(record.upstream) & await _resolve(primary)

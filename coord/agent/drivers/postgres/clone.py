@@ -51,7 +51,7 @@ class Cloner:
         self._failures = 0
 
     async def recover(self) -> None:
-        """Afterwards the data directory has a consistent database, or none."""
+        """Finishes or undoes an interrupted operation, leaving a consistent database or none."""
         await self.directory.recover()
         await self.directory.in_thread(self._rewinder.restore_standby_signal)
 
@@ -129,12 +129,12 @@ class Cloner:
         self._failures = 0
 
     async def _back_off(self) -> None:
-        """Each attempt costs the primary a checkpoint or a scan of its files."""
+        """Delays a retry: each attempt costs the primary a checkpoint or a scan of its files."""
         await asyncio.sleep(min(self._failures // 2, RETRY_MAX_S))
         self._failures += 1
 
     async def _identify(self, primary: str) -> tuple[str, str]:
-        """Its system identifier, and the name of its directory in a tablespace."""
+        """The server's system identifier, and the name of its directory in a tablespace."""
         [(standby, identifier, version)] = await self._server.query_other(primary, SOURCE)
         if standby:
             raise Unavailable(f"{primary} is not a primary")

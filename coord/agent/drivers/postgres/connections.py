@@ -29,7 +29,7 @@ NO_TLS: Final = "server does not support SSL"
 
 
 class Connector:
-    """Addresses are host:port."""
+    """Opens connections to the group's servers. Addresses are host:port."""
 
     def __init__(self, settings: Postgres) -> None:
         self._settings = settings
@@ -37,11 +37,11 @@ class Connector:
         self._offers_tls: dict[str, bool] = {}
 
     def offers_tls(self, address: str) -> bool:
-        """As of the last connection whose mode was not fixed."""
+        """Whether the server offered TLS on the last connection without a fixed sslmode."""
         return self._offers_tls.get(address, False)
 
     def assume_tls(self, address: str) -> None:
-        """Until a connection shows otherwise."""
+        """Treats the server as offering TLS until a connection shows otherwise."""
         self._offers_tls.setdefault(address, True)
 
     def _fixed_mode(self, address: str) -> str:
@@ -54,7 +54,7 @@ class Connector:
         return "require" if is_true(ssl) else ""
 
     def conninfo(self, address: str, **overrides: str) -> str:
-        """An empty override removes the parameter."""
+        """The libpq connection string. An empty override removes the parameter."""
         host, _, port = address.rpartition(":")
         offered = "require" if self.offers_tls(address) else ""
         values = {

@@ -87,7 +87,7 @@ class PostgresDriver(DatabaseDriver):
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
         self._monitor: Primary | Standby | None = None
-        self._trouble = ""
+        self._problem = ""
         """Why the server could not be prepared or promoted."""
         self._refusal = ""
         """Why the last promotion was refused. It holds until the next comparison."""
@@ -104,11 +104,11 @@ class PostgresDriver(DatabaseDriver):
     # ---- status ----
 
     @property
-    def trouble(self) -> str:  # type: ignore[override]
-        running = self._monitor.trouble if self._monitor else ""
+    def problem(self) -> str:  # type: ignore[override]
+        running = self._monitor.problem if self._monitor else ""
         stalled = isinstance(self._monitor, Standby) and self._monitor.stalled
         unchecked = self._lineage.unchecked if self._must_compare and not stalled else ""
-        problem = self._trouble or running or self._health.trouble
+        problem = self._problem or running or self._health.problem
         return problem or check_disk_space(self._server.data, "") or unchecked
 
     async def check(self) -> str:
@@ -159,9 +159,9 @@ class PostgresDriver(DatabaseDriver):
                 else self._prepare_standby()
             )
         except StorageError as error:
-            self._trouble = error.message
+            self._problem = error.message
             raise RetryLater(error.message) from None
-        self._trouble = ""
+        self._problem = ""
 
     async def _finish_creation(self, identifier: str) -> None:
         if not self._server.marked("PG_VERSION"):
@@ -172,7 +172,7 @@ class PostgresDriver(DatabaseDriver):
         if group_state and group_state.data:
             self._unadopted = None
             await self._finish_creation(group_state.data)
-            if reason := eligibility.foreign_data(self._context, group_state):
+            if reason := eligibility.check_system_identifier(self._context, group_state):
                 raise StorageError(reason, directory=self._server.data)
         control = self._server.control()
         if control is not None:
@@ -182,7 +182,7 @@ class PostgresDriver(DatabaseDriver):
     async def _prepare_primary(self, role_context: RoleContext) -> None:
         server, last = self._server, self._monitor
         same_term = (
-            isinstance(last, Primary) and last.term == role_context.term and not last.trouble
+            isinstance(last, Primary) and last.term == role_context.term and not last.problem
         )
         if isinstance(last, Primary) and same_term and server.control() and not server.is_standby:
             await last.write_settings()
@@ -232,9 +232,9 @@ class PostgresDriver(DatabaseDriver):
     ) -> bool:
         """Recovery empties unlogged tables. It is not needed if pg_control says where WAL ends."""
         server = self._server
-        if server.is_standby or server.marked(REWIND) or (self._monitor and self._monitor.trouble):
+        if server.is_standby or server.marked(REWIND) or (self._monitor and self._monitor.problem):
             return False
-        if eligibility.upgraded(server, group_state):
+        if eligibility.is_approved_upgrade(server, group_state):
             return True
         if (
             not group_state.data
@@ -269,21 +269,21 @@ class PostgresDriver(DatabaseDriver):
             if group_state is not None:
                 if not group_state.data:
                     await self._require_no_database()
-                self._trouble = reason if group_state.data else ""
+                self._problem = reason if group_state.data else ""
             with _retried():
                 source = await rejoin.find_source(context, SOURCE_TIMEOUT_S, wait=True)
-                self._trouble = reason
+                self._problem = reason
                 await rejoin.clone(context, cloner, source, reason)
         elif group_state is not None:
             with suppress(Unavailable):
                 source = await rejoin.find_source(context, OFFLINE_S, wait=not server.is_standby)
             if source and rejoin.needs_repair(server, control, source):
                 await self._check_data(source.group_state)
-                self._trouble = f"it does not have the data of {source.address} yet"
+                self._problem = f"it does not have the data of {source.address} yet"
                 with _retried():
                     await rejoin.repair(context, cloner, control, source)
         if not server.is_standby and not server.marked(MANAGED_CONF):
-            self._trouble = ""
+            self._problem = ""
             raise RetryLater("this database is left unchanged until its group has a primary")
         await self._start_standby(source.address if source else "")
 
@@ -296,7 +296,7 @@ class PostgresDriver(DatabaseDriver):
         standby = self._monitor = Standby(self._context, self._cloner.directory)
         await standby.write_settings(address)
         standby.candidate = candidate
-        standby.trouble, self._refusal = "" if candidate else self._refusal, ""
+        standby.problem, self._refusal = "" if candidate else self._refusal, ""
         standby.start()
 
     # ---- a server that the previous agent started ----
@@ -345,7 +345,7 @@ class PostgresDriver(DatabaseDriver):
             await self._hooks.change_role(change, role_context)
 
     async def _demote(self) -> None:
-        """The supervisor stops the server afterwards."""
+        """Prepares the primary for shutdown. The supervisor stops the server afterwards."""
         server = self._server
         if not isinstance(self._monitor, Primary):
             return
@@ -370,7 +370,7 @@ class PostgresDriver(DatabaseDriver):
                 state = await read_final_state(monitor.session)
                 if not state.in_recovery:
                     monitor.fence()
-                    raise RetryLater(monitor.trouble)
+                    raise RetryLater(monitor.problem)
             else:
                 with closing(Session(self._server)) as session:
                     state = await read_final_state(session)
@@ -412,21 +412,23 @@ class PostgresDriver(DatabaseDriver):
     async def _require_promotable(
         self, role_context: RoleContext, own: History, group_state: GroupState
     ) -> None:
-        self._trouble = self._refusal = await self._objection(role_context, own, group_state)
+        self._problem = self._refusal = await self._objection(role_context, own, group_state)
         if isinstance(self._monitor, Standby):
-            self._monitor.trouble = ""
-        if self._trouble:
-            raise RetryLater(self._trouble)
+            self._monitor.problem = ""
+        if self._problem:
+            raise RetryLater(self._problem)
 
     async def _objection(
         self, role_context: RoleContext, own: History, group_state: GroupState
     ) -> str:
-        if reason := eligibility.foreign_data(self._context, group_state):
+        if reason := eligibility.check_system_identifier(self._context, group_state):
             return reason
-        if eligibility.upgraded(self._server, group_state):
+        if eligibility.is_approved_upgrade(self._server, group_state):
             return ""
         forced = group_state.forced and group_state.owner_term == role_context.term
-        if not forced and (reason := eligibility.obstacle(self._context, group_state)):
+        if not forced and (
+            reason := eligibility.manual_promotion_reason(self._context, group_state)
+        ):
             return reason
         decision = await self._lineage.promotion(own, role_context.term)
         return "" if decision.action is Action.PROMOTE else decision.reason

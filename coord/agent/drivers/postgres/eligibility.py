@@ -1,4 +1,4 @@
-"""PostgreSQL's own obstacles to promotion, and its inputs to the shared lineage rules."""
+"""PostgreSQL-specific promotion checks, and the inputs to the shared lineage rules."""
 
 from contextlib import closing
 
@@ -10,7 +10,7 @@ from coord.agent.drivers.postgres.state import read_final_state, read_identifier
 from coord.agent.drivers.sync_state import GroupState
 
 
-def upgraded(server: Server, group_state: GroupState) -> bool:
+def is_approved_upgrade(server: Server, group_state: GroupState) -> bool:
     """Whether the operator has declared this data the successor of the group's database."""
     control = server.control()
     approved = (
@@ -21,9 +21,14 @@ def upgraded(server: Server, group_state: GroupState) -> bool:
     return bool(approved and control and control.data != group_state.data)
 
 
-def foreign_data(context: Context, group_state: GroupState) -> str:
+def check_system_identifier(context: Context, group_state: GroupState) -> str:
+    """Returns an error message if the local data is not the group's database, or else ""."""
     server, control = context.server, context.server.control()
-    if control is None or group_state.data in ("", control.data) or upgraded(server, group_state):
+    if (
+        control is None
+        or group_state.data in ("", control.data)
+        or is_approved_upgrade(server, group_state)
+    ):
         return ""
     return (
         f"{server.data} holds another database: its system identifier is {control.data}, that of "
@@ -33,7 +38,7 @@ def foreign_data(context: Context, group_state: GroupState) -> str:
     )
 
 
-def obstacle(context: Context, group_state: GroupState) -> str:
+def manual_promotion_reason(context: Context, group_state: GroupState) -> str:
     """Why only an operator may promote this copy, whatever its position."""
     server, me = context.server, context.identity
     override = f"coordctl failover {me.group} --to {me.id}"
@@ -51,7 +56,7 @@ def obstacle(context: Context, group_state: GroupState) -> str:
 
 
 async def read_peer(context: Context, address: str) -> History | None:
-    """See `LineageTracker`."""
+    """Reads another member's WAL position for `LineageTracker`; None if it cannot be used yet."""
     control = context.server.control()
     with closing(Session(context.server, address)) as session:
         if control is None or await read_identifier(session) != control.data:

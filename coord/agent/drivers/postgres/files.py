@@ -55,7 +55,7 @@ def remove_file(settings: Database, name: str) -> None:
 
 
 def server_can_read(settings: Database, path: Path) -> bool:
-    """Under root this judges by permission bits, and overlooks access that only an ACL grants."""
+    """Under root this checks only permission bits, and overlooks access that only an ACL grants."""
     if not settings.account or os.geteuid() != 0:
         return os.access(path, os.R_OK)
     user = pwd.getpwnam(settings.account)

@@ -30,13 +30,13 @@ ACTIVE_TICKS: Final = 3
 
 
 class HealthCheck:
-    """For one run of the server."""
+    """Checks that the server accepts logins. A new one is created for each start."""
 
     def __init__(self, server: Server, clock: Clock, *, was_ready: bool = False) -> None:
         self.recovering = False
         """The server is recovering from the crash of one of its processes."""
         self.warning = ""
-        self.trouble = ""
+        self.problem = ""
         """It has started but fails every login, so the role moves before the start timeout."""
         self._server = server
         self._clock = clock
@@ -52,7 +52,7 @@ class HealthCheck:
         except CoordError as error:
             return "" if await self._tolerates(error.message) else error.message
         self._was_ready, self.recovering = True, False
-        self.warning = self.trouble = ""
+        self.warning = self.problem = ""
         return ""
 
     async def _tolerates(self, error: str) -> bool:
@@ -66,7 +66,7 @@ class HealthCheck:
             return False
         with suppress(CoordError):
             return bool((await self._server.query(SATURATED))[0][0])
-        # The replay of a standby that is open for connections excuses no failed login.
+        # Once a standby accepts connections, a failed login counts even during WAL replay.
         self.recovering = NOT_OPEN in error and self._recovery.advanced()
         return self.recovering
 
@@ -77,7 +77,7 @@ class HealthCheck:
         if since is None or now - since >= UNUSABLE_MS:
             self._refusing_since_ms = now
             recovers = self._recovery.advanced()  # NOT_OPEN may have been translated.
-            self.trouble = "" if recovers or since is None else f"logins fail: {error}"
+            self.problem = "" if recovers or since is None else f"logins fail: {error}"
 
 
 class RecoveryProgress:

@@ -1,4 +1,4 @@
-"""What the monitors of a primary and of a standby have in common."""
+"""The base class and shared context of the primary's and the standby's monitors."""
 
 import asyncio
 import logging
@@ -48,7 +48,7 @@ class Monitor:
     """Periodic jobs. Each has its own task, so that one that waits delays no other."""
 
     def __init__(self) -> None:
-        self.trouble = ""
+        self.problem = ""
         self.progress: int | None = None
         self.replication: Replication | None = None
         self._tasks: list[asyncio.Task[None]] = []

@@ -89,15 +89,15 @@ class Primary(Monitor):
         await self.write_settings(awaited)
         await self._server.reload()
         mismatch = await self._settings.await_reload(awaited)
-        self.trouble = mismatch and (
+        self.problem = mismatch and (
             f"the server ignores the agent's settings: {mismatch}. Remove that setting, or fix "
             f"the errors in: SELECT * FROM pg_file_settings"
         )
         if mismatch:
-            raise ConfigError(self.trouble)
+            raise ConfigError(self.problem)
 
     async def start(self, *, promoted: bool = False) -> None:
-        """The server accepts writes."""
+        """Starts monitoring. Call it once the server accepts writes."""
         self._warn("defaults", await verify.check_commit_defaults(self._server))
         self._report(await read_state(self._session))
         self._repeat("manage synchronous standbys", self._cycle)
@@ -119,8 +119,8 @@ class Primary(Monitor):
         # Read after the standbys: one that is admitted must have everything up to here.
         state = await read_state(self._session)
         if state.in_recovery:
-            self.trouble = "the primary's server is in recovery"
-            self._context.restart(self.trouble)
+            self.problem = "the primary's server is in recovery"
+            self._context.restart(self.problem)
             return
         self._report(state)
         # "potential": another connection with a listed name acknowledges in its place.
@@ -191,7 +191,7 @@ class Primary(Monitor):
         waits = self._sync.awaited or self._synchronous_mode == SynchronousMode.STRICT
         self.replication = Replication(
             state=ReplicationState.PRIMARY,
-            sync=SyncMode.SYNC if waits and not self.trouble else SyncMode.ASYNC,
+            sync=SyncMode.SYNC if waits and not self.problem else SyncMode.ASYNC,
             timeline=state.timeline,
             detail="; ".join(filter(None, self._warnings.values())),
         )

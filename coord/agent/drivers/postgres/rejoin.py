@@ -40,7 +40,7 @@ class Source:
 
 
 async def find_source(context: Context, timeout_s: float, *, wait: bool) -> Source:
-    """Raises Unavailable. `wait`: keep trying until the timeout."""
+    """Finds a writable primary. Raises Unavailable. `wait`: keep trying until the timeout."""
     problem = "timed out"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
@@ -72,7 +72,7 @@ async def _read_source(context: Context) -> Source:
 
 
 def stored_history(server: Server, timeline: int, position: int) -> History:
-    """Empty if the timeline's history file is missing."""
+    """The history of the data on disk; empty if the timeline's history file is missing."""
     if timeline == 1:
         return History.postgres(timeline, position)
     try:
@@ -104,7 +104,7 @@ def needs_repair(server: Server, control: Control, source: Source) -> bool:
 
 
 async def repair(context: Context, cloner: Cloner, control: Control, source: Source) -> None:
-    """Rewinds or clones, unless the lineage rules say that this copy must be kept."""
+    """Rewinds or clones, unless the lineage rules require this copy to be kept."""
     server = context.server
     segments = (path.name for path in (server.data / "pg_wal").iterdir())
     timelines = [int(name[:8], 16) for name in segments if re.fullmatch("[0-9A-F]{24}", name)]

@@ -41,7 +41,7 @@ RECORDED: Final = {
 
 
 class CannotRewind(Exception):
-    """The argument is the proof."""
+    """A rewind is impossible, so the data must be cloned. The argument is the reason."""
 
 
 def make_standby(directory: Path, settings: Database) -> None:
@@ -189,7 +189,7 @@ def _segment_start(name: str, size: int) -> int:
 
 
 def _segments_since(wal: Path, position: int, size: int) -> list[Path]:
-    """Without the segments that are only allocated: their first page has another address."""
+    """Omits preallocated WAL segments, whose first page has a different address."""
     found = []
     for path in files.entries(wal):
         if re.fullmatch(r"[0-9A-F]{24}(\.partial)?", path.name):

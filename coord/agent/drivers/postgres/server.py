@@ -81,13 +81,13 @@ def startup_problems(settings: Postgres) -> list[str]:
 
 
 class Server:
-    """Methods raise CoordError. Addresses are host:port."""
+    """The local server. Methods raise CoordError; addresses are host:port."""
 
     def __init__(self, settings: Postgres, member: str) -> None:
         self.settings = settings
         self.data = settings.data
         self.runtime_options: dict[str, str] = {}
-        """Further parameters for `follow` and `lead` to write. `options` override them."""
+        """Extra parameters for `follow` and `configure_primary`. `options` override them."""
         self.configuration = Configuration(settings)
         self._member = member
         self._adoption = Adoption(settings, member)
@@ -139,7 +139,7 @@ class Server:
 
     def follow(self, primary: str) -> None:
         """Configures a standby of `primary`; empty: the primary is not known yet."""
-        # Commits block from the moment of a promotion until `lead` names the standbys.
+        # After a promotion, commits block until `configure_primary` names the standbys.
         awaited = (NO_STANDBY,)
         if not primary:
             self._configure(awaited, None if self.keeps_upstream else ("", ""))

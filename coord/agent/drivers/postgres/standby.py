@@ -54,12 +54,12 @@ class Upstream:
 
 
 class Standby(Monitor):
-    """For one run of the server, or until it is promoted."""
+    """The standby's monitor. It lasts until the server stops or is promoted."""
 
     def __init__(self, context: Context, directory: DataDirectory) -> None:
         super().__init__()
         self.candidate = False
-        """The member holds a term, and the promotion decides about `trouble`."""
+        """The member holds a term, so the promotion sets `problem`, not this monitor."""
         self.stalled = False
         """It has replayed what it has, and needs more WAL before it accepts connections."""
         self.session = Session(context.server)
@@ -124,7 +124,7 @@ class Standby(Monitor):
         self._context.lineage.reset()
 
     def _restart(self, reason: str) -> None:
-        self.trouble, self.replication = reason, None
+        self.problem, self.replication = reason, None
         self.stop()
         self._context.restart(reason)
 
@@ -153,7 +153,7 @@ class Standby(Monitor):
             self._recovered_ms = now
         self.stalled = now - self._recovered_ms > STALLED_MS
         if self.stalled and not self._server.marked(REWIND):
-            self.trouble = "it accepts no connections until it gets more WAL; start another member"
+            self.problem = "it accepts no connections until it gets more WAL; start another member"
         elif self.stalled and self.candidate:
             self._restart("it cannot open read-only")
 
@@ -217,7 +217,7 @@ class Standby(Monitor):
         if self.candidate:
             return None
         group_state = await context.sync_state.read()
-        if reason := eligibility.foreign_data(context, group_state):
+        if reason := eligibility.check_system_identifier(context, group_state):
             self._restart(reason)
             return None
         owner = await context.sync_state.client.primary(context.identity.group)
@@ -246,7 +246,7 @@ class Standby(Monitor):
             if not self.candidate:
                 # The coordinator chooses no unlisted member anyway, so that one may serve reads.
                 listed = not group_state.promotable or context.identity.id in group_state.promotable
-                self.trouble = objection if listed else ""
+                self.problem = objection if listed else ""
         elif not self.candidate and own.in_recovery:
             self._objection = ""
             await self._compare(own, upstream.state, group_state)
@@ -271,9 +271,9 @@ class Standby(Monitor):
 
     async def _find_objection(self, group_state: GroupState) -> str:
         context = self._context
-        if eligibility.upgraded(self._server, group_state):
+        if eligibility.is_approved_upgrade(self._server, group_state):
             return ""
-        if reason := eligibility.obstacle(context, group_state):
+        if reason := eligibility.manual_promotion_reason(context, group_state):
             return reason
         return await context.lineage.objection((await read_final_state(self.session)).stored)
 
@@ -284,7 +284,7 @@ class Standby(Monitor):
         starved = await self._lacks_wal(own)
         self._blocked = ""
         if starved and own.has_archive:
-            # A failing restore_command does not say whether the file or the archive is missing.
+            # A failing restore_command does not show whether the file or the archive is missing.
             self._blocked = (
                 "the primary no longer has the WAL that it needs, and restore_command does not "
                 "deliver it; repair the archive, or run: coord-agent reinit"
@@ -308,7 +308,7 @@ class Standby(Monitor):
             self._restart(f"it must be rewound before it can follow {address}")
         else:
             lineage.observe(own.stored, primary.applied)
-            self.trouble = self._blocked
+            self.problem = self._blocked
             if own.streaming:
                 server.mark(CLONE, on=False)
             if address != self._address or server.tls_changed(address):

@@ -68,7 +68,7 @@ class ServerState:
 
     @property
     def knows_ancestry(self) -> bool:
-        """Without its history file a timeline would seem unrelated to every other."""
+        """Whether the timeline's ancestors are known. Otherwise it would seem unrelated to all."""
         return self.timeline == 1 or bool(self.history_file)
 
     @property

@@ -68,7 +68,10 @@ class EffectiveSettings:
         return ""
 
     def standby_mismatch(self, member: str, primary: str, *, nosync: bool) -> str:
-        """Why the server does not follow the one at `primary` (empty: none) as this member."""
+        """Why the settings do not make this member a standby of `primary`; empty if they do.
+
+        An empty `primary` means that the server should follow no server.
+        """
         slot = slot_of(member) if primary else ""
         host, _, port = primary.rpartition(":")
         wanted = [host.strip("[]"), port, slot + (NOSYNC_SUFFIX if nosync and slot else "")]
@@ -102,14 +105,14 @@ class ServerSettings:
     """Reads the settings that a new client would get.
 
     An idle session rereads the files only at its next query. If they have changed again by then,
-    it disagrees with the postmaster. So after a reload a new connection is asked.
+    it disagrees with the postmaster. So after a reload a new connection is used.
     """
 
     def __init__(self, server: Server, session: Session) -> None:
         self._server = server
         self._session = session
         self._agreed_at: str | None = None
-        """The session's load time when a new connection last had the same values."""
+        """The session's pg_conf_load_time() when it last matched a new connection."""
 
     async def read(self) -> EffectiveSettings:
         if not self._session.connected:
@@ -136,7 +139,7 @@ class ServerSettings:
 
 
 def pending_override(server: Server) -> str:
-    """An ALTER SYSTEM that would take replication from the agent at the next reload."""
+    """Describes an ALTER SYSTEM that would override the agent's settings at the next reload."""
     for name, value in server.configuration.altered().items():
         weak = name == "synchronous_commit" and value.lower() not in DURABLE
         if name == "synchronous_standby_names" or (

@@ -1,4 +1,4 @@
-"""File operations that are durable, or that leave the result to the server's account."""
+"""Durable file operations, and helpers that create files owned by the server's account."""
 
 import os
 import re
@@ -44,7 +44,7 @@ def sync_tree(root: Path) -> None:
 
 
 def write(path: Path, text: str, owner: Database | None = None) -> None:
-    """Atomic and durable."""
+    """Writes a file atomically and durably."""
     temporary = path.with_name(f"{path.name}.new")
     temporary.unlink(missing_ok=True)
     with temporary.open("x") as file:
@@ -58,7 +58,7 @@ def write(path: Path, text: str, owner: Database | None = None) -> None:
 
 
 def remove(path: Path) -> None:
-    """Durable. Does not follow links; a missing path is no error."""
+    """Removes a path durably. Does not follow links; a missing path is no error."""
     if not os.path.lexists(path):
         return
     if path.is_dir() and not path.is_symlink():

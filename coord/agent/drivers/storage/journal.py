@@ -16,7 +16,7 @@ from coord.errors import StorageError
 Step = tuple[Literal["rename", "link"], Path, Path]
 """The operation, what it renames or links to, and the path that it creates."""
 Phase = list[Step]
-"""Durable before the next one begins."""
+"""Steps that are synced to disk before the next phase begins."""
 
 
 def run(journal: Path, phases: list[Phase], owner: Database) -> None:

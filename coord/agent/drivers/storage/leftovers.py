@@ -1,4 +1,4 @@
-"""Takes over what earlier releases left beside a data directory when they were interrupted."""
+"""Recovers directories that an earlier release left behind in an interrupted initdb or clone."""
 
 from pathlib import Path
 
@@ -11,6 +11,7 @@ REASON = "an earlier release was interrupted while it replaced the data"
 
 
 def adopt_leftovers(disk: Replacement) -> None:
+    """Installs, sets aside or deletes DATA.created, DATA.cloned and DATA.last."""
     data, marker = disk.settings.data.absolute(), disk.layout.marker
     created, cloned, last = (Path(f"{data}.{end}") for end in ("created", "cloned", "last"))
     kept = {entry.paths[0] for entry in disk.aside.entries()}

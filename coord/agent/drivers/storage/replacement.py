@@ -46,7 +46,7 @@ VOLUMES: Final = "volumes.json"
 SEALED: Final = "sealed"
 """new/ is complete."""
 FINGERPRINT: Final = "fingerprint.json"
-"""Of edit/ before the tool started. Absent: edit/ is consistent."""
+"""The fingerprint of edit/ before the tool started. Absent: edit/ is consistent."""
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -55,7 +55,7 @@ def _at(volume: Volume, area: str) -> Path:
 
 
 class Replacement:
-    """Made for one operation: all state is on disk. `DataDirectory` describes the methods."""
+    """Created for each operation: all state is on disk. `DataDirectory` describes the methods."""
 
     def __init__(self, settings: Database, layout: Layout) -> None:
         self.settings = settings
@@ -335,7 +335,7 @@ class Replacement:
                 files.sync_tree(_at(volume, area))
 
     def _clean(self) -> None:
-        """Only when no journal is pending and edit/ holds no database."""
+        """Call only when no journal is pending and edit/ holds no database."""
         files.remove(self.work / SEALED)
         files.remove(self.work / FINGERPRINT)
         if (self.data / self.layout.marker).exists():

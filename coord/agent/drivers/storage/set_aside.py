@@ -53,7 +53,7 @@ class SetAside:
         return f"{number:04}-{kind}-{now:%Y%m%dT%H%M%SZ}"
 
     def record(self, name: str, paths: Sequence[Path], reason: str, *, expendable: bool) -> None:
-        """Call before the files move there."""
+        """Records a set-aside copy. Call it before moving the files."""
         directory = files.make_directory(self._directories[0], self._settings)
         fields = {"reason": reason, "expendable": expendable, "paths": list(map(str, paths))}
         files.write(directory / f"{name}.json", json.dumps(fields, indent=1), self._settings)

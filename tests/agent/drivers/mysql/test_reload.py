@@ -19,4 +19,4 @@ async def test_only_a_stopped_server_starts_out_unfit(tmp_path, monkeypatch, run
         (tmp_path / PID_FILE).write_text(str(os.getpid()))
     identity = Identity(group="g", id="a", endpoints=("127.0.0.1:1",))
     driver = MysqlDriver(identity, mysql(tmp_path), None, None, SystemClock())
-    assert bool(driver.trouble) is not running
+    assert bool(driver.problem) is not running
