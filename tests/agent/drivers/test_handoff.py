@@ -53,7 +53,7 @@ async def test_a_server_survives_agent_restarts_and_stops_with_its_lease_without
         assert last["term"] == before["term"]
         await primary_client.paid_after(time.monotonic())
         assert {name: pair.server_pid(name) for name in pair.members} == servers
-        assert primary_client.troubles == []
+        assert primary_client.failures == []
 
         # The new agent knows the promotable standbys: commits continue without a lost standby, but
         # only after it has been removed from that list.
