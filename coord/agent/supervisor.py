@@ -392,11 +392,11 @@ class Supervisor:
         return max(0, min(self.rules.stop_timeout_ms, max_ms))
 
     def _kill_deadline_ms(self) -> int:
-        """Rule 1."""
+        """When every process must be dead (rule 1)."""
         return self._until_ms - self.margin_ms
 
     def _stop_deadline_ms(self) -> int:
-        """Rule 2."""
+        """When the program is asked to stop (rule 2)."""
         return self._kill_deadline_ms() - self.grace_ms
 
     def _reconcile(self, now: int) -> list[Action]:
@@ -502,7 +502,7 @@ class Supervisor:
 
     def _recovered(self, now: int) -> bool:
         """Whether the member may be promoted again. A program that always runs must first have been
-        stable for UNFIT_MS."""
+        stable for UNHEALTHY_MS."""
         if any(health.bad for health in self._health.values()):
             return False
         steady = self.phase == Phase.READY and now >= self._started_ms + UNHEALTHY_MS

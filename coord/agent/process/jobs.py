@@ -24,7 +24,7 @@ CLEANUP = -1
 
 
 class Host(Protocol):
-    """No method may block, and only `spawn` may raise."""
+    """The guardian's I/O. No method may block, and only `spawn` may raise."""
 
     pid: int
 
@@ -69,7 +69,7 @@ class Job:
 
 
 class Jobs:
-    """Call `step` after every event, and after `timeout_ms` without one."""
+    """A member's processes. Call `step` after every event, and after `timeout_ms` without one."""
 
     def __init__(self, host: Host) -> None:
         self.abandoned = False

@@ -17,7 +17,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def log(text: str) -> None:
-    """Never blocks, never raises."""
+    """Writes a log line. Never blocks or raises."""
     stderr.write(f"coord-agent: {text}")
 
 

@@ -55,7 +55,7 @@ def wait_until_active(*, watchdog: str, required: bool) -> Activation:
 
 
 class ParentClient:
-    """Must be created in a running event loop."""
+    """The connection to the parent. Must be created in a running event loop."""
 
     def __init__(self, channel: socket.socket) -> None:
         self._channel = channel

@@ -22,7 +22,7 @@ and the second report ends that one."""
 
 
 class Reporter:
-    """Must be created in a running event loop."""
+    """Sends exit reports to the nodes. Must be created in a running event loop."""
 
     def __init__(self, endpoints: Sequence[str], *, tls: Tls | None, token: str) -> None:
         # The same options as the members use, so that gRPC shares the connection.
