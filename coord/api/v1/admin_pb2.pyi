@@ -1,13 +1,10 @@
-import datetime
-
 from coord.api.v1 import types_pb2 as _types_pb2
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -15,7 +12,7 @@ class GetStatusRequest(_message.Message):
     __slots__ = ("compare_state",)
     COMPARE_STATE_FIELD_NUMBER: _ClassVar[int]
     compare_state: bool
-    def __init__(self, compare_state: _Optional[bool] = ...) -> None: ...
+    def __init__(self, compare_state: bool = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
     __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "quorum", "violations", "epoch", "timing")
@@ -37,7 +34,7 @@ class GetStatusResponse(_message.Message):
     violations: _containers.RepeatedScalarFieldContainer[str]
     epoch: int
     timing: Timing
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., quorum: _Optional[bool] = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., quorum: bool = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ...) -> None: ...
 
 class Timing(_message.Message):
     __slots__ = ("round_trip", "sync", "ack", "stall", "elections", "drift_ppm", "broken")
@@ -55,7 +52,7 @@ class Timing(_message.Message):
     elections: int
     drift_ppm: int
     broken: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, round_trip: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., sync: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., ack: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., stall: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., elections: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., broken: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, round_trip: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., sync: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., ack: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., stall: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., elections: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., broken: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateGroupRequest(_message.Message):
     __slots__ = ("name", "spec", "request_id", "dry_run")
@@ -67,7 +64,7 @@ class CreateGroupRequest(_message.Message):
     spec: _types_pb2.GroupSpec
     request_id: str
     dry_run: bool
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[_types_pb2.GroupSpec, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[_types_pb2.GroupSpec, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class CreateGroupResponse(_message.Message):
     __slots__ = ("header", "group")
@@ -89,7 +86,7 @@ class UpdateGroupRequest(_message.Message):
     generation: int
     request_id: str
     dry_run: bool
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[_types_pb2.GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[_types_pb2.GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class UpdateGroupResponse(_message.Message):
     __slots__ = ("header", "group")
@@ -107,7 +104,7 @@ class DeleteGroupRequest(_message.Message):
     name: str
     request_id: str
     dry_run: bool
-    def __init__(self, name: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class DeleteGroupResponse(_message.Message):
     __slots__ = ("header",)
@@ -157,7 +154,7 @@ class DrainRequest(_message.Message):
     reason: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class DrainResponse(_message.Message):
     __slots__ = ("header", "moving", "leaving")
@@ -195,7 +192,7 @@ class UndrainRequest(_message.Message):
     region: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class UndrainResponse(_message.Message):
     __slots__ = ("header",)
@@ -213,7 +210,7 @@ class RemoveMemberRequest(_message.Message):
     member: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class RemoveMemberResponse(_message.Message):
     __slots__ = ("header",)
@@ -235,7 +232,7 @@ class SwitchoverRequest(_message.Message):
     reason: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class SwitchoverResponse(_message.Message):
     __slots__ = ("header", "transition")
@@ -261,7 +258,7 @@ class FailoverRequest(_message.Message):
     reason: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., now: _Optional[bool] = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., to: _Optional[str] = ..., slot: _Optional[int] = ..., now: bool = ..., reason: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class FailoverResponse(_message.Message):
     __slots__ = ("header", "transition", "losses")
@@ -285,7 +282,7 @@ class PauseRequest(_message.Message):
     duration: _duration_pb2.Duration
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., reason: _Optional[str] = ..., duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., reason: _Optional[str] = ..., duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class PauseResponse(_message.Message):
     __slots__ = ("header",)
@@ -301,7 +298,7 @@ class ResumeRequest(_message.Message):
     group: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class ResumeResponse(_message.Message):
     __slots__ = ("header",)
@@ -331,7 +328,7 @@ class ExplainResponse(_message.Message):
     verdicts: _containers.RepeatedCompositeFieldContainer[_types_pb2.Verdict]
     successor: str
     worst_delay: _duration_pb2.Duration
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., summary: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[_types_pb2.Verdict, _Mapping]]] = ..., successor: _Optional[str] = ..., worst_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., summary: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[_types_pb2.Verdict, _Mapping]]] = ..., successor: _Optional[str] = ..., worst_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ListTransitionsRequest(_message.Message):
     __slots__ = ("group", "limit")
@@ -359,7 +356,7 @@ class RunDrillRequest(_message.Message):
     kind: str
     request_id: str
     dry_run: bool
-    def __init__(self, group: _Optional[str] = ..., kind: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., kind: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class Drill(_message.Message):
     __slots__ = ("group", "kind", "at", "passed", "delay", "objective", "detail", "actor")
@@ -379,7 +376,7 @@ class Drill(_message.Message):
     objective: _duration_pb2.Duration
     detail: str
     actor: str
-    def __init__(self, group: _Optional[str] = ..., kind: _Optional[str] = ..., at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., passed: _Optional[bool] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., objective: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., detail: _Optional[str] = ..., actor: _Optional[str] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., kind: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., passed: bool = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., detail: _Optional[str] = ..., actor: _Optional[str] = ...) -> None: ...
 
 class RunDrillResponse(_message.Message):
     __slots__ = ("header", "drill")
@@ -411,7 +408,7 @@ class ScheduleRequest(_message.Message):
     appointment: _types_pb2.Appointment
     request_id: str
     dry_run: bool
-    def __init__(self, appointment: _Optional[_Union[_types_pb2.Appointment, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, appointment: _Optional[_Union[_types_pb2.Appointment, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class ScheduleResponse(_message.Message):
     __slots__ = ("header", "appointment")
@@ -443,7 +440,7 @@ class CancelAppointmentRequest(_message.Message):
     id: str
     request_id: str
     dry_run: bool
-    def __init__(self, id: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class CancelAppointmentResponse(_message.Message):
     __slots__ = ("header",)
@@ -459,7 +456,7 @@ class TransferLeadershipRequest(_message.Message):
     to: str
     request_id: str
     dry_run: bool
-    def __init__(self, to: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, to: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class TransferLeadershipResponse(_message.Message):
     __slots__ = ("header",)
@@ -487,7 +484,7 @@ class AddNodeRequest(_message.Message):
     replace: bool
     request_id: str
     dry_run: bool
-    def __init__(self, name: _Optional[str] = ..., peer: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., observer: _Optional[bool] = ..., replace: _Optional[bool] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., peer: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., observer: bool = ..., replace: bool = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class AddNodeResponse(_message.Message):
     __slots__ = ("header", "epoch")
@@ -505,7 +502,7 @@ class RemoveNodeRequest(_message.Message):
     name: str
     request_id: str
     dry_run: bool
-    def __init__(self, name: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
 
 class RemoveNodeResponse(_message.Message):
     __slots__ = ("header", "epoch")
@@ -537,7 +534,7 @@ class AuditEntry(_message.Message):
     target: str
     outcome: str
     previous: bytes
-    def __init__(self, index: _Optional[int] = ..., at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., action: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., previous: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., action: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., previous: _Optional[bytes] = ...) -> None: ...
 
 class ListAuditResponse(_message.Message):
     __slots__ = ("header", "entries")

@@ -5,7 +5,7 @@ import warnings
 
 from coord.api.v1 import admin_pb2 as coord_dot_api_dot_v1_dot_admin__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.70.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in coord/api/v1/admin_pb2_grpc.py depends on'
+        + f' but the generated code in coord/api/v1/admin_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class AdminServiceStub:
+class AdminServiceStub(object):
     """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
     admin. All other calls require an operator.
     """
@@ -163,7 +163,7 @@ class AdminServiceStub:
                 _registered_method=True)
 
 
-class AdminServiceServicer:
+class AdminServiceServicer(object):
     """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
     admin. All other calls require an operator.
     """
@@ -484,7 +484,7 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class AdminService:
+class AdminService(object):
     """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
     admin. All other calls require an operator.
     """

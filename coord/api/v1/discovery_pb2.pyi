@@ -3,8 +3,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -75,7 +74,7 @@ class WatchResponse(_message.Message):
     transitions: _containers.RepeatedCompositeFieldContainer[_types_pb2.Transition]
     deleted_groups: _containers.RepeatedScalarFieldContainer[str]
     complete: bool
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., index: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., transitions: _Optional[_Iterable[_Union[_types_pb2.Transition, _Mapping]]] = ..., deleted_groups: _Optional[_Iterable[str]] = ..., complete: _Optional[bool] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., index: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., transitions: _Optional[_Iterable[_Union[_types_pb2.Transition, _Mapping]]] = ..., deleted_groups: _Optional[_Iterable[str]] = ..., complete: bool = ...) -> None: ...
 
 class CheckTermRequest(_message.Message):
     __slots__ = ("group", "slot", "term")
@@ -97,4 +96,4 @@ class CheckTermResponse(_message.Message):
     current: bool
     newest_term: int
     owner: str
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., current: _Optional[bool] = ..., newest_term: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., current: bool = ..., newest_term: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...

@@ -5,7 +5,7 @@ import warnings
 
 from coord.api.v1 import discovery_pb2 as coord_dot_api_dot_v1_dot_discovery__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.70.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in coord/api/v1/discovery_pb2_grpc.py depends on'
+        + f' but the generated code in coord/api/v1/discovery_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class DiscoveryServiceStub:
+class DiscoveryServiceStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -56,7 +56,7 @@ class DiscoveryServiceStub:
                 _registered_method=True)
 
 
-class DiscoveryServiceServicer:
+class DiscoveryServiceServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def GetPrimary(self, request, context):
@@ -120,7 +120,7 @@ def add_DiscoveryServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class DiscoveryService:
+class DiscoveryService(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -1,12 +1,9 @@
-import datetime
-
 from coord.api.v1 import types_pb2 as _types_pb2
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -83,7 +80,7 @@ class Open(_message.Message):
     resume_token: bytes
     witness: str
     drillable: bool
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: _Optional[bool] = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., request_id: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Mapping[str, str]] = ..., resume_token: _Optional[bytes] = ..., witness: _Optional[str] = ..., drillable: bool = ...) -> None: ...
 
 class Opened(_message.Message):
     __slots__ = ("group", "member", "session_id", "lease", "heartbeat", "resume_token", "max_clock_drift_ppm")
@@ -101,7 +98,7 @@ class Opened(_message.Message):
     heartbeat: _duration_pb2.Duration
     resume_token: bytes
     max_clock_drift_ppm: int
-    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., member: _Optional[str] = ..., session_id: _Optional[bytes] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume_token: _Optional[bytes] = ..., max_clock_drift_ppm: _Optional[int] = ...) -> None: ...
 
 class OpenFailed(_message.Message):
     __slots__ = ("group", "member", "reason", "message", "request_id")
@@ -189,7 +186,7 @@ class ReleaseRequested(_message.Message):
     slot_term: SlotTerm
     timeout: _duration_pb2.Duration
     reason: str
-    def __init__(self, session_id: _Optional[bytes] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[bytes] = ..., slot_term: _Optional[_Union[SlotTerm, _Mapping]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Released(_message.Message):
     __slots__ = ("session_id", "slot_terms", "stepping_down")
@@ -199,7 +196,7 @@ class Released(_message.Message):
     session_id: bytes
     slot_terms: _containers.RepeatedCompositeFieldContainer[SlotTerm]
     stepping_down: bool
-    def __init__(self, session_id: _Optional[bytes] = ..., slot_terms: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., stepping_down: _Optional[bool] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[bytes] = ..., slot_terms: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., stepping_down: bool = ...) -> None: ...
 
 class Close(_message.Message):
     __slots__ = ("session_id",)
@@ -233,7 +230,7 @@ class DrillRequested(_message.Message):
     kind: str
     duration: _duration_pb2.Duration
     drill_id: str
-    def __init__(self, session_id: _Optional[bytes] = ..., kind: _Optional[str] = ..., duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., drill_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[bytes] = ..., kind: _Optional[str] = ..., duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
     __slots__ = ("open", "beat", "released", "close")
@@ -277,7 +274,7 @@ class WitnessResponse(_message.Message):
     ENDED_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     ended: bool
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., ended: _Optional[bool] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., ended: bool = ...) -> None: ...
 
 class HeirsRequest(_message.Message):
     __slots__ = ("group", "slot_term", "data", "heirs", "request_id", "lineage", "replaces_data", "session_id")
@@ -329,4 +326,4 @@ class HeirsResponse(_message.Message):
     lineage: Lineage
     owner_term: int
     forced: bool
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., owner_term: _Optional[int] = ..., forced: _Optional[bool] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., owner_term: _Optional[int] = ..., forced: bool = ...) -> None: ...

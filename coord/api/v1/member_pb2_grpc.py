@@ -5,7 +5,7 @@ import warnings
 
 from coord.api.v1 import member_pb2 as coord_dot_api_dot_v1_dot_member__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.70.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in coord/api/v1/member_pb2_grpc.py depends on'
+        + f' but the generated code in coord/api/v1/member_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class MemberServiceStub:
+class MemberServiceStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -56,7 +56,7 @@ class MemberServiceStub:
                 _registered_method=True)
 
 
-class MemberServiceServicer:
+class MemberServiceServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Session(self, request_iterator, context):
@@ -139,7 +139,7 @@ def add_MemberServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class MemberService:
+class MemberService(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

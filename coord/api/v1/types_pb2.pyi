@@ -1,13 +1,10 @@
-import datetime
-
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -138,7 +135,7 @@ class GroupSpec(_message.Message):
     drill_every: _duration_pb2.Duration
     resume: bool
     probe: str
-    def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., by_progress: _Optional[bool] = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., resume: _Optional[bool] = ..., probe: _Optional[str] = ...) -> None: ...
+    def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume: bool = ..., probe: _Optional[str] = ...) -> None: ...
 
 class Slot(_message.Message):
     __slots__ = ("index", "term", "owner", "owner_address", "granted_at", "moving_to", "vacant_because", "vacant_since", "moving_since")
@@ -160,7 +157,7 @@ class Slot(_message.Message):
     vacant_because: str
     vacant_since: _timestamp_pb2.Timestamp
     moving_since: _timestamp_pb2.Timestamp
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., owner: _Optional[str] = ..., owner_address: _Optional[str] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_to: _Optional[str] = ..., vacant_because: _Optional[str] = ..., vacant_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., moving_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "role", "state", "address", "zone", "region", "priority", "weight", "labels", "health", "detail", "progress", "silent_for", "lease_left", "lease", "drained", "slots", "opened_at", "nofailover", "incarnation", "drillable", "witnessed", "probe", "ineligible", "replication", "unfit")
@@ -223,7 +220,7 @@ class Member(_message.Message):
     ineligible: str
     replication: Replication
     unfit: str
-    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: _Optional[bool] = ..., incarnation: _Optional[str] = ..., drillable: _Optional[bool] = ..., witnessed: _Optional[bool] = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., state: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., health: _Optional[_Union[Health, str]] = ..., detail: _Optional[str] = ..., progress: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drained: _Optional[str] = ..., slots: _Optional[_Iterable[int]] = ..., opened_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., nofailover: bool = ..., incarnation: _Optional[str] = ..., drillable: bool = ..., witnessed: bool = ..., probe: _Optional[str] = ..., ineligible: _Optional[str] = ..., replication: _Optional[_Union[Replication, _Mapping]] = ..., unfit: _Optional[str] = ...) -> None: ...
 
 class Replication(_message.Message):
     __slots__ = ("state", "sync", "timeline", "lag", "lag_ms", "detail")
@@ -251,7 +248,7 @@ class Pause(_message.Message):
     actor: str
     since: _timestamp_pb2.Timestamp
     until: _timestamp_pb2.Timestamp
-    def __init__(self, reason: _Optional[str] = ..., actor: _Optional[str] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, reason: _Optional[str] = ..., actor: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Group(_message.Message):
     __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays")
@@ -275,7 +272,7 @@ class Group(_message.Message):
     deleting: bool
     appointments: _containers.RepeatedCompositeFieldContainer[Appointment]
     delays: DelayRecord
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: _Optional[bool] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ...) -> None: ...
 
 class Appointment(_message.Message):
     __slots__ = ("id", "group", "act", "kind", "slot", "to", "reason", "actor", "at", "every", "within", "blocked", "begun", "outcome")
@@ -307,7 +304,7 @@ class Appointment(_message.Message):
     blocked: _containers.RepeatedScalarFieldContainer[str]
     begun: bool
     outcome: str
-    def __init__(self, id: _Optional[str] = ..., group: _Optional[str] = ..., act: _Optional[str] = ..., kind: _Optional[str] = ..., slot: _Optional[int] = ..., to: _Optional[str] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., every: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., within: _Optional[_Iterable[str]] = ..., blocked: _Optional[_Iterable[str]] = ..., begun: _Optional[bool] = ..., outcome: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., group: _Optional[str] = ..., act: _Optional[str] = ..., kind: _Optional[str] = ..., slot: _Optional[int] = ..., to: _Optional[str] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., within: _Optional[_Iterable[str]] = ..., blocked: _Optional[_Iterable[str]] = ..., begun: bool = ..., outcome: _Optional[str] = ...) -> None: ...
 
 class DelayRecord(_message.Message):
     __slots__ = ("failovers", "within_objective", "median", "p90", "p99", "worst")
@@ -323,7 +320,7 @@ class DelayRecord(_message.Message):
     p90: _duration_pb2.Duration
     p99: _duration_pb2.Duration
     worst: _duration_pb2.Duration
-    def __init__(self, failovers: _Optional[int] = ..., within_objective: _Optional[int] = ..., median: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., p90: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., p99: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worst: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, failovers: _Optional[int] = ..., within_objective: _Optional[int] = ..., median: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., p90: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., p99: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., worst: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("member", "accepted", "reason")
@@ -333,7 +330,7 @@ class Verdict(_message.Message):
     member: str
     accepted: bool
     reason: str
-    def __init__(self, member: _Optional[str] = ..., accepted: _Optional[bool] = ..., reason: _Optional[str] = ...) -> None: ...
+    def __init__(self, member: _Optional[str] = ..., accepted: bool = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Move(_message.Message):
     __slots__ = ("slot", "term", "old_owner", "new_owner")
@@ -375,7 +372,7 @@ class Transition(_message.Message):
     evidence: str
     actor: str
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
-    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
 
 class Node(_message.Message):
     __slots__ = ("name", "role", "api", "http", "zone", "version", "applied_index", "lag", "silent_for", "journal_bytes", "free_bytes", "sync", "stalls", "worst_stall", "streams", "rss_bytes", "uptime", "digest", "feature_level", "state_digest", "state_index")
@@ -421,4 +418,4 @@ class Node(_message.Message):
     feature_level: int
     state_digest: str
     state_index: int
-    def __init__(self, name: _Optional[str] = ..., role: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., lag: _Optional[int] = ..., silent_for: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., stalls: _Optional[int] = ..., worst_stall: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., uptime: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., digest: _Optional[str] = ..., feature_level: _Optional[int] = ..., state_digest: _Optional[str] = ..., state_index: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., role: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., lag: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., stalls: _Optional[int] = ..., worst_stall: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., uptime: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., digest: _Optional[str] = ..., feature_level: _Optional[int] = ..., state_digest: _Optional[str] = ..., state_index: _Optional[int] = ...) -> None: ...

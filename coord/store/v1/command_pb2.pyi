@@ -2,8 +2,7 @@ from coord.store.v1 import record_pb2 as _record_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -165,7 +164,7 @@ class Grant(_message.Message):
     judged_owner: int
     to: int
     forced: bool
-    def __init__(self, group: _Optional[str] = ..., slot: _Optional[int] = ..., judged_term: _Optional[int] = ..., judged_owner: _Optional[int] = ..., to: _Optional[int] = ..., forced: _Optional[bool] = ...) -> None: ...
+    def __init__(self, group: _Optional[str] = ..., slot: _Optional[int] = ..., judged_term: _Optional[int] = ..., judged_owner: _Optional[int] = ..., to: _Optional[int] = ..., forced: bool = ...) -> None: ...
 
 class Reasoning(_message.Message):
     __slots__ = ("group", "cause", "detect_ms", "decide_ms", "evidence", "actor", "verdicts")
@@ -231,7 +230,7 @@ class AskRelease(_message.Message):
     cancel: bool
     at_ms: int
     forced: bool
-    def __init__(self, request_id: _Optional[str] = ..., asked: _Optional[_Iterable[_Union[AskedRelease, _Mapping]]] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., cancel: _Optional[bool] = ..., at_ms: _Optional[int] = ..., forced: _Optional[bool] = ...) -> None: ...
+    def __init__(self, request_id: _Optional[str] = ..., asked: _Optional[_Iterable[_Union[AskedRelease, _Mapping]]] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., cancel: bool = ..., at_ms: _Optional[int] = ..., forced: bool = ...) -> None: ...
 
 class Refuse(_message.Message):
     __slots__ = ("handle", "reason", "request_id", "actor", "at_ms")
@@ -291,7 +290,7 @@ class SetPause(_message.Message):
     until_ms: int
     actor: str
     at_ms: int
-    def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., paused: _Optional[bool] = ..., reason: _Optional[str] = ..., until_ms: _Optional[int] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., paused: bool = ..., reason: _Optional[str] = ..., until_ms: _Optional[int] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
 class SetDrain(_message.Message):
     __slots__ = ("request_id", "group", "member", "place", "drained", "reason", "actor", "at_ms")
@@ -311,7 +310,7 @@ class SetDrain(_message.Message):
     reason: str
     actor: str
     at_ms: int
-    def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., place: _Optional[str] = ..., drained: _Optional[bool] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., place: _Optional[str] = ..., drained: bool = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
 class RemoveMember(_message.Message):
     __slots__ = ("request_id", "group", "member", "actor", "at_ms")

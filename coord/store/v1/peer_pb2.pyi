@@ -1,8 +1,7 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -44,7 +43,7 @@ class Refusal(_message.Message):
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     reason: str
     removed: bool
-    def __init__(self, reason: _Optional[str] = ..., removed: _Optional[bool] = ...) -> None: ...
+    def __init__(self, reason: _Optional[str] = ..., removed: bool = ...) -> None: ...
 
 class Raft(_message.Message):
     __slots__ = ("raft_term", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "snapshot_chunk", "since")
@@ -106,7 +105,7 @@ class AppendReply(_message.Message):
     reset: bool
     conflict_term: int
     snapshot_bytes: int
-    def __init__(self, sequence: _Optional[int] = ..., next_index: _Optional[int] = ..., success: _Optional[bool] = ..., reset: _Optional[bool] = ..., conflict_term: _Optional[int] = ..., snapshot_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, sequence: _Optional[int] = ..., next_index: _Optional[int] = ..., success: bool = ..., reset: bool = ..., conflict_term: _Optional[int] = ..., snapshot_bytes: _Optional[int] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("last_index", "last_term", "pre", "transfer", "sequence")
@@ -120,7 +119,7 @@ class VoteRequest(_message.Message):
     pre: bool
     transfer: bool
     sequence: int
-    def __init__(self, last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., pre: _Optional[bool] = ..., transfer: _Optional[bool] = ..., sequence: _Optional[int] = ...) -> None: ...
+    def __init__(self, last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., pre: bool = ..., transfer: bool = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class VoteReply(_message.Message):
     __slots__ = ("granted", "pre", "sequence")
@@ -130,7 +129,7 @@ class VoteReply(_message.Message):
     granted: bool
     pre: bool
     sequence: int
-    def __init__(self, granted: _Optional[bool] = ..., pre: _Optional[bool] = ..., sequence: _Optional[int] = ...) -> None: ...
+    def __init__(self, granted: bool = ..., pre: bool = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class TimeoutNow(_message.Message):
     __slots__ = ()
@@ -408,4 +407,4 @@ class Divergence(_message.Message):
     incarnation: bytes
     index: int
     outvoted: bool
-    def __init__(self, node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., index: _Optional[int] = ..., outvoted: _Optional[bool] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., index: _Optional[int] = ..., outvoted: bool = ...) -> None: ...

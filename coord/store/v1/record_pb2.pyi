@@ -1,8 +1,7 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -60,7 +59,7 @@ class GroupSpec(_message.Message):
     drill_every_ms: int
     resume: bool
     probe: str
-    def __init__(self, slots: _Optional[int] = ..., lease_ms: _Optional[int] = ..., failover: _Optional[int] = ..., failback: _Optional[int] = ..., failback_hold_ms: _Optional[int] = ..., by_progress: _Optional[bool] = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[int] = ..., max_failovers: _Optional[int] = ..., flap_window_ms: _Optional[int] = ..., start_grace_ms: _Optional[int] = ..., hold_ms: _Optional[int] = ..., release_timeout_ms: _Optional[int] = ..., max_moves: _Optional[int] = ..., objective_ms: _Optional[int] = ..., drill_every_ms: _Optional[int] = ..., resume: _Optional[bool] = ..., probe: _Optional[str] = ...) -> None: ...
+    def __init__(self, slots: _Optional[int] = ..., lease_ms: _Optional[int] = ..., failover: _Optional[int] = ..., failback: _Optional[int] = ..., failback_hold_ms: _Optional[int] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[int] = ..., max_failovers: _Optional[int] = ..., flap_window_ms: _Optional[int] = ..., start_grace_ms: _Optional[int] = ..., hold_ms: _Optional[int] = ..., release_timeout_ms: _Optional[int] = ..., max_moves: _Optional[int] = ..., objective_ms: _Optional[int] = ..., drill_every_ms: _Optional[int] = ..., resume: bool = ..., probe: _Optional[str] = ...) -> None: ...
 
 class ReleaseRequest(_message.Message):
     __slots__ = ("to", "cause", "reason", "actor", "asked_index", "asked_at_ms", "forced")
@@ -78,7 +77,7 @@ class ReleaseRequest(_message.Message):
     asked_index: int
     asked_at_ms: int
     forced: bool
-    def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: _Optional[bool] = ...) -> None: ...
+    def __init__(self, to: _Optional[str] = ..., cause: _Optional[int] = ..., reason: _Optional[str] = ..., actor: _Optional[str] = ..., asked_index: _Optional[int] = ..., asked_at_ms: _Optional[int] = ..., forced: bool = ...) -> None: ...
 
 class Slot(_message.Message):
     __slots__ = ("term", "owner", "last_member", "granted_at_ms", "vacant_since_ms", "vacant_cause", "vacant_detect_ms", "release", "vacant_request", "forced")
@@ -102,7 +101,7 @@ class Slot(_message.Message):
     release: ReleaseRequest
     vacant_request: ReleaseRequest
     forced: bool
-    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: _Optional[bool] = ...) -> None: ...
+    def __init__(self, term: _Optional[int] = ..., owner: _Optional[int] = ..., last_member: _Optional[str] = ..., granted_at_ms: _Optional[int] = ..., vacant_since_ms: _Optional[int] = ..., vacant_cause: _Optional[int] = ..., vacant_detect_ms: _Optional[int] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., vacant_request: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., forced: bool = ...) -> None: ...
 
 class Label(_message.Message):
     __slots__ = ("name", "value")
@@ -156,7 +155,7 @@ class Session(_message.Message):
     opened_at_ms: int
     refused: str
     identity: str
-    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: _Optional[bool] = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: _Optional[bool] = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ...) -> None: ...
+    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ...) -> None: ...
 
 class Opening(_message.Message):
     __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity")
@@ -192,7 +191,7 @@ class Opening(_message.Message):
     drillable: bool
     resume: bytes
     identity: str
-    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: _Optional[bool] = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: _Optional[bool] = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "session", "queued", "drained", "last_session", "address", "zone", "region", "ended_at_ms", "ended_cause", "removing")
@@ -218,7 +217,7 @@ class Member(_message.Message):
     ended_at_ms: int
     ended_cause: int
     removing: bool
-    def __init__(self, id: _Optional[str] = ..., session: _Optional[int] = ..., queued: _Optional[_Union[Opening, _Mapping]] = ..., drained: _Optional[str] = ..., last_session: _Optional[bytes] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., ended_at_ms: _Optional[int] = ..., ended_cause: _Optional[int] = ..., removing: _Optional[bool] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., session: _Optional[int] = ..., queued: _Optional[_Union[Opening, _Mapping]] = ..., drained: _Optional[str] = ..., last_session: _Optional[bytes] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., ended_at_ms: _Optional[int] = ..., ended_cause: _Optional[int] = ..., removing: bool = ...) -> None: ...
 
 class Pause(_message.Message):
     __slots__ = ("reason", "actor", "since_ms", "until_ms")
@@ -240,7 +239,7 @@ class Verdict(_message.Message):
     member: str
     accepted: bool
     reason: str
-    def __init__(self, member: _Optional[str] = ..., accepted: _Optional[bool] = ..., reason: _Optional[str] = ...) -> None: ...
+    def __init__(self, member: _Optional[str] = ..., accepted: bool = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Move(_message.Message):
     __slots__ = ("slot", "term", "old", "new")
@@ -306,7 +305,7 @@ class Group(_message.Message):
     heirs: _containers.RepeatedScalarFieldContainer[str]
     progress: int
     lineage: Lineage
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: _Optional[bool] = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ...) -> None: ...
 
 class Lineage(_message.Message):
     __slots__ = ("term", "sequence", "writer", "position", "confirmed", "settled")
