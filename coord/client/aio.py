@@ -9,7 +9,7 @@ from typing import Self
 
 from coord.api.v1 import member_pb2
 from coord.client.callbacks import Callback
-from coord.client.channel import Tls, endpoints_or_default
+from coord.client.channel import Tls, Token, endpoints_or_default
 from coord.client.discovery import Client
 from coord.client.driver import SessionDriver
 from coord.client.records import HEALTH, Grant, Primary
@@ -57,7 +57,7 @@ class Member(MemberAliases):
         group: str,
         member: str,
         *,
-        endpoints: Sequence[str] | None = None,
+        endpoints: str | Sequence[str] | None = None,
         address: str = "",
         zone: str = "",
         region: str = "",
@@ -74,13 +74,18 @@ class Member(MemberAliases):
         state_file: str | Path | None = None,
         open_timeout_ms: int = 30_000,
         tls: Tls | None = None,
-        token: str | None = None,
+        token: Token | None = None,
+        discover: bool = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
         tracker: LeaseTracker | None = None,
     ) -> None:
         """`endpoints` defaults to the environment variable COORD_ENDPOINTS (comma separated).
 
+        - `discover`: also use the cluster's other nodes when `endpoints` fail. Turn it off if all
+          traffic must pass through a proxy.
+        - `token` is the token itself, the `Path` of a file that holds it, or a function that returns
+          it. Files, including those of `tls`, and functions are read again for later connections.
         - `state_file` lets a restarted process resume as the same member. Without it, the member id
           stays in use until the old lease has run out.
         - `drillable` allows an operator's drill to kill or freeze this process.
@@ -91,12 +96,13 @@ class Member(MemberAliases):
         """
         self.group = group
         self.member = member
-        self._endpoints = endpoints_or_default(endpoints)
+        self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
         self._callbacks = (on_promote, on_demote, on_at_risk)
         self._state_file = state_file
         self._open_timeout_ms = open_timeout_ms
         self._tls = tls
         self._token = token
+        self._discover = discover
         self._clock = clock or SystemClock()
         self._rng = rng or SystemRandomSource()
         self._witness = witness or os.environ.get(VARIABLE, "")
@@ -125,6 +131,7 @@ class Member(MemberAliases):
             self._endpoints,
             tls=self._tls,
             token=self._token,
+            discover=self._discover,
             clock=self._clock,
             rng=self._rng,
         )

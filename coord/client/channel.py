@@ -3,9 +3,11 @@
 import asyncio
 import itertools
 import os
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeAlias
 
 import grpc
 import grpc.aio
@@ -24,6 +26,8 @@ from coord.errors import (
 )
 
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
+PLAIN_SCHEMES = ("http", "grpc", "tcp", "coord")
+TLS_SCHEMES = ("https", "grpcs")
 
 OPTIONS = (
     # Detects a stopped or unreachable node after two seconds; gRPC's default takes far longer. gRPC
@@ -76,22 +80,62 @@ class Tls:
         return grpc.ssl_channel_credentials(read(self.ca), read(self.key), read(self.cert))
 
 
-def endpoints_or_default(given: Sequence[str] | None) -> list[str]:
-    """Returns `given`, or else the endpoints in the environment variable COORD_ENDPOINTS.
+Token: TypeAlias = str | os.PathLike[str] | Callable[[], str]
+"""A token, the path of a file that holds it, or a function that returns it."""
 
-    Raises InvalidArgument if there are none, or if one is not host:port.
+
+def read_token(token: Token | None) -> str:
+    """May block. Raises OSError, InvalidArgument, or whatever the function raises."""
+    if token is None or isinstance(token, str):
+        return token or ""
+    value = token() if callable(token) else Path(token).read_text(errors="replace")
+    if not isinstance(value, str) or not re.fullmatch(r"[!-~]+", value.strip()):
+        raise InvalidArgument(
+            f"{token} did not provide a token: expected one word of ASCII, as printed by "
+            f"`coordctl token`, in a file or from a plain (not async) function"
+        )
+    return value.strip()
+
+
+def endpoints_or_default(given: str | Sequence[str] | None, *, has_tls: bool = True) -> list[str]:
+    """Returns `given`, or else the endpoints in the environment variable COORD_ENDPOINTS, each as
+    host:port. Accepts lists, comma-separated strings and URLs such as https://host:port.
+
+    Raises InvalidArgument if there are none, if one is malformed, or if a URL asks for TLS although
+    `has_tls` is false.
     """
-    configured = given if given is not None else os.environ.get(ENDPOINTS_VARIABLE, "").split(",")
-    endpoints = [endpoint.strip() for endpoint in configured if endpoint.strip()]
-    if not endpoints:
+    if given is None:
+        given = os.environ.get(ENDPOINTS_VARIABLE, "")
+    items = [given] if isinstance(given, str) else list(given)
+    if not all(isinstance(item, str) for item in items):
+        raise InvalidArgument(f"endpoints must be strings of the form host:port, not {given!r}")
+    parts = ",".join(items).replace(",", " ").split()
+    if not parts:
         raise InvalidArgument(
             f"no coord endpoints are configured: pass endpoints=['host:port', ...] or set "
             f"{ENDPOINTS_VARIABLE}=host:port,... (`coordd dev` prints its endpoints)"
         )
-    for endpoint in endpoints:
-        if not endpoint.rpartition(":")[2].isdigit() or endpoint.startswith(":"):
-            raise InvalidArgument(f"endpoint '{endpoint}' is not of the form host:port")
-    return endpoints
+    return list(dict.fromkeys(_parse_endpoint(part, has_tls) for part in parts))
+
+
+def _parse_endpoint(text: str, has_tls: bool) -> str:
+    scheme, is_url, rest = text.partition("://")
+    scheme, endpoint = scheme.lower(), text
+    if is_url and scheme != "dns":  # gRPC resolves dns:///host:port itself.
+        if scheme not in PLAIN_SCHEMES + TLS_SCHEMES:
+            raise InvalidArgument(
+                f"endpoint '{text}' has an unknown scheme: use host:port or https://host:port"
+            )
+        if scheme in TLS_SCHEMES and not has_tls:
+            raise InvalidArgument(
+                f"endpoint '{text}' asks for TLS, but no CA is configured: pass "
+                f"tls=coord.Tls(ca=...), or --ca to coordctl, or set ca in agent.toml"
+            )
+        endpoint = rest.removesuffix("/")
+    host, _, port = endpoint.rpartition(":")
+    if not host or "@" in host or not port.isdecimal() or int(port) > 65535:
+        raise InvalidArgument(f"endpoint '{text}' is not of the form host:port")
+    return endpoint
 
 
 def dial(

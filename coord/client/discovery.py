@@ -9,7 +9,7 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
-from coord.client.channel import OPTIONS, Tls, endpoints_or_default, error_of
+from coord.client.channel import OPTIONS, Tls, Token, endpoints_or_default, error_of
 from coord.client.records import (
     Change,
     MemberStatus,
@@ -47,11 +47,12 @@ class Client:
     @accept_old_keywords
     def __init__(
         self,
-        endpoints: Sequence[str] | None = None,
+        endpoints: str | Sequence[str] | None = None,
         *,
         timeout_ms: int = 5_000,
         tls: Tls | None = None,
-        token: str | None = None,
+        token: Token | None = None,
+        discover: bool = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
     ) -> None:
@@ -59,9 +60,10 @@ class Client:
         self._timeout_ms = timeout_ms
         self._clock = clock or SystemClock()
         self._pool = ChannelPool(
-            endpoints_or_default(endpoints),
+            endpoints_or_default(endpoints, has_tls=tls is not None),
             tls=tls,
             token=token,
+            discover=discover,
             clock=self._clock,
             rng=rng or SystemRandomSource(),
             options=OPTIONS,

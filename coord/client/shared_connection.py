@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
-from coord.client.channel import Tls, endpoints_or_default
+from coord.client.channel import Tls, Token, endpoints_or_default
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch
@@ -46,9 +46,10 @@ class SharedConnection(SharedConnectionAliases):
     def __init__(
         self,
         *,
-        endpoints: Sequence[str] | None = None,
+        endpoints: str | Sequence[str] | None = None,
         tls: Tls | None = None,
-        token: str | None = None,
+        token: Token | None = None,
+        discover: bool = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
     ) -> None:
@@ -56,10 +57,11 @@ class SharedConnection(SharedConnectionAliases):
         self._options: dict[str, Any] = {
             "tls": tls,
             "token": token,
+            "discover": discover,
             "clock": clock or SystemClock(),
             "rng": rng or SystemRandomSource(),
         }
-        self._endpoints = endpoints_or_default(endpoints)
+        self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
         self._streams: dict[str, _MultiplexedStream] = {}
         self.batch_window_s = 0.0
         """How long a heartbeat waits for others; 0 until a session has reported its interval."""

@@ -13,7 +13,16 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import MEMBER_OPTIONS, Tls, dial, error_of, metadata_for, open_channel
+from coord.client.channel import (
+    MEMBER_OPTIONS,
+    Tls,
+    Token,
+    dial,
+    error_of,
+    metadata_for,
+    open_channel,
+    read_token,
+)
 from coord.client.endpoints import Endpoints
 from coord.errors import CoordError
 from coord.logqueue import sdk_logger
@@ -44,14 +53,15 @@ class ChannelPool:
         endpoints: Sequence[str],
         *,
         tls: Tls | None,
-        token: str | None,
+        token: Token | None,
         clock: Clock,
         rng: RandomSource,
+        discover: bool = True,
         options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
     ) -> None:
         """`options` are the gRPC options of each channel."""
         self.endpoints = Endpoints(endpoints, rng)
-        self.metadata = metadata_for(token)
+        self.metadata = metadata_for(read_token(token))
         self.clock = clock
         self._tls = tls
         self._options = options

@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, Self, TypedDict, TypeVar, Unpack
 
 from coord.client import aio
-from coord.client.channel import Tls
+from coord.client.channel import Tls, Token
 from coord.client.records import Change, Grant, MemberStatus, Primary
 from coord.client.session import LeaseTracker
 from coord.compat import SyncMemberAliases
@@ -31,7 +31,7 @@ CANCEL_TIMEOUT_S = 0.5
 class MemberOptions(TypedDict, total=False):
     """The keyword arguments of `coord.Member`."""
 
-    endpoints: Sequence[str] | None
+    endpoints: str | Sequence[str] | None
     address: str
     zone: str
     region: str
@@ -45,7 +45,8 @@ class MemberOptions(TypedDict, total=False):
     state_file: str | Path | None
     open_timeout_ms: int
     tls: Tls | None
-    token: str | None
+    token: Token | None
+    discover: bool
     clock: Clock | None
     rng: RandomSource | None
     tracker: LeaseTracker | None
@@ -56,7 +57,8 @@ class ClientOptions(TypedDict, total=False):
 
     timeout_ms: int
     tls: Tls | None
-    token: str | None
+    token: Token | None
+    discover: bool
     clock: Clock | None
     rng: RandomSource | None
 
@@ -204,7 +206,7 @@ class Client:
     """
 
     def __init__(
-        self, endpoints: Sequence[str] | None = None, **options: Unpack[ClientOptions]
+        self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
     ) -> None:
         self._client = aio.Client(endpoints, **options)
         self._thread = _LoopThread("coord-client")
