@@ -22,6 +22,7 @@ from coord.engine.transport.connection import HELLO_BYTES, Link
 from coord.errors import ConfigError
 from coord.server.serve import start_server
 from coord.store.v1 import peer_pb2
+from coord.wire.fields import is_repeated
 from tests.engine.transport.nodes import N1, N2, Node, address_table
 from tests.server.one_node import OneNode, RandomSource
 
@@ -63,7 +64,7 @@ def _values(field: FieldDescriptor) -> st.SearchStrategy[Any]:
         one = st.integers(-1, 5)
     else:
         one = PLAIN[field.cpp_type]
-    return st.lists(one, max_size=3) if field.is_repeated else one
+    return st.lists(one, max_size=3) if is_repeated(field) else one
 
 
 # ---- configuration ----

@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.core.nodes import FEATURE_LEVEL
 from coord.store.v1 import command_pb2, peer_pb2, record_pb2
+from coord.wire.fields import is_repeated
 from tests.releases.replay import replay_state
 
 ROOT = Path(__file__).parents[2]
@@ -71,7 +72,7 @@ def _fill(message: Message, field: FieldDescriptor, choice: int, depth: int) -> 
         elif depth:
             part = filled_message(field.message_type, choice, depth - 1)
             here = getattr(message, field.name)
-            (here.add() if field.is_repeated else here).CopyFrom(part)
+            (here.add() if is_repeated(field) else here).CopyFrom(part)
         return
     if field.enum_type is not None:
         value = field.enum_type.values[-1].number
@@ -80,7 +81,7 @@ def _fill(message: Message, field: FieldDescriptor, choice: int, depth: int) -> 
         value = text.encode() if field.type == FieldDescriptor.TYPE_BYTES else text
     else:
         value = True if field.cpp_type == FieldDescriptor.CPPTYPE_BOOL else field.number
-    if field.is_repeated:
+    if is_repeated(field):
         getattr(message, field.name).append(value)
     else:
         setattr(message, field.name, value)

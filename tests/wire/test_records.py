@@ -9,6 +9,7 @@ import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
 from coord.core import commands, schedule, spec, state
+from coord.wire.fields import is_repeated
 from coord.wire.records import find_message_class
 
 RECORDS = [
@@ -50,10 +51,10 @@ def fits(hint: Any, field: FieldDescriptor) -> bool:
     if get_origin(hint) is tuple:
         item = get_args(hint)[0]
         name = "Label" if get_origin(item) is tuple else None
-        return field.is_repeated and is_one(item, field, name)
+        return is_repeated(field) and is_one(item, field, name)
     if get_origin(hint) is types.UnionType:
-        return not field.is_repeated and is_one(get_args(hint)[0], field)
-    return not field.is_repeated and is_one(hint, field)
+        return not is_repeated(field) and is_one(get_args(hint)[0], field)
+    return not is_repeated(field) and is_one(hint, field)
 
 
 def is_one(hint: Any, field: FieldDescriptor, name: str | None = None) -> bool:

@@ -14,6 +14,8 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from coord.wire.fields import is_repeated
+
 WIDTH = 100
 GAP = "  "
 MIN_LAST_COLUMN = 24
@@ -168,10 +170,10 @@ def sanitize(message: Message) -> None:
                 for key in [key for key in value if not (key + str(value[key])).isprintable()]:
                     value[printable(key)] = printable(value.pop(key))
             else:
-                for part in value if field.is_repeated else [value]:
+                for part in value if is_repeated(field) else [value]:
                     sanitize(part)
         elif field.type == field.TYPE_STRING:
-            if field.is_repeated:
+            if is_repeated(field):
                 value[:] = [printable(text) for text in value]
             elif not value.isprintable():
                 setattr(message, field.name, printable(value))

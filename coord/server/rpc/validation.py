@@ -16,6 +16,7 @@ from coord.api.v1 import member_pb2
 from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument
 from coord.wire.api import LABELS_MAX, LATEST_MS, NUMBER_MAX, TEXT_MAX
+from coord.wire.fields import is_repeated
 
 HEIRS_MAX: Final = 100
 LINEAGE_MAX_BYTES: Final = 256 << 10
@@ -100,12 +101,12 @@ def validate_request(request: Message) -> None:
     value: Any
     for field, value in request.ListFields():
         key = prefix + field.name
-        if field.is_repeated and len(value) > (limit := _ENTRIES_MAX.get(key, 0)):
+        if is_repeated(field) and len(value) > (limit := _ENTRIES_MAX.get(key, 0)):
             raise _invalid(field, f"at most {limit} entries, not {len(value)}")
         if key in _MESSAGE_BYTES_MAX and value.ByteSize() > (limit := _MESSAGE_BYTES_MAX[key]):
             raise _invalid(field, f"at most {limit} bytes, not {value.ByteSize()}")
         if key not in _ANY_VALUE:
-            for item in value if field.is_repeated else (value,):
+            for item in value if is_repeated(field) else (value,):
                 _check_value(key, field, item)
 
 

@@ -19,6 +19,7 @@ from coord.server.admin import operations
 from coord.server.monitoring.probes import probe_address
 from coord.server.rpc.validation import validate_request
 from coord.wire.commands import encode_command
+from coord.wire.fields import is_repeated
 from coord.wire.json import to_json_dict
 from coord.wire.schedule import appointment_to_proto
 from coord.wire.states import decode_state, encode_state
@@ -52,7 +53,7 @@ def variants(descriptor):
             values += [{"k": LONG}, {str(number): "" for number in range(5_000)}]
         else:
             values = list(variants(nested)) if nested else extremes(field)
-            if field.is_repeated:
+            if is_repeated(field):
                 values = [[value] for value in values] + [[values[0]] * 30_000]
         yield from ({field.name: value} for value in values)
 
