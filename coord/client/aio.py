@@ -1,5 +1,6 @@
 """The asyncio API: `Member` joins a group and holds its lease, `Client` looks up the primary."""
 
+import asyncio
 import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
@@ -9,14 +10,16 @@ from typing import Self
 
 from coord.api.v1 import member_pb2
 from coord.client.callbacks import Callback
+from coord.client.calls import check_callback
 from coord.client.channel import Tls, Token, endpoints_or_default
 from coord.client.discovery import Client
-from coord.client.driver import SessionDriver
+from coord.client.driver import SessionDriver, closed_error
 from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
 from coord.client.stream import ChannelPool
 from coord.client.witness import VARIABLE, register, register_child
+from coord.client.work import Work, WorkRunner
 from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
@@ -28,7 +31,7 @@ __all__ = ["Client", "Member"]
 
 
 class Member(MemberAliases):
-    """A member of a group, for the duration of an `async with` block.
+    """A member of a group, in an `async with` block or between `start` and `close`.
 
     >>> async def serve():
     ...     async with coord.Member("payments", "gateway-1", address="10.0.0.1:9001") as member:
@@ -37,18 +40,22 @@ class Member(MemberAliases):
     >>> asyncio.run(serve())
     (0, True, True)
 
-    Entering the block opens a session. It raises AlreadyExists if the member id is live elsewhere,
-    NotFound if there is no such group, and Unavailable if no node opens a session within
-    `open_timeout_ms`. A session that is lost later is reopened automatically. Leaving the block
-    stops the work and closes the session, so that a standby need not wait for the lease to end.
+    Entering the block calls `start`, and leaving it calls `close`. A session that is lost in
+    between is reopened automatically. Most services need only `run_while_primary`.
 
     Callbacks receive a `Grant` and may be functions or coroutine functions. Functions run in the
-    event loop and must not block.
+    event loop and must not block. Exceptions are logged; SystemExit and KeyboardInterrupt also end
+    the main thread's event loop.
 
-    - `on_promote`: start the work. If it raises, the member steps down.
+    - `on_promote`: start the work. If it raises, the member steps down, and waits 0.5 s before it
+      accepts the slot again. The wait doubles with each failure, up to 10 s.
     - `on_demote`: the member is no longer primary; stop the work. The slot moves when this returns
       or raises, so keep it short. A running `on_promote` coroutine is cancelled first.
     - `on_at_risk`: the lease ends soon unless a heartbeat is acknowledged.
+
+    If a demotion takes more than 10 s (in a switchover, the group's `release_timeout`), the member
+    lets its lease run out, cancels the callback and rejoins. If the callback is still running 5 s
+    later, or blocks the event loop for 15 s beyond the lease, the process exits with status 70.
     """
 
     @accept_old_keywords
@@ -79,6 +86,7 @@ class Member(MemberAliases):
         clock: Clock | None = None,
         rng: RandomSource | None = None,
         tracker: LeaseTracker | None = None,
+        end_stuck_callbacks: bool = True,
     ) -> None:
         """`endpoints` defaults to the environment variable COORD_ENDPOINTS (comma separated).
 
@@ -86,14 +94,20 @@ class Member(MemberAliases):
           traffic must pass through a proxy.
         - `token` is the token itself, the `Path` of a file that holds it, or a function that returns
           it. Files, including those of `tls`, and functions are read again for later connections.
-        - `state_file` lets a restarted process resume as the same member. Without it, the member id
-          stays in use until the old lease has run out.
+        - `state_file` lets a restarted process resume as the same member. Without it, the process
+          joins as a new one when the old lease has run out.
         - `drillable` allows an operator's drill to kill or freeze this process.
         - `witness` is the socket of the coord-agent on this host, by default the environment
           variable COORD_WITNESS. With it, a killed process is replaced at once instead of when its
           lease ends (see `register_child`).
         - `tracker` is for a process that continues another's session (see `handoff.py`).
+        - With `end_stuck_callbacks=False`, code that does not stop is neither cancelled again nor
+          ends the process. The member stays out of the group until that code returns.
         """
+        callbacks = {"on_promote": on_promote, "on_demote": on_demote, "on_at_risk": on_at_risk}
+        for name, callback in callbacks.items():
+            if callback is not None:
+                check_callback(name, callback, "grant")
         self.group = group
         self.member = member
         self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
@@ -108,7 +122,11 @@ class Member(MemberAliases):
         self._witness = witness or os.environ.get(VARIABLE, "")
         self._report = member_pb2.Beat(health=HEALTH["healthy"])
         self._tracker = tracker
+        self._end_stuck_callbacks = end_stuck_callbacks
         self._driver: SessionDriver | None = None
+        self._start_lock = asyncio.Lock()
+        self._closing: asyncio.Task[None] | None = None
+        self._left_block = False
         self.pool_factory = self._create_pool
         """Creates the member's connections. `SharedConnection` replaces it."""
         self._open_request = member_pb2.Open(
@@ -162,11 +180,13 @@ class Member(MemberAliases):
     def set_update_callback(self, call: Callable[[], object]) -> None:
         """Runs `call` after each message from the coordinator, which may have extended the lease or
         named another primary."""
+        check_callback("the update callback", call)
         self._require_driver().on_update = call
 
     def set_drill_handler(self, perform: Callable[[str, int, str], object]) -> None:
         """Makes drills call `perform(kind, duration_ms, drill_id)` instead of killing or freezing
         this process."""
+        check_callback("the drill handler", perform, "kind", "duration_ms", "drill_id")
         self._require_driver().perform_drill = perform
 
     def simulate_partition(self, for_ms: int) -> None:
@@ -179,14 +199,39 @@ class Member(MemberAliases):
         return None if self._driver is None else self._driver.owners.get(slot)
 
     async def until_primary(self, slot: int = 0) -> Grant:
-        """Waits until this member owns the slot. Does not wait for `on_promote` to finish."""
+        """Waits until this member owns the slot. Does not wait for `on_promote` to finish. Raises
+        Unavailable if `close` is called meanwhile."""
         driver = self._require_driver()
-        await driver.until(lambda: driver.ownership.term(slot) is not None)
+
+        def closed() -> bool:
+            # After an `async with` block, programs cancel their waiting tasks and expect no error.
+            return driver.leaving and not self._left_block
+
+        await driver.until(lambda: driver.ownership.term(slot) is not None or closed())
+        if closed():
+            raise closed_error(f"{self.group}/{self.member}")
         return Grant(self.group, slot, driver.ownership.term(slot) or 0)
+
+    async def run_while_primary(
+        self, work: Work, slot: int = 0, *, stop_margin_ms: int | None = None
+    ) -> None:
+        """Runs `await work(grant)` whenever this member owns the slot, until this call is cancelled
+        or the member is closed. Both cancel the work and wait for it to end.
+
+        The work starts after `on_promote` has returned. On demotion it is cancelled, and the slot
+        is released only after it has ended. It is also cancelled `stop_margin_ms` before the lease
+        ends (by default a quarter of the lease), and started again if the lease is renewed after
+        all. Cleanup that outlasts the lease is cancelled too.
+
+        If the work raises, the member logs that and steps down, as for `on_promote`. If it returns,
+        the member stays primary. In both cases it starts again at the next promotion.
+        """
+        await WorkRunner(self._require_driver(), work, slot, stop_margin_ms).run()
 
     async def step_down(self, slot: int = 0) -> None:
         """Gives up a slot in favour of another eligible member. Returns once the work has stopped
-        and the release is queued. Does nothing unless this member is primary."""
+        and the release is queued; in a callback or the work, it does not wait. Does nothing unless
+        this member is primary."""
         if self.is_primary(slot):
             await self._require_driver().step_down(slot)
 
@@ -234,28 +279,38 @@ class Member(MemberAliases):
         if self._open_request.witness:
             await register_child(self._witness, self._open_request.witness, pid)
 
+    async def start(self) -> None:
+        """Joins the group. Does nothing if the member has joined already.
+
+        If the member id is still in use, as after a crash, this waits for the old lease to end. It
+        raises AlreadyExists if the other process keeps renewing that lease, NotFound if there is no
+        such group, and Unavailable if no node answers for `open_timeout_ms`.
+        """
+        async with self._start_lock:
+            if self._closing is not None and not self._closing.done():
+                await asyncio.wait({self._closing})
+            if self._driver is None or self._driver.closed:
+                self._closing, self._left_block = None, False
+                await self._join()
+
+    async def close(self) -> None:
+        """Stops the work and leaves the group, so that a standby need not wait for the lease to
+        end. May be called repeatedly, and before `start`. It continues if the caller is cancelled.
+        In a callback or the work, it does not wait."""
+        driver = self._driver
+        if driver is not None and driver.ownership.inherited:
+            return  # The session belongs to the parent process.
+        if self._closing is None or self._closing.cancelled():
+            self._closing = asyncio.create_task(self._leave())
+        if driver is not None and driver.callbacks.caller is not None:
+            # Leaving waits for the caller. One step begins it, and one delivers the cancellation.
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+        elif not self._closing.done():
+            await asyncio.shield(self._closing)
+
     async def __aenter__(self) -> Self:
-        if self._witness:
-            self._open_request.witness = await register(self._witness, self.group, self.member)
-        on_promote, on_demote, on_at_risk = self._callbacks
-        self._registration = Registration(self._open_request, self._rng, self._state_file)
-        await self._registration.load()
-        self._driver = SessionDriver(
-            self._open_request,
-            self._registration,
-            self.pool_factory(),
-            on_promote=on_promote,
-            on_demote=on_demote,
-            on_at_risk=on_at_risk,
-            tracker=self._tracker or LeaseTracker(UNCONFIRMED_MAX),
-        )
-        self._driver.report = self._report
-        try:
-            await self._driver.open(self._open_timeout_ms)
-            await self._registration.wait_saved()
-        except BaseException:
-            await self._driver.close()
-            raise
+        await self.start()
         return self
 
     async def __aexit__(
@@ -264,7 +319,42 @@ class Member(MemberAliases):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        driver = self._require_driver()
+        self._left_block = True
+        await self.close()
+
+    async def _join(self) -> None:
+        if self._witness:
+            self._open_request.witness = await register(self._witness, self.group, self.member)
+        on_promote, on_demote, on_at_risk = self._callbacks
+        self._registration = Registration(self._open_request, self._rng, self._state_file)
+        await self._registration.load()
+        if self._closing is not None:
+            raise closed_error(f"{self.group}/{self.member}")
+        self._driver = SessionDriver(
+            self._open_request,
+            self._registration,
+            self.pool_factory(),
+            on_promote=on_promote,
+            on_demote=on_demote,
+            on_at_risk=on_at_risk,
+            tracker=self._tracker or LeaseTracker(UNCONFIRMED_MAX),
+            end_stuck_callbacks=self._end_stuck_callbacks,
+        )
+        self._driver.report = self._report
+        try:
+            await self._driver.open(self._open_timeout_ms)
+            await self._registration.wait_saved()
+        except BaseException:
+            if self._driver.leaving or self.terms():
+                await self.close()  # Work may have started already.
+            else:
+                await self._driver.close()
+            raise
+
+    async def _leave(self) -> None:
+        driver = self._driver
+        if driver is None or driver.closed:
+            return
         try:
             await driver.leave()
             await self._registration.wait_saved()
@@ -273,5 +363,5 @@ class Member(MemberAliases):
 
     def _require_driver(self) -> SessionDriver:
         if self._driver is None:
-            raise Unavailable("the member has not joined yet: use it inside `async with`")
+            raise Unavailable("the member has not joined yet: use `async with`, or await start()")
         return self._driver

@@ -15,9 +15,11 @@ from google.protobuf.duration_pb2 import Duration
 
 from coord.api.v1 import member_pb2
 from coord.client import drill
+from coord.client.backoff import PromotionBackoff
 from coord.client.callbacks import Callback, Callbacks
 from coord.client.handoff import HandoffTracker
 from coord.client.ownership import Ownership
+from coord.client.predecessor import Predecessor, observe
 from coord.client.records import Grant, Primary, primary_from_proto
 from coord.client.registration import Registration
 from coord.client.session import (
@@ -36,6 +38,7 @@ from coord.client.session import (
 from coord.client.stream import ChannelPool, HedgedStreams
 from coord.errors import (
     BY_REASON,
+    AlreadyExists,
     CoordError,
     Rejected,
     SessionLost,
@@ -82,6 +85,7 @@ class SessionDriver:
         on_demote: Callback | None,
         on_at_risk: Callback | None,
         tracker: LeaseTracker | None = None,
+        end_stuck_callbacks: bool = True,
     ) -> None:
         self._open_request = open_request
         self._name = f"{open_request.group}/{open_request.member}"
@@ -89,11 +93,16 @@ class SessionDriver:
         self._pool = pool
         self._tracker = tracker or LeaseTracker()
         self.ownership = Ownership(self._tracker, pool.clock)
-        self._callbacks = Callbacks(
+        self._under_agent = isinstance(tracker, HandoffTracker)
+        """The agent repeats refused joins itself, and its guardian ends work that does not stop."""
+        self.callbacks = Callbacks(
             on_promote,
             on_demote,
             on_at_risk,
-            on_failed=self._promote_failed,
+            lease_ms=lambda: self._tracker.lease_ms,
+            end_stuck=end_stuck_callbacks and not self._under_agent,
+            on_ready=self._notify_waiters,
+            on_failed=self._work_failed,
             on_stopped=self._stopped,
         )
         self._streams = HedgedStreams(
@@ -105,9 +114,13 @@ class SessionDriver:
         self.report = member_pb2.Beat()
         """The health, detail and progress that each heartbeat carries."""
         self.owners: dict[int, Primary] = {}
-        self.on_update: Callable[[], object] = lambda: None
+        self.on_update: Callable[[], object] | None = None
         """Called after each message from the coordinator has been handled."""
         self.perform_drill: Callable[[str, int, str], object] = drill.perform
+        self.leaving = False
+        self.closed = False
+        self._backoff = PromotionBackoff()
+        self._backoff_timer: asyncio.TimerHandle | None = None
         self._actions: deque[Action] = deque()
         self._pending_logs: deque[tuple[int, str, tuple[object, ...]]] = deque()
         self._executing = False
@@ -128,7 +141,7 @@ class SessionDriver:
 
     async def open(self, timeout_ms: int) -> None:
         """Waits until a session is open. Raises Rejected if the coordinator refuses it, and
-        Unavailable after `timeout_ms`."""
+        Unavailable if no node answers for `timeout_ms`."""
         if isinstance(self._tracker, HandoffTracker):
             self._run_actions(self._tracker.resume(self._now()))
         if self._tracker.session is None:
@@ -136,12 +149,42 @@ class SessionDriver:
         else:
             self._first_open = False
         self._streams.connect()
-        opened = await self.until(
-            lambda: self._tracker.session is not None or self._open_error is not None, timeout_ms
+        predecessor = None
+        while True:
+            try:
+                await self._wait_for_session(timeout_ms)
+                return
+            except AlreadyExists as refusal:
+                if self._under_agent:
+                    raise
+                if predecessor is None:
+                    predecessor = Predecessor(self._now(), refusal, timeout_ms)
+                    log.warning(
+                        "%s: an earlier session holds this id; waiting for its lease to end",
+                        self._name,
+                    )
+                if predecessor.is_overdue(self._now()):
+                    request = self._open_request
+                    if predecessor.is_alive(
+                        await observe(self._pool, request.group, request.member)
+                    ):
+                        raise
+            if await self.until(lambda: self.leaving, predecessor.retry_ms):
+                raise closed_error(self._name)
+            self._open_error = None
+            self._request_session()
+
+    async def _wait_for_session(self, timeout_ms: int) -> None:
+        tracker = self._tracker
+        answered = await self.until(
+            lambda: tracker.session is not None or self._open_error is not None or self.leaving,
+            timeout_ms,
         )
         if self._open_error is not None:
             raise self._open_error
-        if not opened:
+        if self.leaving and self._first_open:
+            raise closed_error(self._name)
+        if not answered:
             member, group = self._open_request.member, self._open_request.group
             tried = ", ".join(self._pool.endpoints)
             raise Unavailable(
@@ -152,6 +195,8 @@ class SessionDriver:
 
     async def leave(self) -> None:
         """Stops the work, closes the session, and waits briefly for the confirmation."""
+        self.leaving = True
+        self._notify_waiters()
         self._run_actions(self._tracker.leave(self._now()))
         # Heartbeats continue while the work stops.
         if not await self.until(lambda: not self._tracker.stopping, STOP_TIMEOUT_MS):
@@ -161,20 +206,54 @@ class SessionDriver:
         if not confirmed:
             self._streams.switch_node()
             confirmed = await self.until(lambda: self._pending_close is None, CLOSE_TIMEOUT_MS // 2)
-        if confirmed:
+        if confirmed and not self._first_open:
             self._registration.closed()
 
     async def close(self) -> None:
-        for timer in (self._tick_timer, self._open_timer, self._release_timer):
+        if self.closed:
+            return
+        self.leaving = self.closed = True
+        self._notify_waiters()
+        for timer in (self._tick_timer, self._open_timer, self._release_timer, self._backoff_timer):
             if timer is not None:
                 timer.cancel()
-        self._callbacks.cancel()
+        self.callbacks.close()
         await self._streams.close()
         await self._pool.close()
 
     async def step_down(self, slot: int) -> None:
+        if self.callbacks.is_starting(slot):
+            # Without a wait, code that always steps down would be promoted in a tight loop.
+            self.fail_slot(slot, "its callback or work stepped down")
+        else:
+            self._run_actions(self._tracker.step_down(self._now(), slot))
+        if self.callbacks.caller is None:
+            await self.until(lambda: slot not in self._tracker.stopping or self.closed)
+        else:
+            await asyncio.sleep(0)  # The demotion may wait for the caller, and cancels it here.
+
+    def fail_slot(self, slot: int, reason: str) -> None:
+        """Steps down so that another member can try, and waits before accepting the slot again."""
+        if self.closed or self.ownership.term(slot) is None:
+            return
+        wait_ms = self._backoff.failed(self._now(), slot, reason)
+        self._log(
+            logging.WARNING,
+            "%s: %s; slot %d is not accepted again for %d ms",
+            *(self._name, reason, slot, wait_ms),
+        )
+        self._tracker.defer(slot)
+        if self._backoff_timer is not None:
+            self._backoff_timer.cancel()
+        # One more ms, because the clock's readings are rounded down.
+        loop = asyncio.get_running_loop()
+        self._backoff_timer = loop.call_later((wait_ms + 1) / 1000, self._end_backoff)
         self._run_actions(self._tracker.step_down(self._now(), slot))
-        await self.until(lambda: slot not in self._tracker.stopping)
+        self.expedite_heartbeat()
+
+    def _end_backoff(self) -> None:
+        self._run_actions(self._tracker.end_deferrals(self._now()))
+        self.expedite_heartbeat()
 
     def simulate_partition(self, for_ms: int) -> None:
         self._streams.simulate_partition(for_ms)
@@ -196,6 +275,8 @@ class SessionDriver:
 
     def _run_actions(self, actions: list[Action]) -> None:
         """Executes the actions in order, including those that they trigger."""
+        if self.closed:
+            return
         self._actions.extend(actions)
         if self._executing:
             return
@@ -225,16 +306,17 @@ class SessionDriver:
                 # The process may have been paused since the tracker decided this.
                 if self.ownership.term(slot) == term:
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
-                    self._callbacks.promote(self._grant(slot, term))
+                    self._backoff.promoted(self._now(), slot, owned=self._owned())
+                    self.callbacks.promote(self._grant(slot, term))
                     self._notify_waiters()
-            case Demote(slot, term, why):
+            case Demote(slot, term, why, timeout_ms):
                 self._log(logging.INFO, "demoted: %s: %s", self._describe(slot, term), why)
-                self._callbacks.demote(self._grant(slot, term, why))
+                self.callbacks.demote(self._grant(slot, term, why), timeout_ms)
             case WarnAtRisk(left_ms):
                 why = f"no recent heartbeat was acknowledged; the lease ends in {left_ms} ms"
                 self._log(logging.WARNING, "at risk: %s: %s", self._name, why)
                 for slot, term in self.ownership.terms().items():
-                    self._callbacks.at_risk(self._grant(slot, term, why))
+                    self.callbacks.at_risk(self._grant(slot, term, why))
             case SendReleased():
                 self._released.append(action)
             case SendClose():
@@ -256,6 +338,7 @@ class SessionDriver:
     def _send_heartbeat(self, action: SendHeartbeat) -> None:
         message = member_pb2.Beat()
         message.CopyFrom(self.report)
+        self._backoff.adjust_health(self._now(), message, owned=self._owned())
         message.session_id = action.session
         message.sequence = action.sequence
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
@@ -298,16 +381,16 @@ class SessionDriver:
         self._run_actions(self._tracker.stopped(self._now(), grant.slot, grant.term))
         self._notify_waiters()
 
-    def _promote_failed(self, grant: Grant) -> None:
-        """Steps down after on_promote has raised, so that another member can try."""
+    def _work_failed(self, grant: Grant, reason: str) -> None:
         if self.ownership.term(grant.slot) == grant.term:
-            self._run_actions(self._tracker.step_down(self._now(), grant.slot))
+            self.fail_slot(grant.slot, reason)
 
     # Messages from the coordinator.
 
     def _on_response(self, response: member_pb2.SessionResponse) -> None:
         self._handle_response(response)
-        self.on_update()
+        if self.on_update is not None:
+            self.callbacks.notify("the update callback", self.on_update)
 
     def _handle_response(self, response: member_pb2.SessionResponse) -> None:
         now, tracker = self._now(), self._tracker
@@ -315,6 +398,7 @@ class SessionDriver:
             case "acks":
                 for ack in response.acks.acks:
                     self._run_actions(tracker.acked(now, ack.session_id, ack.sequence))
+                self._notify_waiters()
             case "roles":
                 roles = response.roles
                 owned = {entry.slot: entry.term for entry in roles.owned}
@@ -346,8 +430,12 @@ class SessionDriver:
             case "drill_requested":
                 drill_request = response.drill_requested
                 if self._open_request.drillable and drill_request.session_id == tracker.session:
-                    self.perform_drill(
-                        drill_request.kind, _ms(drill_request.duration), drill_request.drill_id
+                    self.callbacks.notify(
+                        "the drill handler",
+                        self.perform_drill,
+                        drill_request.kind,
+                        _ms(drill_request.duration),
+                        drill_request.drill_id,
                     )
 
     def _handle_opened(self, opened: member_pb2.Opened) -> None:
@@ -422,6 +510,9 @@ class SessionDriver:
     def _now(self) -> int:
         return self._pool.clock.member_ms()
 
+    def _owned(self) -> int:
+        return len(self._tracker.authority.terms)
+
     def _notify_waiters(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
@@ -431,6 +522,10 @@ class SessionDriver:
 
     def _describe(self, slot: int, term: int) -> str:
         return f"{self._name} slot {slot} term {term}"
+
+
+def closed_error(name: str) -> Unavailable:
+    return Unavailable(f"member {name} was closed; call start() to join the group again")
 
 
 def _ms(duration: Duration) -> int:

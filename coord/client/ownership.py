@@ -23,6 +23,11 @@ class Ownership:
         """The session's lease duration; 0 before there is a session."""
         return self._tracker.lease_ms
 
+    @property
+    def inherited(self) -> bool:
+        """True in a forked child."""
+        return os.getpid() != self._pid
+
     def left_ms(self) -> int:
         """Time until the lease ends if no further heartbeat is acknowledged; 0 once it has
         ended."""

@@ -81,6 +81,8 @@ class Demote:
     slot: int
     term: int
     why: str
+    timeout_ms: int = field(default=STOP_TIMEOUT_MS, compare=False)
+    """Heartbeats cease if the work has not stopped within this time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,6 +222,7 @@ class LeaseTracker:
         # Keyed by slot. A group has few enough slots to remember all that this member ever owned.
         self._offered: dict[int, int] = {}
         self._candidates: OrderedDict[int, None] = OrderedDict()  # Slots to promote next.
+        self._deferred: set[int] = set()
         self._highest: dict[int, int] = {}
         self._given_up: dict[int, int] = {}
         self._stopping = StoppingWork()
@@ -352,6 +355,16 @@ class LeaseTracker:
             actions += self._release(slot, self._offered[slot], stepping_down=True)
         return actions + self._due(now)
 
+    def defer(self, slot: int) -> None:
+        """Accepts no further term of the slot until `end_deferrals`. One that is offered meanwhile
+        is released at once if the coordinator asks for it."""
+        self._deferred.add(slot)
+
+    def end_deferrals(self, now: int) -> list[Action]:
+        self._candidates.update(dict.fromkeys(sorted(self._deferred)))
+        self._deferred.clear()
+        return self.tick(now)
+
     def stopped(self, now: int, slot: int, term: int) -> list[Action]:
         """The work that a Demote applied to has stopped."""
         actions = self._expire(now)
@@ -436,7 +449,7 @@ class LeaseTracker:
         taken: dict[int, int] = {}
         while self._candidates and len(self._unconfirmed) + len(taken) < self._unconfirmed_max:
             slot, _ = self._candidates.popitem(last=False)
-            if slot in self._offered and slot not in self.stopping:
+            if slot in self._offered and slot not in self.stopping and slot not in self._deferred:
                 taken[slot] = self._offered.pop(slot)
         if taken:
             self._terms.update(taken)
@@ -488,7 +501,7 @@ class LeaseTracker:
             self._unconfirmed.pop(slot, None)
             stopping = Stopping(term, released, stepping_down)
             self._stopping.add(slot, stopping, by_ms=now + timeout_ms)
-            actions.append(Demote(slot, term, why))
+            actions.append(Demote(slot, term, why, timeout_ms))
         self.authority = replace(self.authority)
         return actions
 

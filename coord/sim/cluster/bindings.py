@@ -16,7 +16,7 @@ from typing import Any
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio, callbacks, driver, endpoints, stream
+from coord.client import aio, callbacks, calls, driver, endpoints, stream
 from coord.client.registration import Registration
 from coord.errors import CoordError
 from coord.sim.env.kernel import START_TIME, TOKEN, current
@@ -79,6 +79,10 @@ async def _register(socket: str, group: str, member: str) -> str:
     return caller.witness_id
 
 
+async def _observe(pool: stream.ChannelPool, group: str, member: str) -> None:
+    """Simulated nodes serve only session streams."""
+
+
 def _read_registry(folder: Path) -> list[registry.MonitoredMember]:
     kernel = current().kernel
     stored = kernel.read(registry.FILE)
@@ -107,6 +111,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
     try:
         patches.replace(aio, "Registration", SimRegistration)
         patches.replace(aio, "register", _register)
+        patches.replace(driver, "observe", _observe)
         patches.replace(guardian_client, "asyncio", _ASYNCIO)
         patches.replace(guardian_client, "steady_ns", lambda: current().clock.steady_ns())
         patches.replace(registry, "read", _read_registry)
@@ -119,7 +124,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         patches.replace(procfs, "_check_namespace", lambda: None)
         for module in (agent, procfs, monitor):
             patches.replace(module, "os", _OS)
-        for module in (driver, callbacks, agent, guardian_client, monitor):
+        for module in (driver, callbacks, calls, agent, guardian_client, monitor):
             patches.replace(module, "log", SimLog(module.log))
         patches.replace(
             endpoints, "BACKOFF_MS", tuple(ms * time_scale for ms in endpoints.BACKOFF_MS)

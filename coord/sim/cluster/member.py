@@ -200,6 +200,7 @@ class SimMember:
         """As `SharedConnection.member`, on the simulated network."""
         options |= {
             "witness": "simulated",
+            "end_stuck_callbacks": False,  # That would end the simulator's own process.
             "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.time_scale),
         }
         client = Member(

@@ -1,0 +1,109 @@
+"""`Member.run_while_primary`: runs a coroutine function for as long as a slot is safely owned."""
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TypeAlias
+
+from coord.client.calls import Call, check_callback
+from coord.client.driver import SessionDriver
+from coord.client.records import Grant
+from coord.client.session import STOP_TIMEOUT_MS
+from coord.errors import InvalidArgument
+from coord.logqueue import sdk_logger
+
+log = sdk_logger("coord.client")
+
+Work: TypeAlias = Callable[[Grant], Awaitable[object]]
+
+LATE_MS = 20
+"""Time for the cleanup of work that could be cancelled only after the lease had ended."""
+
+
+class WorkRunner:
+    """Starts the work and cancels it near the lease's end. `Callbacks` cancels it on demotion."""
+
+    def __init__(self, driver: SessionDriver, work: Work, slot: int, margin_ms: int | None) -> None:
+        check_callback("work", work, "grant")
+        if slot < 0:
+            raise InvalidArgument(f"slot must be 0 or more, not {slot}")
+        if margin_ms is not None and not 0 <= margin_ms <= driver.ownership.lease_ms // 2:
+            raise InvalidArgument(
+                f"stop_margin_ms must be between 0 and half of the group's lease of "
+                f"{driver.ownership.lease_ms} ms, not {margin_ms}: lower it, or raise the lease"
+            )
+        self._driver = driver
+        self._work = work
+        self._slot = slot
+        self._margin_ms = margin_ms
+        self._finished_term: int | None = None
+        self._not_async = False
+
+    async def run(self) -> None:
+        driver = self._driver
+        while True:
+            await driver.until(lambda: driver.leaving or self._startable_grant() is not None)
+            if driver.leaving:
+                return
+            if (grant := self._startable_grant()) is not None:
+                await self._supervise(driver.callbacks.start_work(grant, self._call_work), grant)
+            if self._not_async:
+                raise InvalidArgument(
+                    "work returned nothing to await: define it with `async def`, or use "
+                    "coord.sync.Member for blocking work"
+                )
+
+    def _startable_grant(self) -> Grant | None:
+        grant = self._driver.callbacks.ready_grant(self._slot)
+        if grant is None or grant.term == self._finished_term or self._safe_ms() <= 0:
+            return None
+        return grant
+
+    def _safe_ms(self) -> int:
+        """The time until the work has to be cancelled, unless the lease is renewed."""
+        ownership = self._driver.ownership
+        margin_ms = ownership.lease_ms // 4 if self._margin_ms is None else self._margin_ms
+        return ownership.left_ms() - min(margin_ms, ownership.lease_ms // 2)
+
+    async def _call_work(self, grant: Grant) -> None:
+        if self._driver.ownership.term(grant.slot) != grant.term:
+            return  # The slot was lost before this task's first step.
+        result = self._work(grant)
+        self._not_async = not inspect.isawaitable(result)
+        while inspect.isawaitable(result):
+            result = await result
+
+    async def _supervise(self, call: Call, grant: Grant) -> None:
+        """Returns when the work has ended."""
+        try:
+            while not call.done and (safe_ms := self._safe_ms()) > 0:
+                await call.wait(safe_ms)
+            if not call.done and not call.cancel_requested:
+                log.warning("%s is cancelled, because the lease is about to end", call.name)
+            await self._stop(call)
+            await call.wait()
+        except asyncio.CancelledError:
+            await self._stop(call)
+            raise
+        if not call.cancel_requested:
+            self._finished_term = grant.term
+            if not call.failure:
+                log.info("%s has returned; it starts again at the next promotion", call.name)
+
+    async def _stop(self, call: Call) -> None:
+        """Cancels the work and waits for it, at most for STOP_TIMEOUT_MS."""
+        call.cancel()
+        ownership = self._driver.ownership
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STOP_TIMEOUT_MS / 1000):
+                while not call.done and (left_ms := ownership.left_ms()) > 0:
+                    await call.wait(left_ms)
+                await call.wait(LATE_MS)
+                if not call.done:
+                    # Libraries sometimes swallow a cancellation.
+                    log.error("%s has outlasted the lease and is cancelled again", call.name)
+                    call.cancel(again=True)
+                    await call.wait()
+        if not call.done:  # The demotion ends it, or else the process.
+            self._driver.fail_slot(self._slot, "the work did not stop")
