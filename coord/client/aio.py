@@ -92,8 +92,8 @@ class Member(MemberAliases):
 
         - `discover`: also use the cluster's other nodes when `endpoints` fail. Turn it off if all
           traffic must pass through a proxy.
-        - `token` is the token itself, the `Path` of a file that holds it, or a function that returns
-          it. Files, including those of `tls`, and functions are read again for later connections.
+        - `token` is the token itself, the `Path` of a file that holds it, or a function that
+          returns it. Files, also those of `tls`, and functions are read again for new connections.
         - `state_file` lets a restarted process resume as the same member. Without it, the process
           joins as a new one when the old lease has run out.
         - `drillable` allows an operator's drill to kill or freeze this process.

@@ -54,7 +54,11 @@ class Callbacks:
     ) -> None:
         """`on_ready` is called when on_promote returns, `on_failed` when it or the work raises, and
         `on_stopped` when on_demote returns or raises. Without `end_stuck`, code that does not stop
-        is only logged."""
+        is only logged.
+
+        A call may be cancelled several times. One that stands for a thread must keep waiting for
+        the thread, or the slot would be released while it works.
+        """
         self._on_promote = on_promote
         self._on_demote = on_demote
         self._on_at_risk = on_at_risk
@@ -196,7 +200,7 @@ class Callbacks:
         del self._activities[activity.grant.slot]
         self._on_stopped(activity.grant)
 
-    # Code that does not stop. Each step starts the next timer, so a pause of the process skips none.
+    # Code that does not stop. Each step starts the next timer, so a paused process skips none.
 
     def _after(self, activity: _Activity, wait_ms: int, then: Callable[[], None]) -> None:
         activity.timer = asyncio.get_running_loop().call_later(wait_ms / 1000, then)

@@ -2,7 +2,7 @@
 
 A node refuses both in the same way. A dead process's session ends with its lease, but that can take
 longer than one lease: a node that restarts counts every lease from the start. So only a renewal
-shows that the process is alive. It appears as a drop in the session's `silent_for` under one leader.
+shows that the process is alive. It appears as a drop in `silent_for` under one leader.
 """
 
 import re
