@@ -69,7 +69,16 @@ class Client:
             options=OPTIONS,
         )
 
+    async def start(self) -> None:
+        """For symmetry with `Member.start`. A client connects with its first call, so a service can
+        start while the cluster is down."""
+
+    async def close(self) -> None:
+        """Closes the connections. May be called repeatedly."""
+        await self._pool.close()
+
     async def __aenter__(self) -> Self:
+        await self.start()
         return self
 
     async def __aexit__(
@@ -78,7 +87,7 @@ class Client:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        await self._pool.close()
+        await self.close()
 
     async def primary(
         self, group: str, slot: int = 0, *, key: str = "", local: bool = False

@@ -148,6 +148,7 @@ class _MemberPool(ChannelPool):
         return self._connection.stream(endpoint, on_message, on_end)
 
     async def close(self) -> None:
+        await super().close()  # Channels for calls other than the session stream.
         await self._connection.leave(self._member)
 
 
