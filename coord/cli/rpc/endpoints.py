@@ -31,15 +31,9 @@ def connect(settings: Settings) -> ClusterClient:
 def create_client(settings: Settings, *, timeout_ms: int | None = None) -> ClusterClient:
     """Create a client that the caller must close. Raises ConfigError for an invalid file."""
     endpoints, config = resolve_endpoints(settings)
-    client = config.client if config else Client()
-    ca = settings.ca or (config.security.ca if config else None)
-    cert, key = settings.cert or client.cert, settings.key or client.key
-    if config and not settings.cert and not (cert and cert.exists()):
-        cert, key = _find_node_certificate(config) or (cert, key)
-    token = settings.token or _read_token(client.token_file)
+    tls, token = resolve_credentials(settings, config)
     credentials: grpc.ChannelCredentials | None = None
-    if ca:
-        tls = Tls(ca=ca, cert=cert, key=key)
+    if tls:
         try:
             credentials = tls.credentials()
         except OSError as error:
@@ -49,6 +43,17 @@ def create_client(settings: Settings, *, timeout_ms: int | None = None) -> Clust
         timeout_ms=timeout_ms or settings.timeout,
         token=token,
     )
+
+
+def resolve_credentials(settings: Settings, config: Config | None) -> tuple[Tls | None, str]:
+    """Return the TLS files and the token, from the options or else from the configuration."""
+    client = config.client if config else Client()
+    ca = settings.ca or (config.security.ca if config else None)
+    cert, key = settings.cert or client.cert, settings.key or client.key
+    if config and not settings.cert and not (cert and cert.exists()):
+        cert, key = _find_node_certificate(config) or (cert, key)
+    token = settings.token or _read_token(client.token_file)
+    return Tls(ca=ca, cert=cert, key=key) if ca else None, token
 
 
 def _find_node_certificate(config: Config) -> tuple[Path, Path] | None:
