@@ -239,12 +239,12 @@ class FakeCluster:
         for stream in node.streams:
             stream.send(redirect=member_pb2.Redirect(endpoints=others))
 
-    def request_release(self, slot: int = 0) -> None:
+    def request_release(self, slot: int = 0, timeout_ms: int = 10_000) -> None:
         term, owner = self.owners[slot]
         request = member_pb2.ReleaseRequested(
             session_id=owner.id,
             slot_term=member_pb2.SlotTerm(slot=slot, term=term),
-            timeout=duration(10_000),
+            timeout=duration(timeout_ms),
             reason="an operator asked for it",
         )
         self.streams[owner.id].send(release_requested=request)

@@ -1,0 +1,323 @@
+"""A member goes on, or its process ends, whatever its callbacks do."""
+
+import asyncio
+import sys
+from functools import partial
+from itertools import pairwise
+
+import pytest
+
+import coord
+from coord.client.records import HEALTH
+from coord.errors import InvalidArgument, Unavailable
+from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
+
+
+class UnusualError(BaseException):
+    pass
+
+
+@pytest.fixture(autouse=True)
+def short_backoff(monkeypatch):
+    monkeypatch.setattr("coord.client.backoff.FIRST_MS", 50)
+
+
+def member_of(cluster, name="a", **options):
+    return coord.Member("payments", name, endpoints=cluster.endpoints, **options)
+
+
+def raising(kind, error, calls):
+    def function(*args):
+        calls.append(args)
+        raise error
+
+    async def coroutine(*args):
+        await asyncio.sleep(0)
+        function(*args)
+
+    return function if kind == "function" else coroutine
+
+
+@pytest.mark.parametrize("kind", ["function", "coroutine"])
+@pytest.mark.parametrize("error", [asyncio.CancelledError, GeneratorExit, UnusualError])
+async def test_a_member_survives_any_exception_in_any_callback(kind, error, caplog):
+    promotions, demotions, updates = [], [], []
+    async with (
+        FakeCluster(nodes=1) as cluster,
+        member_of(
+            cluster,
+            on_promote=raising(kind, error, promotions),
+            on_demote=raising(kind, error, demotions),
+        ) as member,
+    ):
+        member.set_update_callback(raising(kind, error, updates))
+        await cluster.until(lambda: min(len(promotions), len(demotions), len(updates)) >= 2)
+        assert len(cluster.opened) == 1
+        for name in ("on_promote", "on_demote", "the update callback"):
+            await cluster.until(
+                lambda name=name: any(
+                    line.startswith(name) and line.endswith("failed") for line in caplog.messages
+                )
+            )
+
+
+async def test_a_failing_at_risk_callback_does_not_prevent_the_demotion():
+    warnings, demotions = [], []
+    on_at_risk = raising("function", UnusualError, warnings)
+    async with (
+        FakeCluster(nodes=1, lease_ms=900) as cluster,
+        member_of(cluster, on_at_risk=on_at_risk, on_demote=demotions.append) as member,
+    ):
+        await member.until_primary()
+        cluster.leaderless = True
+        await cluster.until(lambda: demotions)
+        assert warnings
+        cluster.leaderless = False
+
+
+@pytest.mark.parametrize("kind", ["function", "coroutine"])
+@pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt])
+@pytest.mark.parametrize("callback", ["on_promote", "on_demote"])
+def test_an_exit_request_ends_the_program_and_its_session(threaded_cluster, callback, error, kind):
+    async def main():
+        async with member_of(threaded_cluster, **{callback: raising(kind, error, [])}) as member:
+            await member.until_primary()
+            await member.step_down()
+            await asyncio.sleep(TIMEOUT_S)
+
+    with pytest.raises(error):
+        asyncio.run(main())
+    assert threaded_cluster.count("close") or not threaded_cluster.owners
+
+
+async def test_failed_promotions_back_off_and_are_reported():
+    loop, times = asyncio.get_running_loop(), []
+
+    def fail_four_times(grant):
+        times.append(loop.time())
+        if len(times) <= 4:
+            raise ConnectionError("the database is down")
+
+    async with (
+        FakeCluster(nodes=1) as cluster,
+        member_of(cluster, on_promote=fail_four_times) as member,
+    ):
+        await member.until_primary()
+        for number, (earlier, later) in enumerate(pairwise(times)):
+            assert later - earlier > 0.045 * 2**number
+        beats = [message.beats[0] for _, kind, message in cluster.received if kind == "beats"]
+        assert (HEALTH["failed"], "on_promote raised ConnectionError") in {
+            (beat.health, beat.detail) for beat in beats
+        }
+        (session,) = cluster.sessions.values()
+        await cluster.until(lambda: session.health == HEALTH["healthy"])
+
+
+async def test_a_failing_slot_does_not_disturb_the_others():
+    failures = []
+
+    def fail_slot_1(grant):
+        if grant.slot == 1:
+            failures.append(grant)
+            raise OSError
+
+    async with (
+        FakeCluster(nodes=1, slots=2) as cluster,
+        member_of(cluster, on_promote=fail_slot_1) as member,
+    ):
+        first = await member.until_primary(0)
+        (session,) = cluster.sessions.values()
+        await cluster.until(lambda: len(failures) >= 3 and session.health == HEALTH["degraded"])
+        assert member.terms() == {0: first.term}
+
+
+async def test_every_kind_of_callable_is_run_and_awaited():
+    ran = []
+
+    async def record(name, grant):
+        await asyncio.sleep(0)
+        ran.append(name)
+
+    class Handler:
+        async def __call__(self, grant):
+            await record("object", grant)
+
+    async def forgets_to_await(grant):
+        return record("nested", grant)
+
+    callbacks = {
+        "partial": partial(record, "partial"),
+        "object": Handler(),
+        "task": lambda grant: asyncio.create_task(record("task", grant)),
+        "nested": forgets_to_await,
+    }
+    async with FakeCluster(nodes=1) as cluster:
+        for callback in callbacks.values():
+            async with member_of(cluster, on_demote=callback) as member:
+                await member.until_primary()
+    assert ran == list(callbacks)
+
+
+def generator(grant):
+    yield
+
+
+async def async_generator(grant):
+    yield
+
+
+@pytest.mark.parametrize(
+    ("callback", "problem"),
+    [
+        ("stop", "is not callable"),
+        (lambda: None, "has the wrong parameters"),
+        (generator, "contains `yield`"),
+        (partial(async_generator), "contains `yield`"),
+    ],
+)
+def test_a_callback_that_could_never_run_is_rejected(threaded_cluster, callback, problem):
+    with pytest.raises(InvalidArgument, match=f"on_demote {problem}"):
+        member_of(threaded_cluster, on_demote=callback)
+
+
+@pytest.mark.parametrize("method", ["step_down", "close"])
+@pytest.mark.parametrize("callback", ["on_promote", "on_demote"])
+async def test_a_callback_may_step_down_or_close_its_own_member(callback, method, monkeypatch):
+    monkeypatch.setattr("coord.client.driver.STOP_TIMEOUT_MS", 2000 * TIMEOUT_S)
+
+    async def call_own_member(grant):
+        await asyncio.wait_for(getattr(member, method)(), 2 * TIMEOUT_S)
+
+    async with FakeCluster(nodes=1) as cluster:
+        member = member_of(cluster, **{callback: call_own_member})
+        async with member:
+            await cluster.until(lambda: cluster.terms)
+            if callback == "on_demote":
+                await member.until_primary()
+                cluster.request_release()
+            await cluster.until(
+                lambda: cluster.terms > 1 if method == "step_down" else not cluster.sessions
+            )
+        assert not cluster.sessions
+
+
+async def test_an_on_demote_that_hangs_is_cancelled_after_the_lease(caplog):
+    lease_left_ms = []
+
+    async def hang_once(grant):
+        try:
+            if not lease_left_ms:
+                await asyncio.Event().wait()
+        finally:
+            lease_left_ms.append(member.lease_left_ms())
+
+    async with (
+        FakeCluster(nodes=1, lease_ms=900) as cluster,
+        member_of(cluster, on_demote=hang_once) as member,
+    ):
+        first = await member.until_primary()
+        cluster.request_release(timeout_ms=100)
+        await cluster.until(lambda: (member.term() or 0) > first.term)
+        assert lease_left_ms == [0]
+        await cluster.until(lambda: "has not ended 100 ms after the demotion" in caplog.text)
+
+
+STUCK_PROGRAM = """
+import asyncio, contextlib, sys, time
+import coord
+from coord.client import callbacks, watchdog
+
+callbacks.CANCEL_TIMEOUT_MS = watchdog.BLOCKED_MAX_MS = watchdog.CHECK_MS = 100
+
+def blocks(grant):
+    time.sleep(600)
+
+async def blocks_later(grant):
+    await asyncio.sleep(0)
+    time.sleep(600)
+
+async def ignores_cancellation(grant):
+    while True:
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(600)
+
+async def main():
+    on_demote = globals()[sys.argv[1]]
+    async with coord.Member("payments", "a", endpoints=sys.argv[2:], on_demote=on_demote):
+        await asyncio.sleep(600)
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize(
+    ("callback", "reason"),
+    [
+        ("blocks", "has blocked the event loop"),
+        ("blocks_later", "has blocked the event loop"),
+        ("ignores_cancellation", "does not end although it was cancelled"),
+    ],
+)
+async def test_a_callback_that_cannot_be_ended_ends_the_process(callback, reason):
+    async with FakeCluster(nodes=1, lease_ms=900) as cluster:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-c", STUCK_PROGRAM, callback, *cluster.endpoints),
+            stderr=asyncio.subprocess.PIPE,
+        )
+        try:
+            await cluster.until(lambda: any(one.taken for one in cluster.sessions.values()))
+            cluster.request_release(timeout_ms=100)
+            _, log = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+        assert process.returncode == 70
+        assert reason in log.decode().splitlines()[-1]
+        assert not cluster.count("released")
+
+
+# ---- start and close ----
+
+
+async def test_start_and_close_may_be_repeated():
+    async with FakeCluster(nodes=1) as cluster:
+        member = member_of(cluster)
+        await member.close()
+        for sessions in (1, 2):
+            await asyncio.gather(member.start(), member.start())
+            await member.until_primary()
+            await asyncio.gather(member.close(), member.close())
+            await member.close()
+            assert not member.is_primary()
+            assert (len(cluster.opened), len(cluster.sessions)) == (sessions, 0)
+
+
+async def test_close_ends_a_pending_start():
+    async with FakeCluster(nodes=1) as cluster:
+        cluster.leaderless = True
+        member = member_of(cluster)
+        starting = asyncio.create_task(member.start())
+        await cluster.until(lambda: cluster.count("open"))
+        await member.close()
+        with pytest.raises(Unavailable, match="was closed"):
+            await starting
+
+
+async def test_close_ends_a_wait_for_the_promotion():
+    async with FakeCluster(nodes=1) as cluster, member_of(cluster):
+        standby = member_of(cluster, "b")
+        await standby.start()
+        waiting = asyncio.create_task(standby.until_primary())
+        await standby.close()
+        with pytest.raises(Unavailable, match="was closed"):
+            await waiting
+
+
+async def test_a_client_can_be_started_and_closed():
+    async with FakeCluster(nodes=1) as cluster:
+        client = coord.Client(cluster.endpoints)
+        await client.start()
+        assert await client.primary("payments") is None
+        await client.close()
+        await client.close()
