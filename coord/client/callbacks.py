@@ -15,6 +15,8 @@ log = sdk_logger(__name__)
 
 Callback: TypeAlias = Callable[[Grant], Awaitable[object] | object]
 
+SLOW_MS = 10_000
+"""A callback that nothing has asked to stop is logged after this time, and keeps running."""
 CANCEL_TIMEOUT_MS = 5_000
 """How long overdue code may take to end after its last cancellation. Then the process ends."""
 
@@ -68,7 +70,8 @@ class Callbacks:
         self._on_failed = on_failed
         self._on_stopped = on_stopped
         self._activities: dict[int, _Activity] = {}
-        self._calls: dict[Call, None] = {}
+        self._calls: dict[Call, asyncio.TimerHandle | None] = {}
+        """All unfinished calls, some with the timer that logs them as slow."""
         self._work: dict[Call, None] = {}
         self._at_risk: dict[int, Call] = {}
         self._notifying: dict[str, Callable[[], None] | None] = {}
@@ -96,7 +99,7 @@ class Callbacks:
         if self._on_promote is None:
             activity.ready = True
         else:
-            self._start(activity, "on_promote", self._on_promote)
+            self._warn_if_slow(self._start(activity, "on_promote", self._on_promote))
 
     def start_work(self, grant: Grant, work: Callback) -> Call:
         """`grant` must be the slot's `ready_grant`."""
@@ -117,6 +120,7 @@ class Callbacks:
             previous.cancel()
         call = self._at_risk[grant.slot] = self._new_call(f"on_at_risk for {grant}", _ignore)
         call.start(self._on_at_risk, grant)
+        self._warn_if_slow(call)
 
     def notify(self, name: str, callback: Callable[..., object], *args: object) -> None:
         """Runs a callback that belongs to no slot. While one of the same name is running, only the
@@ -130,7 +134,9 @@ class Callbacks:
                 following()
 
         self._notifying[name] = None
-        self._new_call(name, done).start(callback, *args)
+        call = self._new_call(name, done)
+        call.start(callback, *args)
+        self._warn_if_slow(call)
 
     def demote(self, grant: Grant, timeout_ms: int) -> None:
         """Cancels on_promote and the work, and calls on_demote once they have ended. Skips
@@ -160,7 +166,8 @@ class Callbacks:
 
     def _new_call(self, name: str, on_done: Callable[[Call], None]) -> Call:
         def done(call: Call) -> None:
-            del self._calls[call]
+            if (timer := self._calls.pop(call)) is not None:
+                timer.cancel()
             self._work.pop(call, None)
             watchdog.forget(call)
             if not self._closed:
@@ -171,6 +178,12 @@ class Callbacks:
         if self._end_stuck:
             watchdog.watch(call, self._lease_ms())
         return call
+
+    def _warn_if_slow(self, call: Call) -> None:
+        if not call.done:
+            self._calls[call] = call.loop.call_later(
+                SLOW_MS / 1000, log.warning, "%s is still running after %d ms", call.name, SLOW_MS
+            )
 
     def _start(self, activity: _Activity, name: str, callback: Callback) -> Call:
         call = self._new_call(f"{name} for {activity.grant}", partial(self._ended, activity, name))

@@ -201,6 +201,22 @@ async def test_a_callback_may_step_down_or_close_its_own_member(callback, method
         assert not cluster.sessions
 
 
+async def test_other_callbacks_that_hang_are_logged_and_do_not_accumulate(caplog, monkeypatch):
+    monkeypatch.setattr("coord.client.callbacks.SLOW_MS", 10)
+    calls = []
+
+    async def hang(*args):
+        calls.append(args)
+        await asyncio.Event().wait()
+
+    async with FakeCluster(nodes=1) as cluster, member_of(cluster, on_promote=hang) as member:
+        member.set_update_callback(hang)
+        await cluster.until(lambda: caplog.text.count("is still running after") == 2)
+        await cluster.until(lambda: cluster.count("beats") > 4)
+        assert member.is_primary()
+        assert len(calls) == 2
+
+
 async def test_an_on_demote_that_hangs_is_cancelled_after_the_lease(caplog):
     lease_left_ms = []
 
