@@ -21,7 +21,7 @@ from google.protobuf.message import Message
 from coord.cli.output.errors import exit_code, print_error
 from coord.cli.output.render import WIDTH, sanitize
 from coord.config.tables import duration_ms
-from coord.errors import CoordError
+from coord.errors import CoordError, InvalidArgument
 from coord.system import SystemRandomSource
 from coord.wire.json import to_json_dict
 
@@ -106,11 +106,16 @@ def store_option(ctx: click.Context, param: click.Parameter, value: Any) -> None
 
 
 def split_endpoints(ctx: click.Context, param: click.Parameter, value: Sequence[str]) -> None:
-    endpoints = tuple(part.strip() for item in value for part in item.split(",") if part.strip())
+    """URLs keep their scheme until it is known whether TLS is configured."""
+    endpoints = tuple(",".join(value).replace(",", " ").split())
     for endpoint in endpoints:
-        host, _, port = endpoint.rpartition(":")
-        if not host or not port.isdigit():
-            raise click.BadParameter(f"{endpoint!r} is not HOST:PORT.", ctx, param)
+        # Imported here because it loads gRPC, which --help does not need.
+        from coord.client.channel import endpoints_or_default
+
+        try:
+            endpoints_or_default(endpoint)
+        except InvalidArgument:
+            raise click.BadParameter(f"{endpoint!r} is not HOST:PORT.", ctx, param) from None
     store_option(ctx, param, endpoints)
 
 

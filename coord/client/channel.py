@@ -13,6 +13,7 @@ import grpc
 import grpc.aio
 from google.rpc import error_details_pb2, status_pb2
 
+from coord.client.causes import DNS_FAILURE, connection_cause, proxy_note, proxy_option
 from coord.errors import (
     BY_REASON,
     CoordError,
@@ -150,7 +151,8 @@ def open_channel(
 ) -> grpc.aio.Channel:
     """As `dial`, with credentials that are already loaded."""
     # gRPC shares one connection between channels with equal options.
-    options = (*options, ("coord.connection", next(_channels_opened) // CHANNELS_PER_CONNECTION))
+    connection = next(_channels_opened) // CHANNELS_PER_CONNECTION
+    options = (*options, proxy_option(), ("coord.connection", connection))
     if credentials is None:
         return grpc.aio.insecure_channel(endpoint, options=options)
     return grpc.aio.secure_channel(endpoint, credentials, options=options)
@@ -172,8 +174,6 @@ _BY_CODE: dict[grpc.StatusCode, type[CoordError]] = {
 """For errors without coord's ErrorInfo, which come from gRPC itself or from a proxy."""
 NEVER_SENT = "failed to connect"
 """Prefix of gRPC's message when there was no connection, so the request was not sent."""
-SOCKET_CLOSED = "Socket closed"
-"""In gRPC's message when the server closed a new connection, usually because it expects TLS."""
 
 
 def _is_cancelled() -> bool:
@@ -203,14 +203,13 @@ def error_of(rpc_error: grpc.aio.AioRpcError, *, changing: bool = False) -> Coor
                 if detail.Unpack(info) and info.domain == "coord":
                     error = BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
                     return correct_legacy_error(error) if changing else error
-    if details.startswith(NEVER_SENT) and SOCKET_CLOSED in details:
-        details += " (if the nodes use TLS, pass tls=coord.Tls(ca=..., cert=..., key=...))"
+    never_sent = details.startswith(NEVER_SENT) or DNS_FAILURE.search(details) is not None
+    if cause := connection_cause(details):
+        details = f"{cause} ({details})"
+    if never_sent and (note := proxy_note()):
+        details += f" ({note})"
     kind = _BY_CODE.get(rpc_error.code(), CoordError)
     # gRPC reports a reset stream as INTERNAL or UNKNOWN, an oversized reply as RESOURCE_EXHAUSTED.
-    if (
-        changing
-        and kind in (Unavailable, CoordError, TooMuch)
-        and not details.startswith(NEVER_SENT)
-    ):
+    if changing and kind in (Unavailable, CoordError, TooMuch) and not never_sent:
         return OutcomeUnknown(details)
     return kind(details)

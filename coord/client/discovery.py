@@ -1,7 +1,9 @@
 """Read-only client: looks up primaries and members, checks terms and watches for changes."""
 
 import asyncio
+import weakref
 from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from types import TracebackType
 from typing import Self, TypeVar
 
@@ -9,7 +11,8 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
-from coord.client.channel import OPTIONS, Tls, Token, endpoints_or_default, error_of
+from coord.client.channel import OPTIONS, Tls, Token, endpoints_or_default
+from coord.client.pool import NodeChannels
 from coord.client.records import (
     Change,
     MemberStatus,
@@ -18,14 +21,17 @@ from coord.client.records import (
     member_from_proto,
     primary_from_proto,
 )
-from coord.client.stream import ChannelPool
 from coord.compat import accept_old_keywords
-from coord.errors import CoordError, TooMuch, Unavailable
+from coord.errors import CoordError, TooMuch, Unauthenticated, Unavailable
 from coord.ports import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
 
 ATTEMPT_TIMEOUT_MS = 2_000
 """How long to wait for one node before trying another: one or two elections."""
+SILENCE_S = 6.0
+"""A watch leaves a node that has sent nothing for this long: three progress intervals. The wait
+for the first message doubles each time, because a large one may take longer on a slow network."""
+SILENCE_MAX_S = 100.0
 
 Response = TypeVar("Response", bound=Message)
 
@@ -56,10 +62,11 @@ class Client:
         clock: Clock | None = None,
         rng: RandomSource | None = None,
     ) -> None:
-        """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated)."""
+        """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated). `tls`,
+        `token` and `discover` are as for `Member`."""
         self._timeout_ms = timeout_ms
         self._clock = clock or SystemClock()
-        self._pool = ChannelPool(
+        self._pool = NodeChannels(
             endpoints_or_default(endpoints, has_tls=tls is not None),
             tls=tls,
             token=token,
@@ -68,6 +75,7 @@ class Client:
             rng=rng or SystemRandomSource(),
             options=OPTIONS,
         )
+        weakref.finalize(self, self._pool.abandon)
 
     async def start(self) -> None:
         """For symmetry with `Member.start`. A client connects with its first call, so a service can
@@ -120,7 +128,8 @@ class Client:
     async def watch(self, group: str | None = None) -> AsyncGenerator[Change, None]:
         """Yields the current state of every group (or of one), then each change.
 
-        Reconnects across node failures and elections. Raises only Rejected.
+        Continues on another node if its node fails, goes silent or loses the majority, and never
+        returns to an older state. Waits while no node has a majority. Raises only Rejected.
         """
         existing: set[str] = set()
         async for response in self.updates(group):
@@ -139,46 +148,105 @@ class Client:
         self, group: str | None = None, after_index: int = 0
     ) -> AsyncGenerator[discovery_pb2.WatchResponse, None]:
         """Like `watch`, but yields the protobuf messages, for tools that need every field."""
+        pool, cluster_id, silence_s = self._pool, "", SILENCE_S
+        await self._prepare()
         while True:
-            endpoint, wait_ms = self._pool.endpoints.pick(self._clock.member_ms())
+            endpoint, wait_ms = pool.endpoints.pick(self._clock.member_ms())
             await asyncio.sleep(wait_ms / 1000)
-            stub = discovery_pb2_grpc.DiscoveryServiceStub(self._pool.channel(endpoint))
-            request = discovery_pb2.WatchRequest(group=group or "", after_index=after_index)
+            request = discovery_pb2.WatchRequest(
+                group=group or "", after_index=after_index, progress=True
+            )
+            metadata = pool.metadata(endpoint)
             try:
-                async for response in stub.Watch(request, metadata=self._pool.metadata):
-                    self._pool.endpoints.mark_healthy(endpoint)
-                    after_index = response.index
+                async with aclosing(self._watch_node(endpoint, request, silence_s)) as responses:
+                    async for response in responses:
+                        if cluster_id and cluster_id != response.header.cluster_id:
+                            # The cluster was restored, so the index is from another log.
+                            cluster_id, after_index = "", 0
+                            break
+                        pool.endpoints.mark_healthy(endpoint)
+                        cluster_id, after_index = response.header.cluster_id, response.index
+                        silence_s = SILENCE_S
+                        yield response
+            except TimeoutError:
+                silence_s = min(2 * silence_s, SILENCE_MAX_S)
+            except CoordError as error:
+                if not await self._can_retry(error, metadata):
+                    raise
+            pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
+
+    async def _watch_node(
+        self, endpoint: str, request: discovery_pb2.WatchRequest, silence_s: float
+    ) -> AsyncGenerator[discovery_pb2.WatchResponse, None]:
+        """Yields one node's changes. Raises CoordError, or TimeoutError if it goes silent."""
+        channel = self._pool.channel(endpoint)
+        stub = discovery_pb2_grpc.DiscoveryServiceStub(channel)
+        call = stub.Watch(request, metadata=self._pool.metadata(endpoint))
+        self._pool.keep_open(channel, call)
+        timeout_s: float | None = silence_s
+        first = True
+        try:
+            while True:
+                async with asyncio.timeout(timeout_s):
+                    response = await call.read()
+                if response is grpc.aio.EOF:
+                    return
+                if first:  # A node of an older release is silent until a change.
+                    timeout_s = SILENCE_S if response.HasField("progress_interval") else None
+                first = False
+                self._pool.note_response(endpoint, response.header)
+                if not response.progress:
                     yield response
-            except grpc.aio.AioRpcError as rpc_error:
-                error = error_of(rpc_error)
-                # TooMuch: the node is overloaded, or has dropped a slow reader.
-                if not isinstance(error, Unavailable | TooMuch):
-                    raise error from None
-            self._pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
+        except grpc.aio.AioRpcError as rpc_error:
+            raise self._pool.note_failure(endpoint, rpc_error) from None
+        finally:
+            call.cancel()
 
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
         """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""
-        deadline_ms = self._clock.member_ms() + self._timeout_ms
+        pool, deadline_ms = self._pool, self._clock.member_ms() + self._timeout_ms
+        try:
+            async with asyncio.timeout(self._timeout_ms / 1000):
+                await self._prepare()
+        except TimeoutError:
+            raise Unavailable(
+                f"the TLS files or the token could not be read within {self._timeout_ms} ms"
+            ) from None
         errors: dict[str, CoordError] = {}
         while True:
-            endpoint, wait_ms = self._pool.endpoints.pick(self._clock.member_ms())
+            endpoint, wait_ms = pool.endpoints.pick(self._clock.member_ms())
             await asyncio.sleep(wait_ms / 1000)
             left_ms = deadline_ms - self._clock.member_ms()
             if left_ms <= 0:
                 details = "; ".join(f"{node}: {error}" for node, error in errors.items())
                 raise Unavailable(f"no answer within {self._timeout_ms} ms ({details})")
-            stub = discovery_pb2_grpc.DiscoveryServiceStub(self._pool.channel(endpoint))
+            stub = discovery_pb2_grpc.DiscoveryServiceStub(pool.channel(endpoint))
+            metadata = pool.metadata(endpoint)
             try:
-                response: Response = await getattr(stub, method)(
-                    request,
-                    timeout=min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000,
-                    metadata=self._pool.metadata,
+                reply = await getattr(stub, method)(
+                    request, timeout=min(left_ms, ATTEMPT_TIMEOUT_MS) / 1000, metadata=metadata
                 )
+                if method == "ListMembers":
+                    reply.header.ClearField("node")  # The leader, not the node at `endpoint`.
+                pool.note_response(endpoint, reply.header)
             except grpc.aio.AioRpcError as rpc_error:
-                errors[endpoint] = error = error_of(rpc_error)
-                if not isinstance(error, Unavailable | TooMuch):
-                    raise error from None
-                self._pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
+                errors[endpoint] = pool.note_failure(endpoint, rpc_error)
+            except Unavailable as foreign:
+                errors[endpoint] = foreign
             else:
-                self._pool.endpoints.mark_healthy(endpoint)
+                pool.endpoints.mark_healthy(endpoint)
+                response: Response = reply
                 return response
+            if not await self._can_retry(errors[endpoint], metadata):
+                raise errors[endpoint]
+            pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
+
+    async def _prepare(self) -> None:
+        await self._pool.load_credentials()
+        self._pool.follow_nodes()
+
+    async def _can_retry(self, error: CoordError, metadata: object) -> bool:
+        if isinstance(error, Unauthenticated):
+            return await self._pool.renew_token(metadata)
+        # TooMuch: the node is overloaded, or has dropped a slow reader.
+        return isinstance(error, Unavailable | TooMuch)

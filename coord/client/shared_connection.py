@@ -15,7 +15,7 @@ from coord.client.aio import Member
 from coord.client.channel import Tls, Token, endpoints_or_default
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
-from coord.errors import CoordError, Rejected, TooMuch
+from coord.errors import CoordError, Rejected, TooMuch, Unavailable
 from coord.ports import Clock, RandomSource
 from coord.system import SystemClock, SystemRandomSource
 
@@ -82,7 +82,7 @@ class SharedConnection(SharedConnectionAliases):
         if self._pool is None:
             self._pool = ChannelPool(self._endpoints, **self._options)
         self._members[member] = None
-        return _MemberPool(self, member, self._endpoints, **self._options)
+        return _MemberPool(self, member, self._pool, self._endpoints, **self._options)
 
     async def leave(self, member: Member) -> None:
         """Detaches a member that has closed its streams. The last one closes the connections."""
@@ -139,10 +139,18 @@ class _MemberPool(ChannelPool):
     """One member's view of the shared pool. It tracks the health of the nodes by itself."""
 
     def __init__(
-        self, connection: SharedConnection, member: Member, endpoints: Sequence[str], **options: Any
+        self,
+        connection: SharedConnection,
+        member: Member,
+        shared: ChannelPool,
+        endpoints: Sequence[str],
+        **options: Any,
     ) -> None:
-        super().__init__(endpoints, **options)
-        self._connection, self._member = connection, member
+        super().__init__(endpoints, directory=shared.directory, **options)
+        self._connection, self._member, self._shared = connection, member, shared
+
+    async def load_credentials(self) -> None:
+        await self._shared.load_credentials()
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return self._connection.stream(endpoint, on_message, on_end)
@@ -245,9 +253,9 @@ class _MultiplexedStream:
         if self._timer is not None:
             self._timer.cancel()
         member_streams, self.member_streams = self.member_streams, {}
-        # With several members, the one that caused the error is unknown. Each finds out on its next
-        # stream.
-        reported = error if len(member_streams) == 1 else None
+        # With several members, the one that caused a rejection is unknown. Each finds out on its
+        # next stream.
+        reported = error if len(member_streams) == 1 or isinstance(error, Unavailable) else None
         for member_stream in member_streams:
             member_stream.on_end(member_stream, reported)
 

@@ -6,32 +6,18 @@ streams can be replaced here, and the only effect on the lease tracker is an ear
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import TypeAlias
 
 import grpc
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import (
-    MEMBER_OPTIONS,
-    Tls,
-    Token,
-    dial,
-    error_of,
-    metadata_for,
-    open_channel,
-    read_token,
-)
-from coord.client.endpoints import Endpoints
-from coord.errors import CoordError
+from coord.client.pool import NodeChannels
+from coord.errors import CoordError, Unavailable
 from coord.logqueue import sdk_logger
-from coord.ports import Clock, RandomSource
 
 log = sdk_logger(__name__)
 
-TLS_RELOAD_S = 10.0
-"""How often the TLS files are read again, for channels that are opened later."""
 UNSENT_MAX = 256
 """Maximum messages queued for a node. A member sends a few per second, so a full queue means that
 the node is unusable and the stream is dropped."""
@@ -45,62 +31,11 @@ OnMessage: TypeAlias = "Callable[[SessionStream, member_pb2.SessionResponse], No
 OnEnd: TypeAlias = "Callable[[SessionStream, CoordError | None], None]"
 
 
-class ChannelPool:
-    """One gRPC channel per node, opened on first use."""
-
-    def __init__(
-        self,
-        endpoints: Sequence[str],
-        *,
-        tls: Tls | None,
-        token: Token | None,
-        clock: Clock,
-        rng: RandomSource,
-        discover: bool = True,
-        options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
-    ) -> None:
-        """`options` are the gRPC options of each channel."""
-        self.endpoints = Endpoints(endpoints, rng)
-        self.metadata = metadata_for(read_token(token))
-        self.clock = clock
-        self._tls = tls
-        self._options = options
-        self._channels: dict[str, grpc.aio.Channel] = {}
-        self._credentials: grpc.ChannelCredentials | None = None
-        self._reloading: asyncio.Task[None] | None = None
-
-    def channel(self, endpoint: str) -> grpc.aio.Channel:
-        if endpoint not in self._channels:
-            self._channels[endpoint] = self._dial(endpoint)
-        return self._channels[endpoint]
-
-    def _dial(self, endpoint: str) -> grpc.aio.Channel:
-        """Only the first channel waits for the TLS files. Later ones are opened when the lease is
-        at risk, and a hung or failing disk must not delay the demotion."""
-        if self._tls is None:
-            return dial(endpoint, None, self._options)
-        if self._credentials is None:
-            self._credentials = self._tls.credentials()
-            self._reloading = asyncio.create_task(self._reload(self._tls))
-        return open_channel(endpoint, self._credentials, self._options)
-
-    async def _reload(self, tls: Tls) -> None:
-        while True:
-            await asyncio.sleep(TLS_RELOAD_S)
-            with suppress(OSError, RuntimeError):  # RuntimeError: no thread could be started.
-                self._credentials = await asyncio.to_thread(tls.credentials)
+class ChannelPool(NodeChannels):
+    """Channels that carry Session streams."""
 
     def stream(self, endpoint: str, on_message: "OnMessage", on_end: "OnEnd") -> "SessionStream":
         return SessionStream(self, endpoint, on_message, on_end)
-
-    async def close(self) -> None:
-        channels, self._channels = list(self._channels.values()), {}
-        reloading, self._reloading, self._credentials = self._reloading, None, None
-        if reloading is not None:
-            reloading.cancel()
-            await asyncio.wait({reloading})
-        for channel in channels:
-            await channel.close()
 
 
 class SessionStream:
@@ -118,8 +53,11 @@ class SessionStream:
         self._on_message = on_message
         self._on_end = on_end
         self._unsent: asyncio.Queue[member_pb2.SessionRequest] = asyncio.Queue(unsent_max)
-        stub = member_pb2_grpc.MemberServiceStub(pool.channel(endpoint))
-        self._call = stub.Session(metadata=pool.metadata)
+        self._pool = pool
+        channel = pool.channel(endpoint)
+        stub = member_pb2_grpc.MemberServiceStub(channel)
+        self._call = stub.Session(metadata=pool.metadata(endpoint))
+        pool.keep_open(channel, self._call)
         self._writing = asyncio.create_task(self._write())
         self._reading = asyncio.create_task(self._read())
 
@@ -157,11 +95,18 @@ class SessionStream:
 
     async def _read(self) -> None:
         error: CoordError | None = None
+        first = True
         try:
             while (response := await self._call.read()) is not grpc.aio.EOF:
+                if first or response.header.HasField("node_list"):
+                    first = False
+                    self._pool.note_response(self.endpoint, response.header)
                 self._on_message(self, response)
         except grpc.aio.AioRpcError as rpc_error:
-            error = error_of(rpc_error)
+            error = self._pool.note_failure(self.endpoint, rpc_error)
+        except Unavailable as foreign:
+            error = foreign
+            self._call.cancel()
         except asyncio.CancelledError:
             pass  # gRPC's signal for a cancelled call; this task itself is never cancelled.
         except Exception:

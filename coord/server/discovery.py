@@ -17,7 +17,7 @@ from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.context import Context, handler_timeout_ms
 from coord.server.rpc.dispatch import TIMEOUT_MS, Call, Dispatcher
 from coord.server.rpc.headers import Headers
-from coord.server.watch import WatchHub
+from coord.server.watch import ISOLATED_MS, WatchHub
 from coord.wire.api import slot_to_proto
 
 CONFIRM_TIMEOUT_MS: Final = 5_000
@@ -30,7 +30,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         self._coordinator = coordinator
         self._headers = headers
         self._dispatcher = dispatcher
-        self._watches = WatchHub(coordinator, headers, groups)
+        self.watches = WatchHub(coordinator, headers, groups)
         self.on_stale_term: Callable[[], None] = lambda: None
         """Called when CheckTerm receives a term that has been superseded."""
 
@@ -44,7 +44,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         check_slot(group, slot)
         current = group.slots[slot]
         return discovery_pb2.GetPrimaryResponse(
-            header=self._headers.now(),
+            header=self._headers.with_nodes(),
             slot=slot_to_proto(slot, current, state.sessions.get(current.owner)),
         )
 
@@ -53,7 +53,16 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
     ) -> object:
         await self._ensure_consistency(request.consistency, context)
         call = Call(actor=audit_actor(context), timeout_ms=handler_timeout_ms(context, TIMEOUT_MS))
-        return await self._dispatcher.dispatch("ListMembers", request, call)
+        response = await self._dispatcher.dispatch("ListMembers", request, call)
+        # The response is already serialized. Protobuf merges concatenated messages.
+        nodes = discovery_pb2.ListMembersResponse()
+        nodes.header.node_list.CopyFrom(self._headers.node_list)
+        return response + nodes.SerializeToString()
+
+    async def ListNodes(
+        self, request: discovery_pb2.ListNodesRequest, context: Context
+    ) -> discovery_pb2.ListNodesResponse:
+        return discovery_pb2.ListNodesResponse(header=self._headers.with_nodes())
 
     async def CheckTerm(
         self, request: discovery_pb2.CheckTermRequest, context: Context
@@ -67,7 +76,7 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         if request.term < slot.term:
             self.on_stale_term()
         return discovery_pb2.CheckTermResponse(
-            header=self._headers.now(),
+            header=self._headers.with_nodes(),
             current=owner is not None and slot.term == request.term,
             newest_term=slot.term,
             owner=owner.member if owner else "",
@@ -83,15 +92,22 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
             # here. A node that has just started may also not have applied the group's creation yet,
             # and must not report it as missing.
             await self._ensure_consistency(discovery_pb2.CONSISTENCY_LINEARIZABLE, context)
+        elif not self._coordinator.status().quorum:
+            # This node's state may be outdated. The wait covers an election.
+            await self._coordinator.read_barrier(
+                timeout_ms=handler_timeout_ms(context, ISOLATED_MS)
+            )
         if request.group and not request.after_index:
             find_group(self._coordinator.state, request.group)
-        watcher, message = self._watches.add(GroupName(request.group), request.after_index)
+        watcher, message = self.watches.add(
+            GroupName(request.group), request.after_index, progress=request.progress
+        )
         try:
             while True:
                 yield message
                 message = await watcher.next()
         finally:
-            self._watches.remove(watcher)
+            self.watches.remove(watcher)
 
     async def _ensure_consistency(self, consistency: int, context: Context) -> None:
         """Waits for a majority to confirm this node's state, unless a local read was requested."""

@@ -59,7 +59,7 @@ class Server:
     _interceptor: Interceptor
     _grpc: grpc.aio.Server
     _background: tuple[asyncio.Task[None], ...]
-    """The scheduler, the prober, learner promotion and the timing monitor."""
+    """The scheduler, the prober, learner promotion, the node list and the monitors."""
 
     @property
     def streams(self) -> int:
@@ -150,6 +150,8 @@ async def start_server(
         asyncio.create_task(scheduler.run()),
         asyncio.create_task(Prober(coordinator).run()),
         asyncio.create_task(membership.run()),
+        asyncio.create_task(headers.follow_nodes()),
+        asyncio.create_task(discovery.watches.monitor()),
         *([asyncio.create_task(timing_monitor.run())] if timing_monitor else []),
     )
     return Server(

@@ -7,18 +7,18 @@ through their Session streams.
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from coord.api.v1 import discovery_pb2
+from coord.api.v1 import discovery_pb2, types_pb2
 from coord.core.events import Event, GroupChanged, Moved, SlotsChanged, TakenOver
 from coord.core.ids import GroupName
 from coord.core.state import Transition
-from coord.errors import TooMuch
+from coord.errors import TooMuch, Unavailable
 from coord.node.port import Coordinator
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.headers import Headers
-from coord.wire.api import transition_to_proto
+from coord.wire.api import duration_to_proto, transition_to_proto
 
 WAITING_MAX: Final = 100
 """Unread messages per watcher. At the highest rate that is two seconds of changes."""
@@ -31,18 +31,26 @@ PAUSE_S: Final = 0.02
 PAUSE_FACTOR: Final = 5
 """The pause is at least this multiple of the last broadcast's duration. Serializing a group of
 10,000 slots takes 30 ms, and the group changes continuously while its slots move."""
+MONITOR_MS: Final = 250
+"""The monitor polls, because the loss of the majority produces no event."""
+ISOLATED_MS: Final = 2_000
+"""After this long without a majority, which is more than an election takes, all watches end."""
+PROGRESS_MS: Final = 2_000
+"""The interval of progress messages. With 1,000 watchers they take about 4% of the event loop."""
 
 
 class Watcher:
     """One Watch stream and its unread messages."""
 
-    def __init__(self, group: GroupName, index: int) -> None:
+    def __init__(self, group: GroupName, index: int, *, progress: bool = False) -> None:
         self.group = group
+        self.wants_progress = progress
         self.index = index
         """The log index of the newest message queued for this watcher."""
         self._messages: deque[bytes] = deque()
         self._wake = asyncio.Event()
         self._overflowed = False
+        self._isolated = False
 
     def push(self, index: int, message: bytes) -> None:
         if index <= self.index:
@@ -55,9 +63,23 @@ class Watcher:
             self._messages.append(message)
         self._wake.set()
 
+    def push_progress(self, message: bytes) -> None:
+        if not self._messages and not self._overflowed:
+            self._messages.append(message)
+            self._wake.set()
+
+    def end_as_isolated(self) -> None:
+        self._isolated = True
+        self._wake.set()
+
     async def next(self) -> bytes:
-        """Raises TooMuch once messages had to be dropped."""
+        """Raises TooMuch once messages had to be dropped, and Unavailable without a majority."""
         while not self._messages:
+            if self._isolated:
+                raise Unavailable(
+                    "this node has lost contact with the majority and may miss changes; watch "
+                    "another node after the last index received"
+                )
             if self._overflowed:
                 raise TooMuch(
                     f"this watcher fell {WAITING_MAX} messages behind; watch again after the "
@@ -85,7 +107,9 @@ class WatchHub:
         self._publisher: asyncio.Task[None] | None = None
         coordinator.subscribe(self._on_events)
 
-    def add(self, group: GroupName, after_index: int) -> tuple[Watcher, bytes]:
+    def add(
+        self, group: GroupName, after_index: int, *, progress: bool = False
+    ) -> tuple[Watcher, bytes]:
         """Registers a watcher. Returns it with its first message: the changes after `after_index`
         if they are still in the history, or else the full state."""
         state = self._coordinator.state
@@ -103,12 +127,42 @@ class WatchHub:
             if 0 < after_index < transition.index
         ]
         transitions.sort(key=lambda transition: transition.index)
-        watcher = Watcher(group, index)
+        watcher = Watcher(group, index, progress=progress)
         self._watchers[watcher] = None
-        return watcher, self._encode(group, changed, transitions, complete=complete)
+        first = self._response(group, changed, transitions, self._headers.with_nodes())
+        first.complete = complete
+        if progress:
+            first.progress_interval.FromMilliseconds(PROGRESS_MS)
+        return watcher, first.SerializeToString()
 
     def remove(self, watcher: Watcher) -> None:
         self._watchers.pop(watcher, None)
+
+    async def monitor(self) -> None:
+        """Sends progress messages, and ends the watches while this node has no majority."""
+        isolated_ms = quiet_ms = 0
+        node_list = self._headers.node_list
+        while True:
+            await asyncio.sleep(MONITOR_MS / 1000)
+            quiet_ms += MONITOR_MS
+            if not self._watchers or self._coordinator.status().quorum:
+                isolated_ms = 0
+            else:
+                isolated_ms += MONITOR_MS
+            if isolated_ms >= ISOLATED_MS:
+                await _in_batches(list(self._watchers), Watcher.end_as_isolated)
+            elif quiet_ms >= PROGRESS_MS or node_list is not self._headers.node_list:
+                quiet_ms, node_list = 0, self._headers.node_list
+                await self._send_progress()
+
+    async def _send_progress(self) -> None:
+        if watchers := [watcher for watcher in self._watchers if watcher.wants_progress]:
+            message = discovery_pb2.WatchResponse(
+                header=self._headers.with_nodes(),
+                progress=True,
+                progress_interval=duration_to_proto(PROGRESS_MS),
+            ).SerializeToString()
+            await _in_batches(watchers, lambda watcher: watcher.push_progress(message))
 
     # ---- events from the node ----
 
@@ -157,32 +211,29 @@ class WatchHub:
         self, changed: dict[GroupName, None], transitions: list[Transition]
     ) -> None:
         index = int(self._coordinator.state.applied)
+        watchers = [one for one in self._watchers if not one.group or one.group in changed]
+        # All messages are built before the first await. A later state would give a message an index
+        # that covers changes which it lacks, and a client that resumed from it would miss them.
         encoded: dict[GroupName, bytes] = {}
-        woken = 0
-        for watcher in list(self._watchers):
-            if watcher.group and watcher.group not in changed:
-                continue
-            if watcher.group not in encoded:
-                names = [watcher.group] if watcher.group else changed
-                own = [t for t in transitions if watcher.group in ("", t.group)]
-                encoded[watcher.group] = self._encode(watcher.group, names, own)
-            watcher.push(index, encoded[watcher.group])
-            woken += 1
-            if woken % WAKE_BATCH == 0:
-                await asyncio.sleep(0)
+        for group in {watcher.group for watcher in watchers}:
+            own = [t for t in transitions if group in ("", t.group)]
+            response = self._response(
+                group, [group] if group else changed, own, self._headers.now()
+            )
+            encoded[group] = response.SerializeToString()
+        await _in_batches(watchers, lambda watcher: watcher.push(index, encoded[watcher.group]))
 
-    def _encode(
+    def _response(
         self,
         group: GroupName,
         names: Iterable[GroupName],
         transitions: Iterable[Transition],
-        *,
-        complete: bool = False,
-    ) -> bytes:
+        header: types_pb2.ResponseHeader,
+    ) -> discovery_pb2.WatchResponse:
         state = self._coordinator.state
         names = [name for name in names if group in ("", name)]
         return discovery_pb2.WatchResponse(
-            header=self._headers.now(),
+            header=header,
             index=state.applied,
             groups=[
                 self._groups.to_proto(state, state.groups[name])
@@ -191,5 +242,11 @@ class WatchHub:
             ],
             deleted_groups=[name for name in names if name not in state.groups],
             transitions=[transition_to_proto(transition) for transition in transitions],
-            complete=complete,
-        ).SerializeToString()
+        )
+
+
+async def _in_batches(watchers: Sequence[Watcher], wake: Callable[[Watcher], None]) -> None:
+    for count, watcher in enumerate(watchers, 1):
+        wake(watcher)
+        if count % WAKE_BATCH == 0:
+            await asyncio.sleep(0)

@@ -76,6 +76,7 @@ _FIELDS = {
     "GetPrimary": {"group": "g"},
     "ListMembers": {"group": "g"},
     "Watch": {},
+    "ListNodes": {},
     "CheckTerm": {"group": "g", "term": 1},
     "Heartbeat": {"beat": _BEAT},
     "Witness": {"group": "g", "member": "a", "secret": SECRET},

@@ -38,7 +38,8 @@ class AgentConfig:
     """The members that have a program. If there are none, the agent is only a witness."""
     endpoints: tuple[str, ...]
     tls: "Tls | None"
-    token: str
+    token: str | Path
+    discover: bool
     state: Path
     """The agent's private state directory."""
     socket: Path

@@ -3,6 +3,7 @@
 `load.py` reads the whole file, which may have several members.
 """
 
+import os
 import shutil
 import signal
 from collections.abc import Mapping
@@ -62,7 +63,9 @@ class Identity:
     """A drill may kill or freeze this agent and its program, to simulate a host failure."""
     endpoints: tuple[str, ...] = ()
     tls: "Tls | None" = None
-    token: str = ""
+    token: str | Path = ""
+    """The token, or the file that holds it."""
+    discover: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -227,19 +230,20 @@ def _read_identity(
 def read_connection(table: Table, directory: Path) -> dict[str, Any]:
     """Reads the endpoints and credentials, as keyword arguments for `Identity`."""
     # Imported here because it loads gRPC, which `load.socket_of` must avoid.
-    from coord.client.channel import ENDPOINTS_VARIABLE, Tls, endpoints_or_default
+    from coord.client.channel import ENDPOINTS_VARIABLE, Tls, endpoints_or_default, read_token
 
+    ca, cert, key = (table.text(name) for name in ("ca", "cert", "key"))
     endpoints = table.texts("endpoints")
     try:
-        endpoints = tuple(endpoints_or_default(endpoints or None))
-    except InvalidArgument:
+        endpoints = tuple(endpoints_or_default(endpoints or None, has_tls=bool(ca)))
+    except InvalidArgument as error:
+        is_set = endpoints or os.environ.get(ENDPOINTS_VARIABLE)
         where = "endpoints" if endpoints else ENDPOINTS_VARIABLE
         table.error(
             "endpoints",
-            f"{where} must name coord nodes",
+            f"{where} must name coord nodes" + (f": {error}" if is_set else ""),
             'such as endpoints = ["10.0.0.1:7101", "10.0.0.2:7101", "10.0.0.3:7101"]',
         )
-    ca, cert, key = (table.text(name) for name in ("ca", "cert", "key"))
     if (cert or key) and not (ca and cert and key):
         table.error("cert", "ca, cert and key must be set together")
     tls = None
@@ -249,7 +253,17 @@ def read_connection(table: Table, directory: Path) -> dict[str, Any]:
             cert=directory / cert if cert else None,
             key=directory / key if key else None,
         )
-    return {"endpoints": endpoints, "tls": tls, "token": table.text("token")}
+    token: str | Path = table.text("token")
+    if token_file := table.text("token_file"):
+        if token:
+            table.error("token_file", "token is also set: remove one of them")
+        token = directory / token_file
+        try:
+            read_token(token)
+        except (OSError, InvalidArgument) as error:
+            table.error("token_file", f"cannot read the token: {error}")
+    discover = table.flag("discover", True)
+    return {"endpoints": endpoints, "tls": tls, "token": token, "discover": discover}
 
 
 def _read_program(

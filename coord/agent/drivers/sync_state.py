@@ -15,9 +15,9 @@ from coord.agent.config.member import Identity
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Record
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import OPTIONS, error_of
+from coord.client.channel import OPTIONS
 from coord.client.discovery import Client
-from coord.client.stream import ChannelPool
+from coord.client.pool import NodeChannels
 from coord.errors import (
     Conflict,
     CoordError,
@@ -68,8 +68,12 @@ class SyncState:
         self._rng = SystemRandomSource()
         self._pending: tuple[object, str] = (None, "")
         """The last update with an unknown outcome, and its request id."""
-        credentials = {"tls": identity.tls, "token": identity.token or None}
-        self._nodes = ChannelPool(
+        credentials = {
+            "tls": identity.tls,
+            "token": identity.token or None,
+            "discover": identity.discover,
+        }
+        self._nodes = NodeChannels(
             identity.endpoints,
             clock=clock,
             rng=self._rng,
@@ -172,15 +176,23 @@ class SyncState:
         if changing:
             request.session_id = self._session() or b""
         nodes, last_error = self._nodes, "no node was tried"
+        await nodes.load_credentials()
+        nodes.follow_nodes()
         deadline_ms = self._clock.member_ms() + TIMEOUT_MS
         while (now := self._clock.member_ms()) < deadline_ms:
             endpoint, wait_ms = nodes.endpoints.pick(now)
             await asyncio.sleep(wait_ms / 1000)
             stub = member_pb2_grpc.MemberServiceStub(nodes.channel(endpoint))
+            metadata = nodes.metadata(endpoint)
             try:
-                response = await stub.Heirs(request, timeout=RPC_TIMEOUT_S, metadata=nodes.metadata)
+                response = await stub.Heirs(request, timeout=RPC_TIMEOUT_S, metadata=metadata)
+                nodes.note_response(endpoint, response.header)
+            except Unavailable as foreign:
+                last_error = str(foreign)
+                nodes.endpoints.mark_failed(endpoint, self._clock.member_ms())
+                continue
             except grpc.aio.AioRpcError as failure:
-                error = error_of(failure, changing=changing)
+                error = nodes.note_failure(endpoint, failure, changing=changing)
                 in_doubt |= changing and isinstance(error, OutcomeUnknown)
                 last_error = f"{endpoint}: {cause_text(error)}"
                 if not isinstance(error, Unavailable | OutcomeUnknown | TooMuch):

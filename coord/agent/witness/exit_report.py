@@ -1,6 +1,7 @@
 """The exit report: notifies the coordinator that a program has exited when no agent is running."""
 
 from dataclasses import asdict
+from pathlib import Path
 from typing import Any
 
 from coord.agent.config.load import AgentConfig
@@ -16,12 +17,16 @@ def build_exit_report(member: MonitoredMember, config: AgentConfig) -> dict[str,
     """
     tls = config.tls and {name: path and str(path) for name, path in asdict(config.tls).items()}
     fields = {"group": member.group, "member": member.member, "secret": member.secret}
-    return {"ward": fields, "endpoints": config.endpoints, "tls": tls, "token": config.token}
+    report = {"ward": fields, "endpoints": config.endpoints, "tls": tls, "token": config.token}
+    if isinstance(config.token, Path):
+        report |= {"token": "", "token_file": str(config.token)}
+    return report
 
 
 async def send_exit_report(exit_report: dict[str, Any]) -> None:
     tls = exit_report["tls"] and Tls(**exit_report["tls"])
-    reporter = Reporter(exit_report["endpoints"], tls=tls, token=exit_report["token"])
+    token = Path(exit_report["token_file"]) if "token_file" in exit_report else exit_report["token"]
+    reporter = Reporter(exit_report["endpoints"], tls=tls, token=token)
     reporter.report(MonitoredMember(**exit_report["ward"]))
     await reporter.wait()
     await reporter.close()

@@ -8,7 +8,10 @@ import grpc.aio
 
 from coord.agent.witness.registry import MonitoredMember
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.channel import MEMBER_OPTIONS, Tls, dial, metadata_for
+from coord.client.channel import Tls, Token
+from coord.client.pool import NodeChannels
+from coord.errors import Unavailable
+from coord.system import SystemClock, SystemRandomSource
 
 log = logging.getLogger("coord.agent.reports")
 
@@ -24,16 +27,27 @@ and the second report ends that one."""
 class Reporter:
     """Sends exit reports to the nodes. Must be created in a running event loop."""
 
-    def __init__(self, endpoints: Sequence[str], *, tls: Tls | None, token: str) -> None:
+    def __init__(
+        self, endpoints: Sequence[str], *, tls: Tls | None, token: Token, discover: bool = True
+    ) -> None:
         # The same options as the members use, so that gRPC shares the connection.
-        self._channels = [dial(endpoint, tls, MEMBER_OPTIONS) for endpoint in endpoints]
-        self._metadata = metadata_for(token)
+        self._nodes = NodeChannels(
+            endpoints,
+            tls=tls,
+            token=token,
+            clock=SystemClock(),
+            rng=SystemRandomSource(),
+            discover=discover,
+        )
         self._tasks: set[asyncio.Task[None]] = set()
 
     def warm_up(self) -> None:
-        """Connects in advance, so that a report does not wait for a handshake."""
-        for channel in self._channels:
-            channel.get_state(try_to_connect=True)
+        """Connects in advance, so that a report does not wait for a handshake, and follows the
+        cluster's nodes from now on."""
+        for endpoint in self._nodes.endpoints:
+            self._nodes.channel(endpoint).get_state(try_to_connect=True)
+            self._nodes.metadata(endpoint)  # Fails now if the token cannot be read.
+        self._nodes.follow_nodes(ask_now=True)
 
     def report(self, member: MonitoredMember) -> None:
         """Sends the report in the background, retrying until a node accepts it or TIMEOUT_S
@@ -50,8 +64,7 @@ class Reporter:
     async def close(self) -> None:
         for task in self._tasks:
             task.cancel()
-        for channel in self._channels:
-            await channel.close()
+        await self._nodes.close()
 
     async def _deliver(self, member: MonitoredMember) -> None:
         try:
@@ -74,7 +87,8 @@ class Reporter:
         )
         while True:
             calls = [
-                asyncio.create_task(self._send(channel, request)) for channel in self._channels
+                asyncio.create_task(self._send(endpoint, request))
+                for endpoint in self._nodes.endpoints
             ]
             try:
                 for finished in asyncio.as_completed(calls):
@@ -85,14 +99,20 @@ class Reporter:
                     call.cancel()
             await asyncio.sleep(RETRY_S)
 
-    async def _send(
-        self, channel: grpc.aio.Channel, request: member_pb2.WitnessRequest
-    ) -> bool | None:
+    async def _send(self, endpoint: str, request: member_pb2.WitnessRequest) -> bool | None:
         """Returns None if the call failed."""
-        stub = member_pb2_grpc.MemberServiceStub(channel)
+        nodes = self._nodes
+        stub = member_pb2_grpc.MemberServiceStub(nodes.channel(endpoint))
         try:
-            response = await stub.Witness(request, timeout=RPC_TIMEOUT_S, metadata=self._metadata)
-        except grpc.aio.AioRpcError as error:
-            log.debug("a node did not accept an exit report: %s", error.details())
-            return None
-        return bool(response.ended)
+            response = await stub.Witness(
+                request, timeout=RPC_TIMEOUT_S, metadata=nodes.metadata(endpoint)
+            )
+            nodes.note_response(endpoint, response.header)
+        except grpc.aio.AioRpcError as rpc_error:
+            error = nodes.note_failure(endpoint, rpc_error)
+        except Unavailable as foreign:
+            error = foreign
+        else:
+            return bool(response.ended)
+        log.debug("%s did not accept an exit report: %s", endpoint, error)
+        return None

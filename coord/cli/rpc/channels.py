@@ -6,6 +6,8 @@ from collections.abc import AsyncGenerator, Sequence
 
 import grpc
 
+from coord.client.causes import DNS_FAILURE, connection_cause, proxy_option
+
 CONNECT_TIMEOUT_S = 2.0
 """A node that takes longer to accept a connection is treated as unreachable."""
 
@@ -69,9 +71,10 @@ class ChannelPool:
             return endpoint, Unreachable(f"no answer within {CONNECT_TIMEOUT_S:.0f} s")
 
     def _open(self, endpoint: str) -> grpc.aio.Channel:
+        options = (*OPTIONS, proxy_option())
         if self._credentials is None:
-            return grpc.aio.insecure_channel(endpoint, options=OPTIONS)
-        return grpc.aio.secure_channel(endpoint, self._credentials, options=OPTIONS)
+            return grpc.aio.insecure_channel(endpoint, options=options)
+        return grpc.aio.secure_channel(endpoint, self._credentials, options=options)
 
     async def _diagnose(self, channel: grpc.aio.Channel) -> str:
         """Return why a channel failed to connect.
@@ -101,12 +104,12 @@ def describe_connection_error(details: str, *, tls: bool) -> str:
         (r"wrong_version_number", "the node does not use TLS: omit --ca, --cert and --key"),
         (
             r"certificate_verify_failed|certificate verify failed",
-            "the node's certificate could not be verified with --ca",
+            "TLS handshake failed: the node's certificate could not be verified with --ca",
         ),
         (r"socket closed|connection reset|broken pipe", closed_by_peer),
-        (r"domain name not found|name or service not known", "no such host"),
+        (DNS_FAILURE.pattern, "DNS lookup failed: no such host"),
         (r"no route to host|network is unreachable", "no route to host"),
     ):
         if re.search(pattern, details, re.IGNORECASE):
             return message
-    return details.rpartition("last error: ")[2] or "no connection"
+    return connection_cause(details) or details.rpartition("last error: ")[2] or "no connection"

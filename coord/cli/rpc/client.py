@@ -18,6 +18,7 @@ import grpc
 from google.protobuf.message import Message
 
 from coord.cli.rpc.channels import ChannelPool, Unreachable
+from coord.client.causes import proxy_note
 from coord.client.channel import error_of, metadata_for
 from coord.errors import (
     CoordError,
@@ -93,6 +94,8 @@ class PendingRequest:
         for endpoint, error in self.errors.items():
             by_reason.setdefault(str(error), []).append(endpoint)
         where = "; ".join(f"{', '.join(sorted(e))}: {reason}" for reason, e in by_reason.items())
+        if note := proxy_note():
+            where += f"; {note}"
         return Unavailable(
             f"no node is reachable ({where})",
             next="specify a running node (-e HOST:PORT), or start one: "

@@ -12,7 +12,7 @@ import grpc
 from coord.cli.options import Settings
 from coord.cli.rpc.channels import ChannelPool
 from coord.cli.rpc.client import ClusterClient
-from coord.client.channel import Tls
+from coord.client.channel import Tls, endpoints_or_default
 from coord.config import Config, load
 from coord.config.schema import Client
 from coord.errors import ConfigError
@@ -32,6 +32,7 @@ def create_client(settings: Settings, *, timeout_ms: int | None = None) -> Clust
     """Create a client that the caller must close. Raises ConfigError for an invalid file."""
     endpoints, config = resolve_endpoints(settings)
     tls, token = resolve_credentials(settings, config)
+    endpoints = tuple(endpoints_or_default(endpoints, has_tls=tls is not None))
     credentials: grpc.ChannelCredentials | None = None
     if tls:
         try:

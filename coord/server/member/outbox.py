@@ -15,7 +15,7 @@ from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from coord.api.v1 import member_pb2
+from coord.api.v1 import member_pb2, types_pb2
 from coord.core.ids import LogIndex, SessionId, SlotIndex, Term
 from coord.core.state import Session
 from coord.errors import CoordError, TooMuch
@@ -105,6 +105,7 @@ class Outbox:
         knows the term that a request refers to."""
         self._expected: set[SessionId] = set()
         self._redirected = False
+        self._sent_nodes: types_pb2.NodeList | None = None
         self.overflowed = False
 
     # ---- MemberStream: called by the node ----
@@ -253,6 +254,10 @@ class Outbox:
         else:
             return None
         response.header.CopyFrom(self._headers.now())
+        # A node that has not applied the cluster's id yet sends the list once it has.
+        if self._sent_nodes is not self._headers.node_list and response.header.cluster_id:
+            self._sent_nodes = self._headers.node_list
+            response.header.node_list.CopyFrom(self._sent_nodes)
         return response
 
 

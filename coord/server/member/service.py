@@ -113,7 +113,10 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
     async def Heartbeat(
         self, request: member_pb2.HeartbeatRequest, context: Context
     ) -> member_pb2.HeartbeatResponse:
-        return await self._unary.serve(request, handler_timeout_ms(context, OPEN_TIMEOUT_MS))
+        response = await self._unary.serve(request, handler_timeout_ms(context, OPEN_TIMEOUT_MS))
+        if request.HasField("open"):
+            response.header.node_list.CopyFrom(self._headers.node_list)
+        return response
 
     async def Witness(
         self, request: member_pb2.WitnessRequest, context: Context
@@ -130,7 +133,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         )
         owned = next((slot for slot in group.slots[:1] if slot.owner), None)
         return member_pb2.HeirsResponse(
-            header=self._headers.now(),
+            header=self._headers.with_nodes(),
             data=group.data,
             heirs=group.heirs,
             lineage=lineage if self._sessions.records_lineage else None,

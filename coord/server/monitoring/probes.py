@@ -194,7 +194,7 @@ async def _probe_http(host: str, port: int, path: str) -> str:
 async def _probe_grpc(host: str, port: int) -> str:
     # With a scheme, so that a host named "unix" is not taken for one.
     target = f"dns:///[{host}]:{port}" if ":" in host else f"dns:///{host}:{port}"
-    async with grpc.aio.insecure_channel(target) as channel:
+    async with grpc.aio.insecure_channel(target, [("grpc.enable_http_proxy", 0)]) as channel:
         try:
             response = await health_pb2_grpc.HealthStub(channel).Check(
                 health_pb2.HealthCheckRequest()

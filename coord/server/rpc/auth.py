@@ -49,6 +49,7 @@ RPC_PERMISSIONS: Final[dict[str, Permission]] = {
     "/coord.api.v1.DiscoveryService/ListMembers": Permission.READ,
     "/coord.api.v1.DiscoveryService/Watch": Permission.READ,
     "/coord.api.v1.DiscoveryService/CheckTerm": Permission.READ,
+    "/coord.api.v1.DiscoveryService/ListNodes": Permission.READ,
     "/coord.api.v1.AdminService/GetStatus": Permission.READ,
     "/coord.api.v1.AdminService/GetGroup": Permission.READ,
     "/coord.api.v1.AdminService/ListGroups": Permission.READ,

@@ -1,7 +1,16 @@
 """The header of every response: the node, its applied index, the Raft term and the leader."""
 
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
 from coord.api.v1 import types_pb2
+from coord.core.events import Event
 from coord.node.port import Coordinator, Header
+from coord.server.node_list import build_node_list
+
+REFRESH_S: Final = 0.5
+"""The node list is polled, because snapshots and nodes' reports change it without an event."""
 
 
 class Headers:
@@ -11,6 +20,32 @@ class Headers:
         self._coordinator = coordinator
         self._header: Header | None = None
         self._message = types_pb2.ResponseHeader()
+        self.node_list = build_node_list(coordinator)
+        """Replaced by a new object when it changes, and never modified."""
+
+    async def follow_nodes(self) -> None:
+        """Keeps `node_list` current until it is cancelled."""
+        unsubscribe = self._coordinator.subscribe(self._on_events)
+        try:
+            while True:
+                self._refresh_node_list()
+                await asyncio.sleep(REFRESH_S)
+        finally:
+            unsubscribe()
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        if self._coordinator.state.roster.epoch != self.node_list.epoch:
+            self._refresh_node_list()
+
+    def _refresh_node_list(self) -> None:
+        if (latest := build_node_list(self._coordinator)) != self.node_list:
+            self.node_list = latest
+
+    def with_nodes(self) -> types_pb2.ResponseHeader:
+        """The current header, including the node list."""
+        header = types_pb2.ResponseHeader(node_list=self.node_list)
+        header.MergeFrom(self.now())
+        return header
 
     def now(self) -> types_pb2.ResponseHeader:
         """The current header. The object is shared: copy it into a message and never modify it."""

@@ -39,6 +39,7 @@ from coord.server.rpc.renewals import RenewalFilter
 from coord.server.rpc.status import ErrorStatus, stopping_error
 from coord.server.rpc.transport import Handler
 from coord.server.rpc.validation import is_change, parse, validate_request
+from coord.wire.api import CLUSTER_ID_KEY
 
 log = logging.getLogger("coord.server.gate")  # Log filters rely on this name.
 
@@ -176,12 +177,19 @@ class Interceptor:
         """Returns the client whose budgets the call uses."""
         if method.public:
             return ("address", peer_host(context))
+        self._check_cluster(context)
         caller = self._authorizer.authenticate(context)
         self._authorizer.authorize(method.path, caller)
         CALLER.set(caller)
         if self._coordinator.draining:
             raise stopping_error(self._coordinator)
         return caller.identity or context.peer()
+
+    def _check_cluster(self, context: Context) -> None:
+        """A client may reach this node at an address that it learned from another cluster."""
+        for key, value in context.invocation_metadata() or ():
+            if key == CLUSTER_ID_KEY and value != self._coordinator.header().cluster_id.encode():
+                raise Unavailable("this node does not belong to the cluster that the call names")
 
     async def _unary(self, method: _Method, client: Hashable, context: Context) -> bytes:
         raw = await self._receive_one(method, client, context)

@@ -15,13 +15,12 @@ from google.rpc import error_details_pb2, status_pb2
 from coord.core.ids import NodeName
 from coord.errors import CoordError, Unavailable
 from coord.node.port import Coordinator
+from coord.server.node_list import REPORT_AGE_MAX_MS
 from coord.server.rpc.context import Context
 
 DOMAIN: Final = "coord"
 MESSAGE_MAX: Final = 1000
 """Characters of an error message. It is sent in a header, and clients limit those to 8 KiB."""
-REPORT_AGE_MAX_MS: Final = 5_000
-"""Nodes report about once a second. One that missed five reports is not suggested to clients."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,6 +39,7 @@ ALLOWED = {
             "ListMembers",
             "Watch",
             "CheckTerm",
+            "ListNodes",
         ),
         EVERYBODY,
     ),

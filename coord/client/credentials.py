@@ -1,0 +1,121 @@
+"""Keeps a client's certificates and token current.
+
+They are read again in a thread, and connections use the last good copy. A connection is often
+opened when a lease is at risk, and a hung or failing disk must not delay it or the demotion.
+"""
+
+import asyncio
+import ssl
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+import grpc
+
+from coord.client.channel import Tls, Token, metadata_for, read_token
+from coord.logqueue import sdk_logger
+
+log = sdk_logger("coord.client")
+
+Result = TypeVar("Result")
+
+
+@dataclass(frozen=True, slots=True)
+class _LoadedTls:
+    files: tuple[bytes, ...]
+    credentials: grpc.ChannelCredentials
+
+
+class Credentials:
+    """The TLS credentials and the call metadata. Reading them before `load` loads them in the
+    calling thread."""
+
+    def __init__(self, tls: Tls | None, token: Token | None) -> None:
+        self._tls, self._token = tls, token
+        self._token_is_fixed = token is None or isinstance(token, str)
+        self._loaded_tls: _LoadedTls | None = None
+        self._loaded_token = read_token(token) if self._token_is_fixed else None
+        self._problems: dict[str, str] = {}
+        """The last logged failure to read the TLS files and the token."""
+
+    @property
+    def renewable(self) -> bool:
+        return self._tls is not None or not self._token_is_fixed
+
+    @property
+    def channel_credentials(self) -> grpc.ChannelCredentials | None:
+        """The same object until the files change. None without TLS."""
+        if self._tls is None:
+            return None
+        if self._loaded_tls is None:
+            self._loaded_tls = self._read_tls()
+        return self._loaded_tls.credentials
+
+    @property
+    def metadata(self) -> tuple[tuple[str, str], ...]:
+        if self._loaded_token is None:
+            self._loaded_token = self._read_token()
+        return metadata_for(self._loaded_token)
+
+    async def load(self) -> None:
+        """Reads whatever has not been read yet, and raises if that fails."""
+        if self._tls is not None and self._loaded_tls is None:
+            self._loaded_tls = await _in_thread(self._read_tls)
+        if self._loaded_token is None:
+            self._loaded_token = await _in_thread(self._read_token)
+
+    async def reload(self) -> None:
+        """Reads everything again. Keeps the previous version of whatever is unusable."""
+        if not self._token_is_fixed:
+            self._loaded_token = await self._try("token", self._read_token) or self._loaded_token
+        if self._tls is not None:
+            self._loaded_tls = await self._try("TLS files", self._read_tls) or self._loaded_tls
+
+    async def _try(self, what: str, read: Callable[[], Result]) -> Result | None:
+        try:
+            result = await _in_thread(read)
+        except Exception as error:
+            if self._problems.get(what) != repr(error):
+                self._problems[what] = repr(error)
+                log.warning("cannot reload the %s, keeping the previous version: %r", what, error)
+            return None
+        self._problems.pop(what, None)
+        return result
+
+    def _read_token(self) -> str:
+        return read_token(self._token)
+
+    def _read_tls(self) -> _LoadedTls:
+        tls, previous = self._tls, self._loaded_tls
+        assert tls is not None
+        files = tuple(Path(path).read_bytes() for path in (tls.ca, tls.cert, tls.key) if path)
+        if previous is not None:
+            if files == previous.files:
+                return previous
+            # A renewal in progress may have written half a file, or the certificate without its
+            # key. gRPC would accept that here and fail on every connection.
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.load_verify_locations(tls.ca)
+            if tls.cert is not None:
+                context.load_cert_chain(tls.cert, tls.key, password="")
+        return _LoadedTls(files, tls.credentials())
+
+
+async def _in_thread(read: Callable[[], Result]) -> Result:
+    """Unlike `asyncio.to_thread`, a call that never returns does not keep the process alive."""
+    future: Future[Result] = Future()
+
+    def run() -> None:
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(read())
+            except Exception as error:
+                future.set_exception(error)
+            except BaseException as error:  # SystemExit would stop the event loop.
+                future.set_exception(RuntimeError(f"the token function raised {error!r}"))
+
+    threading.Thread(target=run, name="coord-credentials", daemon=True).start()
+    return await asyncio.wrap_future(future)

@@ -1,0 +1,257 @@
+"""A client's channels to the nodes, and the background work that keeps them usable: reloading
+credentials, testing learned addresses and refreshing the node list of an idle client."""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from typing import Any
+
+import grpc
+import grpc.aio
+
+from coord.api.v1 import discovery_pb2, discovery_pb2_grpc, types_pb2
+from coord.client.causes import connection_cause
+from coord.client.channel import MEMBER_OPTIONS, Tls, Token, error_of, open_channel
+from coord.client.credentials import Credentials
+from coord.client.directory import NodeDirectory
+from coord.client.endpoints import Endpoints
+from coord.errors import CoordError, Unauthenticated, Unavailable
+from coord.logqueue import sdk_logger
+from coord.ports import Clock, RandomSource
+from coord.wire.api import CLUSTER_ID_KEY
+
+log = sdk_logger("coord.client")
+
+RELOAD_S = 10.0
+"""How often certificates and tokens are read again. A failed call triggers it earlier."""
+PAUSE_S = 0.25
+"""The minimum pause between two reloads, and between two tests of an address."""
+RETEST_MAX_S = 30.0
+"""The pause between tests of an unreachable address doubles up to this. A failed call ends it."""
+CONNECT_TIMEOUT_S = 2.0
+REFRESH_S = 10.0
+"""A client that has received no node list for one to two times this long asks for it."""
+REFRESH_TIMEOUT_S = 2.0
+UNUSED_CHANNEL_S = 60.0
+"""A channel that is no longer needed stays open this long, for unary calls in progress."""
+
+
+class NodeChannels:
+    """One gRPC channel per node, opened on first use."""
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        *,
+        tls: Tls | None,
+        token: Token | None,
+        clock: Clock,
+        rng: RandomSource,
+        discover: bool = True,
+        options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
+        directory: NodeDirectory | None = None,
+    ) -> None:
+        """`options` are the gRPC options of each channel. `directory` is another pool's, to share
+        what it learns."""
+        self.directory = directory or NodeDirectory(endpoints, enabled=discover)
+        self.endpoints = Endpoints(endpoints, rng, self.directory)
+        self.clock = clock
+        self._rng = rng
+        self._credentials = Credentials(tls, token)
+        self._options = options
+        self._channels: dict[str, grpc.aio.Channel] = {}
+        self._channel_credentials: grpc.ChannelCredentials | None = None
+        """What `_channels` were opened with."""
+        self._retired: set[grpc.aio.Channel] = set()
+        self._streams: dict[grpc.aio.Call, grpc.aio.Channel] = {}
+        self._tasks: dict[object, asyncio.Task[None]] = {}
+        self._reload_now, self._test_now = asyncio.Event(), asyncio.Event()
+        self._reloaded = asyncio.Event()
+        self._list_received = False
+        self._logged_causes: dict[str, str] = {}
+        self._abandoned = False
+
+    # Calls.
+
+    async def load_credentials(self) -> None:
+        """Call this first, or else the first channel reads the files in the event loop."""
+        await self._credentials.load()
+
+    def channel(self, endpoint: str) -> grpc.aio.Channel:
+        credentials = self._credentials.channel_credentials
+        if credentials is not self._channel_credentials:
+            # A channel reconnects with the credentials that it was opened with.
+            self._channel_credentials = credentials
+            for name in list(self._channels):
+                self._retire(name)
+        if endpoint not in self._channels:
+            self._channels[endpoint] = open_channel(endpoint, credentials, self._options)
+            if self._credentials.renewable:
+                self._start("reload", self._reload_credentials)
+        return self._channels[endpoint]
+
+    def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
+        """Calls to a learned address name the cluster, so that another one there refuses them."""
+        cluster_id = self.directory.cluster_id
+        if not cluster_id or self.directory.is_configured(endpoint):
+            return self._credentials.metadata
+        return (*self._credentials.metadata, (CLUSTER_ID_KEY, cluster_id.encode()))
+
+    def keep_open(self, channel: grpc.aio.Channel, stream: grpc.aio.Call) -> None:
+        """Keeps `channel` open until `stream` ends, even if it is replaced meanwhile."""
+        self._streams[stream] = channel
+        stream.add_done_callback(lambda _: self._streams.pop(stream, None))
+
+    def note_response(self, endpoint: str, header: types_pb2.ResponseHeader) -> None:
+        """Learns the nodes from a response. Raises Unavailable if it is from another cluster."""
+        if self.directory.is_foreign(endpoint, header):
+            raise Unavailable(f"{endpoint} is not a node of cluster '{self.directory.cluster_id}'")
+        self._logged_causes.pop(endpoint, None)
+        if header.HasField("node_list"):
+            self._list_received = True
+            if self.directory.update(endpoint, header):
+                for name in self._channels.keys() - set(self.endpoints):
+                    self._retire(name)
+                self._test_now.set()
+                if self.directory.untested:
+                    self._start("test", self._test_addresses)
+
+    def note_failure(
+        self, endpoint: str, rpc_error: grpc.aio.AioRpcError, *, changing: bool = False
+    ) -> CoordError:
+        """Converts the error of a failed call, as `error_of` does, and prepares for the retry."""
+        error = error_of(rpc_error, changing=changing)
+        if isinstance(error, Unavailable | Unauthenticated):
+            self._reload_now.set()
+            self._test_now.set()
+        if isinstance(error, Unavailable):
+            cause = connection_cause(rpc_error.details() or "")
+            if cause and self._logged_causes.get(endpoint) != cause:
+                self._logged_causes[endpoint] = cause
+                log.warning("cannot connect to %s: %s", endpoint, error)
+        elif not self.directory.is_configured(endpoint) and (
+            isinstance(error, Unauthenticated) or rpc_error.code() is grpc.StatusCode.UNIMPLEMENTED
+        ):
+            # Another service listens there, or only a proxy has the credentials for this node.
+            return Unavailable(f"the learned address {endpoint} is unusable: {error}")
+        return error
+
+    async def renew_token(self, rejected: object) -> bool:
+        """Waits for a reload. Returns whether the token now differs from the one in the `rejected`
+        metadata of a call to a configured endpoint."""
+        if "reload" in self._tasks and self._credentials.metadata == rejected:
+            self._reload_now.set()
+            await _wait(self._reloaded, CONNECT_TIMEOUT_S)
+        return self._credentials.metadata != rejected
+
+    def follow_nodes(self, *, ask_now: bool = False) -> None:
+        """Keeps the node list current in a client that may make no calls for a long time."""
+        if self.directory.enabled:
+            self._start("refresh", lambda: self._refresh_nodes(ask_now))
+
+    def abandon(self) -> None:
+        """Lets the background tasks end although nobody will call `close`. Thread-safe."""
+        self._abandoned = True
+
+    async def close(self) -> None:
+        tasks, self._tasks = list(self._tasks.values()), {}
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+        channels = [*self._channels.values(), *self._retired]
+        self._channels, self._retired = {}, set()
+        for channel in channels:
+            await channel.close()
+
+    # Background work.
+
+    def _start(self, key: object, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        if key not in self._tasks or self._tasks[key].done():
+            self._tasks = {key: task for key, task in self._tasks.items() if not task.done()}
+            self._tasks[key] = asyncio.create_task(work())
+
+    def _retire(self, endpoint: str) -> None:
+        channel = self._channels.pop(endpoint)
+        self._logged_causes.pop(endpoint, None)
+        self._retired.add(channel)
+        self._start(channel, lambda: self._close_when_unused(channel))
+
+    async def _close_when_unused(self, channel: grpc.aio.Channel) -> None:
+        while channel in self._retired:
+            await asyncio.sleep(UNUSED_CHANNEL_S)
+            if channel not in self._streams.values():
+                await channel.close()
+                self._retired.discard(channel)
+
+    async def _reload_credentials(self) -> None:
+        self._reload_now = asyncio.Event()  # A closed pool may be used again in another loop.
+        self._reloaded = asyncio.Event()
+        while not self._abandoned:
+            await asyncio.sleep(PAUSE_S)
+            await _wait(self._reload_now, RELOAD_S)
+            self._reload_now.clear()
+            await self._credentials.reload()
+            self._reloaded.set()
+            self._reloaded = asyncio.Event()
+
+    async def _test_addresses(self) -> None:
+        """Only connects. It makes no call, so it costs the nodes' event loops nothing."""
+        self._test_now, pause_s = asyncio.Event(), PAUSE_S
+        while self.directory.untested and not self._abandoned:
+            self._test_now.clear()
+            await asyncio.gather(*map(self._test_address, self.directory.untested))
+            if self.directory.untested and not self._test_now.is_set():
+                await _wait(self._test_now, pause_s)
+                pause_s = min(2 * pause_s, RETEST_MAX_S)
+            elif self.directory.untested:
+                await asyncio.sleep(PAUSE_S)
+
+    async def _test_address(self, address: str) -> None:
+        credentials = self._credentials.channel_credentials
+        async with open_channel(address, credentials, self._options) as channel:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                    while (state := channel.get_state(try_to_connect=True)) in _CONNECTING:
+                        await channel.wait_for_state_change(state)
+                if state is grpc.ChannelConnectivity.READY:
+                    self.directory.mark_reachable(address)
+
+    async def _refresh_nodes(self, ask_now: bool) -> None:
+        while not self._abandoned:
+            if ask_now:
+                await self._ask_for_nodes()
+            self._list_received = False
+            await asyncio.sleep(REFRESH_S * (1 + self._rng.fraction()))
+            ask_now = not self._list_received
+
+    async def _ask_for_nodes(self) -> None:
+        tried: list[str] = []
+        while (endpoint := self.endpoints.pick(self.clock.member_ms(), tried)[0]) not in tried:
+            tried.append(endpoint)
+            stub = discovery_pb2_grpc.DiscoveryServiceStub(self.channel(endpoint))
+            try:
+                response = await stub.ListNodes(
+                    discovery_pb2.ListNodesRequest(),
+                    timeout=REFRESH_TIMEOUT_S,
+                    metadata=self.metadata(endpoint),
+                )
+                self.note_response(endpoint, response.header)
+            except grpc.aio.AioRpcError as rpc_error:
+                if not isinstance(self.note_failure(endpoint, rpc_error), Unavailable):
+                    return  # The node is busy, or of a release without this call.
+            except Unavailable:
+                pass
+            else:
+                if response.header.leader:  # A node without a leader may have an outdated list.
+                    return
+            self.endpoints.mark_failed(endpoint, self.clock.member_ms())
+
+
+_CONNECTING = (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING)
+
+
+async def _wait(event: asyncio.Event, timeout_s: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()

@@ -1,0 +1,33 @@
+"""The list of the cluster's API addresses, which clients use to find the other nodes."""
+
+from typing import Final
+
+from coord.api.v1 import types_pb2
+from coord.core.nodes import Node
+from coord.node.port import Coordinator
+
+WILDCARD_HOSTS: Final = ("0.0.0.0", "[::]")
+REPORT_AGE_MAX_MS: Final = 5_000
+"""Nodes report about once a second. One that missed five reports is not suggested to clients."""
+
+
+def build_node_list(coordinator: Coordinator) -> types_pb2.NodeList:
+    """Includes nodes that are down or still joining, because a client may need them later."""
+    roster, silent_ms = coordinator.roster, coordinator.nodes_silent_ms()
+    # A node's own configuration decides where it listens, and may have changed since it joined.
+    reported = {report.node: report.api for report in coordinator.nodes()}
+    node_list = types_pb2.NodeList(epoch=roster.epoch)
+    for node in roster.nodes:
+        is_recent = 0 <= silent_ms.get(node.name, -1) < REPORT_AGE_MAX_MS
+        api = reported.get(node.name, "") if is_recent or not node.api else ""
+        if address := _without_wildcard(api or node.api, node):
+            node_list.nodes.add(name=node.name, api=address)
+    return node_list
+
+
+def _without_wildcard(api: str, node: Node) -> str:
+    """A node that listens on all interfaces is also reachable at the host of its peer address."""
+    host, _, port = api.rpartition(":")
+    if host in WILDCARD_HOSTS:
+        host = node.peer.rpartition(":")[0]
+    return f"{host}:{port}" if host and host not in WILDCARD_HOSTS else ""
