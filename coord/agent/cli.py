@@ -283,7 +283,12 @@ async def _find_clone_source(identity: Identity) -> str:
     """Returns the member to clone. Raises CoordError if there is none."""
     from coord.client.discovery import Client  # gRPC is slow to load.
 
-    async with Client(identity.endpoints, tls=identity.tls, token=identity.token or None) as client:
+    async with Client(
+        identity.endpoints,
+        tls=identity.tls,
+        token=identity.token or None,
+        discover=identity.discover,
+    ) as client:
         primary = await client.primary(identity.group)
     if primary is None:
         raise Unavailable(

@@ -11,6 +11,7 @@ import sys
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
+from coord.agent import known_nodes
 from coord.agent.config.load import AgentConfig, WatchdogMode
 from coord.agent.config.member import MemberConfig
 from coord.agent.control_socket import ControlSocket
@@ -66,6 +67,7 @@ class AgentRuntime:
             endpoints=config.endpoints,
             tls=config.tls,
             token=config.token or None,
+            discover=config.discover,
             clock=self._clock,
         )
         self._members: dict[str, ManagedMember] = {}
@@ -181,7 +183,12 @@ async def run_agent(
                 ended.add(member.name)
     async with AsyncExitStack() as stack:
         stack.callback(os.close, lock)
-        reporter = Reporter(config.endpoints, tls=config.tls, token=config.token)
+        known_nodes.restore(config.state, config.discover)
+        saving = asyncio.create_task(known_nodes.keep_saved(config.state, config.discover))
+        stack.callback(saving.cancel)
+        reporter = Reporter(
+            config.endpoints, tls=config.tls, token=config.token, discover=config.discover
+        )
         stack.push_async_callback(reporter.close)
         reporter.warm_up()
         reporting = asyncio.create_task(_report_exits(parent, reporter))

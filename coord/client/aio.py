@@ -12,6 +12,7 @@ from coord.api.v1 import member_pb2
 from coord.client.callbacks import Callback
 from coord.client.calls import check_callback
 from coord.client.channel import Tls, Token, endpoints_or_default
+from coord.client.directory import NodeDirectory
 from coord.client.discovery import Client
 from coord.client.driver import SessionDriver, closed_error
 from coord.client.records import HEALTH, Grant, Primary
@@ -82,7 +83,7 @@ class Member(MemberAliases):
         open_timeout_ms: int = 30_000,
         tls: Tls | None = None,
         token: Token | None = None,
-        discover: bool = True,
+        discover: bool | NodeDirectory = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
         tracker: LeaseTracker | None = None,
@@ -116,7 +117,7 @@ class Member(MemberAliases):
         self._open_timeout_ms = open_timeout_ms
         self._tls = tls
         self._token = token
-        self._discover = discover
+        self._discover = NodeDirectory.of(self._endpoints, discover)
         self._clock = clock or SystemClock()
         self._rng = rng or SystemRandomSource()
         self._witness = witness or os.environ.get(VARIABLE, "")

@@ -38,12 +38,18 @@ class Credentials:
         self._token_is_fixed = token is None or isinstance(token, str)
         self._loaded_tls: _LoadedTls | None = None
         self._loaded_token = read_token(token) if self._token_is_fixed else None
+        self._loading = asyncio.Lock()
         self._problems: dict[str, str] = {}
         """The last logged failure to read the TLS files and the token."""
 
     @property
     def renewable(self) -> bool:
         return self._tls is not None or not self._token_is_fixed
+
+    @property
+    def loaded(self) -> bool:
+        has_tls = self._tls is None or self._loaded_tls is not None
+        return has_tls and self._loaded_token is not None
 
     @property
     def channel_credentials(self) -> grpc.ChannelCredentials | None:
@@ -62,10 +68,11 @@ class Credentials:
 
     async def load(self) -> None:
         """Reads whatever has not been read yet, and raises if that fails."""
-        if self._tls is not None and self._loaded_tls is None:
-            self._loaded_tls = await _in_thread(self._read_tls)
-        if self._loaded_token is None:
-            self._loaded_token = await _in_thread(self._read_token)
+        async with self._loading:  # The members of a shared connection arrive together.
+            if self._tls is not None and self._loaded_tls is None:
+                self._loaded_tls = await _in_thread(self._read_tls)
+            if self._loaded_token is None:
+                self._loaded_token = await _in_thread(self._read_token)
 
     async def reload(self) -> None:
         """Reads everything again. Keeps the previous version of whatever is unusable."""

@@ -5,7 +5,8 @@ reach. So an address is used only after a background connection to it has succee
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import Any
 
 from coord.api.v1 import types_pb2
 from coord.core.nodes import NODES_MAX
@@ -28,6 +29,7 @@ class NodeDirectory:
         """The configured endpoints whose nodes have left the cluster."""
         self.version = 0
         """Increases when `reachable` or `removed` may have changed."""
+        self.on_change: Callable[[], object] = lambda: None
         self._configured = frozenset(configured)
         self._latest = types_pb2.NodeList()
         self._listed: dict[str, str] = {}
@@ -35,6 +37,13 @@ class NodeDirectory:
         self._leads_to: dict[str, str] = {}
         """Configured endpoint -> the listed address of the node that last answered there."""
         self._connected: set[str] = set()
+
+    @classmethod
+    def of(cls, configured: Sequence[str], discover: "bool | NodeDirectory") -> "NodeDirectory":
+        """Internal callers pass a directory as `discover`, to share what their clients learn."""
+        return (
+            discover if isinstance(discover, NodeDirectory) else cls(configured, enabled=discover)
+        )
 
     @property
     def untested(self) -> list[str]:
@@ -84,6 +93,27 @@ class NodeDirectory:
         self._connected.add(address)
         self._publish()
 
+    def snapshot(self) -> dict[str, Any]:
+        """What `restore` needs, as JSON."""
+        return {
+            "configured": sorted(self._configured),
+            "cluster_id": self.cluster_id,
+            "nodes": self._listed,
+            "reachable": list(self.reachable),
+        }
+
+    def restore(self, snapshot: dict[str, Any]) -> None:
+        """Does nothing if other endpoints are configured now. Any list from a node replaces the
+        restored one. Raises KeyError, TypeError or ValueError if the snapshot is malformed."""
+        if snapshot["configured"] == sorted(self._configured):
+            header = types_pb2.ResponseHeader(cluster_id=snapshot["cluster_id"])
+            for name, api in dict(snapshot["nodes"]).items():
+                header.node_list.nodes.add(name=name, api=api)
+            reachable = set(snapshot["reachable"])
+            if self.update("", header):
+                self._connected = reachable
+                self._publish()
+
     def _learned(self) -> list[str]:
         """Omits second addresses of configured nodes: a hedge must go to a different node."""
         known = self._configured.union(self._leads_to.values())
@@ -99,3 +129,4 @@ class NodeDirectory:
             if endpoint == address and address not in listed
         )
         self.version += 1
+        self.on_change()

@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
 from coord.client.channel import OPTIONS, Tls, Token, endpoints_or_default
+from coord.client.directory import NodeDirectory
 from coord.client.pool import NodeChannels
 from coord.client.records import (
     Change,
@@ -58,7 +59,7 @@ class Client:
         timeout_ms: int = 5_000,
         tls: Tls | None = None,
         token: Token | None = None,
-        discover: bool = True,
+        discover: bool | NodeDirectory = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
     ) -> None:
@@ -205,13 +206,7 @@ class Client:
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
         """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""
         pool, deadline_ms = self._pool, self._clock.member_ms() + self._timeout_ms
-        try:
-            async with asyncio.timeout(self._timeout_ms / 1000):
-                await self._prepare()
-        except TimeoutError:
-            raise Unavailable(
-                f"the TLS files or the token could not be read within {self._timeout_ms} ms"
-            ) from None
+        await self._prepare()
         errors: dict[str, CoordError] = {}
         while True:
             endpoint, wait_ms = pool.endpoints.pick(self._clock.member_ms())
@@ -242,7 +237,7 @@ class Client:
             pool.endpoints.mark_failed(endpoint, self._clock.member_ms())
 
     async def _prepare(self) -> None:
-        await self._pool.load_credentials()
+        await self._pool.load_credentials(self._timeout_ms)
         self._pool.follow_nodes()
 
     async def _can_retry(self, error: CoordError, metadata: object) -> bool:

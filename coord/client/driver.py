@@ -142,6 +142,7 @@ class SessionDriver:
     async def open(self, timeout_ms: int) -> None:
         """Waits until a session is open. Raises Rejected if the coordinator refuses it, and
         Unavailable if no node answers for `timeout_ms`."""
+        await self._pool.load_credentials(timeout_ms)
         if isinstance(self._tracker, HandoffTracker):
             self._run_actions(self._tracker.resume(self._now()))
         if self._tracker.session is None:

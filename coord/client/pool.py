@@ -47,13 +47,11 @@ class NodeChannels:
         token: Token | None,
         clock: Clock,
         rng: RandomSource,
-        discover: bool = True,
+        discover: bool | NodeDirectory = True,
         options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
-        directory: NodeDirectory | None = None,
     ) -> None:
-        """`options` are the gRPC options of each channel. `directory` is another pool's, to share
-        what it learns."""
-        self.directory = directory or NodeDirectory(endpoints, enabled=discover)
+        """`options` are the gRPC options of each channel."""
+        self.directory = NodeDirectory.of(endpoints, discover)
         self.endpoints = Endpoints(endpoints, rng, self.directory)
         self.clock = clock
         self._rng = rng
@@ -68,14 +66,23 @@ class NodeChannels:
         self._reload_now, self._test_now = asyncio.Event(), asyncio.Event()
         self._reloaded = asyncio.Event()
         self._list_received = False
+        self._directory_version = 0
         self._logged_causes: dict[str, str] = {}
         self._abandoned = False
 
     # Calls.
 
-    async def load_credentials(self) -> None:
+    async def load_credentials(self, timeout_ms: int) -> None:
         """Call this first, or else the first channel reads the files in the event loop."""
-        await self._credentials.load()
+        if self._credentials.loaded:
+            return
+        try:
+            async with asyncio.timeout(timeout_ms / 1000):
+                await self._credentials.load()
+        except TimeoutError:
+            raise Unavailable(
+                f"the TLS files or the token could not be read within {timeout_ms} ms"
+            ) from None
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         credentials = self._credentials.channel_credentials
@@ -110,9 +117,11 @@ class NodeChannels:
         if header.HasField("node_list"):
             self._list_received = True
             if self.directory.update(endpoint, header):
+                self._test_now.set()
+            if self._directory_version != self.directory.version:
+                self._directory_version = self.directory.version
                 for name in self._channels.keys() - set(self.endpoints):
                     self._retire(name)
-                self._test_now.set()
                 if self.directory.untested:
                     self._start("test", self._test_addresses)
 
@@ -160,7 +169,7 @@ class NodeChannels:
         if tasks:
             await asyncio.wait(tasks)
         channels = [*self._channels.values(), *self._retired]
-        self._channels, self._retired = {}, set()
+        self._channels, self._retired, self._directory_version = {}, set(), 0
         for channel in channels:
             await channel.close()
 

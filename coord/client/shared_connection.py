@@ -13,6 +13,7 @@ from typing import Any, Final
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.channel import Tls, Token, endpoints_or_default
+from coord.client.directory import NodeDirectory
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unavailable
@@ -49,19 +50,19 @@ class SharedConnection(SharedConnectionAliases):
         endpoints: str | Sequence[str] | None = None,
         tls: Tls | None = None,
         token: Token | None = None,
-        discover: bool = True,
+        discover: bool | NodeDirectory = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
     ) -> None:
         """The arguments are those of `Member`."""
+        self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
         self._options: dict[str, Any] = {
             "tls": tls,
             "token": token,
-            "discover": discover,
+            "discover": NodeDirectory.of(self._endpoints, discover),
             "clock": clock or SystemClock(),
             "rng": rng or SystemRandomSource(),
         }
-        self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
         self._streams: dict[str, _MultiplexedStream] = {}
         self.batch_window_s = 0.0
         """How long a heartbeat waits for others; 0 until a session has reported its interval."""
@@ -146,11 +147,11 @@ class _MemberPool(ChannelPool):
         endpoints: Sequence[str],
         **options: Any,
     ) -> None:
-        super().__init__(endpoints, directory=shared.directory, **options)
+        super().__init__(endpoints, **options)
         self._connection, self._member, self._shared = connection, member, shared
 
-    async def load_credentials(self) -> None:
-        await self._shared.load_credentials()
+    async def load_credentials(self, timeout_ms: int) -> None:
+        await self._shared.load_credentials(timeout_ms)
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return self._connection.stream(endpoint, on_message, on_end)

@@ -88,8 +88,10 @@ class Table:
 
         return self._read(key, default, str, 'text in quotes, such as "..."', check)
 
-    def texts(self, key: str) -> tuple[str, ...]:
-        """A list of strings."""
+    def texts(self, key: str, *, allow_single: bool = False) -> tuple[str, ...]:
+        """A list of strings. With `allow_single`, one string stands for a list of one."""
+        if allow_single and isinstance(self._values.get(key), str):
+            return (self.text(key),)
 
         def check(items: list[Any]) -> tuple[str, ...]:
             if not all(isinstance(text, str) and 0 < len(text) <= TEXT_MAX for text in items):

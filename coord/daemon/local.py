@@ -28,6 +28,7 @@ STOP_S = 10.0
 """The time between SIGTERM and SIGKILL."""
 POLL_S = 0.02
 CALL_S = 1.0
+NO_PROXY = (("grpc.enable_http_proxy", 0),)
 
 LOOPBACK = "127.0.0.1"
 FIRST_PORT, LAST_PORT, BLOCK = 10_000, 32_000, 20
@@ -185,9 +186,9 @@ class LocalCluster:
         """One node's GetStatus response, or None if the call fails."""
         api = self.nodes[name].api
         async with (
-            grpc.aio.secure_channel(api, self._credentials)
+            grpc.aio.secure_channel(api, self._credentials, NO_PROXY)
             if self._credentials
-            else grpc.aio.insecure_channel(api)
+            else grpc.aio.insecure_channel(api, NO_PROXY)
         ) as channel:
             try:
                 response: admin_pb2.GetStatusResponse = await admin_pb2_grpc.AdminServiceStub(

@@ -143,3 +143,26 @@ async def test_heartbeats_are_not_followed_by_pings() -> None:
                 await asyncio.sleep(0.01)
         relay.close()
     assert seen[PingFrame.type] <= 1
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        "n1:7101, [::1]:7102",
+        ["n1:7101,[::1]:7102", "n1:7101"],
+        ("http://n1:7101/", "HTTPS://[::1]:7102"),
+    ],
+)
+def test_endpoints_may_be_lists_strings_or_urls(given) -> None:
+    assert endpoints_or_default(given) == ["n1:7101", "[::1]:7102"]
+
+
+@pytest.mark.parametrize("given", ["ftp://n1:7101", "http://n1", "http://n1:1/v3", [("n1", 7101)]])
+def test_a_malformed_endpoint_is_quoted(given) -> None:
+    with pytest.raises(InvalidArgument, match="n1"):
+        endpoints_or_default(given)
+
+
+def test_an_https_endpoint_is_never_used_without_tls() -> None:
+    with pytest.raises(InvalidArgument, match="asks for TLS"):
+        coord.Client("https://n1:7101", token="secret")

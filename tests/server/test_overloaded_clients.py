@@ -76,7 +76,9 @@ async def test_a_client_watches(overloaded):
 
 async def test_the_agent_records_heirs_with_its_session_id(overloaded):
     async with overloaded() as (node, endpoints):
-        identity = SimpleNamespace(group="g", endpoints=endpoints, tls=None, token="")
+        identity = SimpleNamespace(
+            group="g", endpoints=endpoints, tls=None, token="", discover=True
+        )
         await SyncState(identity, SystemClock(), lambda: PRIMARY).set_promotable(0, 1, "d", ("a",))
         with pytest.raises(PermissionDenied):
             await SyncState(identity, SystemClock(), lambda: STANDBY).set_promotable(

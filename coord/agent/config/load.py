@@ -16,6 +16,7 @@ from coord.config.tables import Table
 
 if TYPE_CHECKING:
     from coord.client.channel import Tls
+    from coord.client.directory import NodeDirectory
 
 SOCKET_PATH_MAX: Final = 107
 """The kernel's limit for a Unix socket path, in bytes."""
@@ -39,7 +40,8 @@ class AgentConfig:
     endpoints: tuple[str, ...]
     tls: "Tls | None"
     token: str | Path
-    discover: bool
+    discover: "NodeDirectory"
+    """The nodes that the agent has learned, shared by all its connections."""
     state: Path
     """The agent's private state directory."""
     socket: Path

@@ -7,7 +7,7 @@ import os
 import shutil
 import signal
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -18,6 +18,7 @@ from coord.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from coord.client.channel import Tls
+    from coord.client.directory import NodeDirectory
 
 
 class Run(IntEnum):
@@ -65,7 +66,7 @@ class Identity:
     tls: "Tls | None" = None
     token: str | Path = ""
     """The token, or the file that holds it."""
-    discover: bool = True
+    discover: "bool | NodeDirectory" = field(default=True, compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -231,9 +232,10 @@ def read_connection(table: Table, directory: Path) -> dict[str, Any]:
     """Reads the endpoints and credentials, as keyword arguments for `Identity`."""
     # Imported here because it loads gRPC, which `load.socket_of` must avoid.
     from coord.client.channel import ENDPOINTS_VARIABLE, Tls, endpoints_or_default, read_token
+    from coord.client.directory import NodeDirectory
 
     ca, cert, key = (table.text(name) for name in ("ca", "cert", "key"))
-    endpoints = table.texts("endpoints")
+    endpoints = table.texts("endpoints", allow_single=True)
     try:
         endpoints = tuple(endpoints_or_default(endpoints or None, has_tls=bool(ca)))
     except InvalidArgument as error:
@@ -262,7 +264,7 @@ def read_connection(table: Table, directory: Path) -> dict[str, Any]:
             read_token(token)
         except (OSError, InvalidArgument) as error:
             table.error("token_file", f"cannot read the token: {error}")
-    discover = table.flag("discover", True)
+    discover = NodeDirectory(endpoints, enabled=table.flag("discover", True))
     return {"endpoints": endpoints, "tls": tls, "token": token, "discover": discover}
 
 

@@ -176,7 +176,7 @@ class SyncState:
         if changing:
             request.session_id = self._session() or b""
         nodes, last_error = self._nodes, "no node was tried"
-        await nodes.load_credentials()
+        await nodes.load_credentials(TIMEOUT_MS)
         nodes.follow_nodes()
         deadline_ms = self._clock.member_ms() + TIMEOUT_MS
         while (now := self._clock.member_ms()) < deadline_ms:

@@ -119,7 +119,7 @@ async def _check_http(check: Check) -> str:
 
 
 async def _check_grpc(address: str) -> str:
-    async with grpc.aio.insecure_channel(address) as channel:
+    async with grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
         try:
             response = await health_pb2_grpc.HealthStub(channel).Check(
                 health_pb2.HealthCheckRequest()

@@ -4,10 +4,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from coord.agent import known_nodes
 from coord.agent.config.load import AgentConfig
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.client.channel import Tls
+from coord.client.directory import NodeDirectory
 
 
 def build_exit_report(member: MonitoredMember, config: AgentConfig) -> dict[str, Any]:
@@ -20,13 +22,18 @@ def build_exit_report(member: MonitoredMember, config: AgentConfig) -> dict[str,
     report = {"ward": fields, "endpoints": config.endpoints, "tls": tls, "token": config.token}
     if isinstance(config.token, Path):
         report |= {"token": "", "token_file": str(config.token)}
+    if config.discover.enabled:
+        report["state"] = str(config.state)
     return report
 
 
 async def send_exit_report(exit_report: dict[str, Any]) -> None:
     tls = exit_report["tls"] and Tls(**exit_report["tls"])
     token = Path(exit_report["token_file"]) if "token_file" in exit_report else exit_report["token"]
-    reporter = Reporter(exit_report["endpoints"], tls=tls, token=token)
+    nodes = NodeDirectory(exit_report["endpoints"])
+    if "state" in exit_report:
+        known_nodes.restore(Path(exit_report["state"]), nodes)
+    reporter = Reporter(exit_report["endpoints"], tls=tls, token=token, discover=nodes)
     reporter.report(MonitoredMember(**exit_report["ward"]))
     await reporter.wait()
     await reporter.close()

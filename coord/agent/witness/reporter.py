@@ -9,6 +9,7 @@ import grpc.aio
 from coord.agent.witness.registry import MonitoredMember
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import Tls, Token
+from coord.client.directory import NodeDirectory
 from coord.client.pool import NodeChannels
 from coord.errors import Unavailable
 from coord.system import SystemClock, SystemRandomSource
@@ -28,7 +29,12 @@ class Reporter:
     """Sends exit reports to the nodes. Must be created in a running event loop."""
 
     def __init__(
-        self, endpoints: Sequence[str], *, tls: Tls | None, token: Token, discover: bool = True
+        self,
+        endpoints: Sequence[str],
+        *,
+        tls: Tls | None,
+        token: Token,
+        discover: bool | NodeDirectory = True,
     ) -> None:
         # The same options as the members use, so that gRPC shares the connection.
         self._nodes = NodeChannels(
