@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, aclosing
 import coord
 from coord.daemon.local import spawn
 from tests.agent.conftest import eventually
-from tests.cluster.test_changing_nodes import TIMEOUT_S, ResizableCluster
+from tests.cluster.test_changing_nodes import ResizableCluster
 
 GROUPS = ("own", "shared", "agent")
 
@@ -27,7 +27,7 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
 
     async def start_agent():
         process = await spawn(
-            *(sys.executable, "-m", "coord.agent.main", "run"),
+            *(sys.executable, "-m", "coord.agent.main"),
             *("--config", str(tmp_path / "agent.toml")),
             log=tmp_path / "agent.log",
         )
@@ -65,7 +65,7 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
         )
         stack.push_async_callback(asyncio.wait, [watching])
         stack.callback(watching.cancel)
-        await eventually(lambda: all(map(terms.get, GROUPS)), TIMEOUT_S)
+        await eventually(lambda: all(map(terms.get, GROUPS)))
         before = dict(terms)
 
         await cluster.kill("n1")
@@ -73,12 +73,12 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
         for name in ("n4", "n5", "n6"):
             await cluster.add(name)
         await cluster.until_voting("n2", "n3", "n4", "n5", "n6")
-        await eventually(lambda: agent_knows("n2", "n3", "n4", "n5", "n6"), TIMEOUT_S)
+        await eventually(lambda: agent_knows("n2", "n3", "n4", "n5", "n6"))
         await cluster.coordctl("node", "transfer-leader", "n4")
         for name in ("n2", "n3"):
             await cluster.coordctl("node", "remove", name)
             await cluster.kill(name)
-        await eventually(lambda: agent_knows("n4", "n5", "n6"), TIMEOUT_S)
+        await eventually(lambda: agent_knows("n4", "n5", "n6"))
         assert terms == before
 
         # A release needs a connection, and the watch must see it.
@@ -87,7 +87,7 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
             await member.close()
         await stop(agent)
         assert [await client.primary(group) for group in GROUPS] == [None] * 3
-        await eventually(lambda: not any(terms.values()), TIMEOUT_S)
+        await eventually(lambda: not any(terms.values()))
         await start_agent()
-        await eventually(lambda: terms["agent"], TIMEOUT_S)
+        await eventually(lambda: terms["agent"])
         assert indexes == sorted(indexes)
