@@ -1,4 +1,5 @@
 from coord.api.v1 import types_pb2 as _types_pb2
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -53,28 +54,44 @@ class ListMembersResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., members: _Optional[_Iterable[_Union[_types_pb2.Member, _Mapping]]] = ...) -> None: ...
 
 class WatchRequest(_message.Message):
-    __slots__ = ("group", "after_index")
+    __slots__ = ("group", "after_index", "progress")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     AFTER_INDEX_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     group: str
     after_index: int
-    def __init__(self, group: _Optional[str] = ..., after_index: _Optional[int] = ...) -> None: ...
+    progress: bool
+    def __init__(self, group: _Optional[str] = ..., after_index: _Optional[int] = ..., progress: bool = ...) -> None: ...
 
 class WatchResponse(_message.Message):
-    __slots__ = ("header", "index", "groups", "transitions", "deleted_groups", "complete")
+    __slots__ = ("header", "index", "groups", "transitions", "deleted_groups", "complete", "progress", "progress_interval")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     TRANSITIONS_FIELD_NUMBER: _ClassVar[int]
     DELETED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     COMPLETE_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_INTERVAL_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     index: int
     groups: _containers.RepeatedCompositeFieldContainer[_types_pb2.Group]
     transitions: _containers.RepeatedCompositeFieldContainer[_types_pb2.Transition]
     deleted_groups: _containers.RepeatedScalarFieldContainer[str]
     complete: bool
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., index: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., transitions: _Optional[_Iterable[_Union[_types_pb2.Transition, _Mapping]]] = ..., deleted_groups: _Optional[_Iterable[str]] = ..., complete: bool = ...) -> None: ...
+    progress: bool
+    progress_interval: _duration_pb2.Duration
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., index: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., transitions: _Optional[_Iterable[_Union[_types_pb2.Transition, _Mapping]]] = ..., deleted_groups: _Optional[_Iterable[str]] = ..., complete: bool = ..., progress: bool = ..., progress_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class ListNodesRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListNodesResponse(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: _types_pb2.ResponseHeader
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class CheckTermRequest(_message.Message):
     __slots__ = ("group", "slot", "term")

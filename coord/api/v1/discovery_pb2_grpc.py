@@ -54,6 +54,11 @@ class DiscoveryServiceStub(object):
                 request_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.CheckTermRequest.SerializeToString,
                 response_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.CheckTermResponse.FromString,
                 _registered_method=True)
+        self.ListNodes = channel.unary_unary(
+                '/coord.api.v1.DiscoveryService/ListNodes',
+                request_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesRequest.SerializeToString,
+                response_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesResponse.FromString,
+                _registered_method=True)
 
 
 class DiscoveryServiceServicer(object):
@@ -76,7 +81,8 @@ class DiscoveryServiceServicer(object):
 
     def Watch(self, request, context):
         """Streams the current groups, then every change. To resume, pass the last index received. Errors:
-        RESOURCE_EXHAUSTED if the client reads too slowly (resume the watch).
+        RESOURCE_EXHAUSTED if the client reads too slowly; UNAVAILABLE if the node has lost contact
+        with the majority. In both cases, resume the watch on another node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -84,6 +90,13 @@ class DiscoveryServiceServicer(object):
 
     def CheckTerm(self, request, context):
         """Checks with a majority whether a term is still the latest of its slot. Errors: as GetPrimary.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListNodes(self, request, context):
+        """Returns header.node_list from this node's state, for clients that make no other calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -111,6 +124,11 @@ def add_DiscoveryServiceServicer_to_server(servicer, server):
                     servicer.CheckTerm,
                     request_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.CheckTermRequest.FromString,
                     response_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.CheckTermResponse.SerializeToString,
+            ),
+            'ListNodes': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListNodes,
+                    request_deserializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesRequest.FromString,
+                    response_serializer=coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -221,6 +239,33 @@ class DiscoveryService(object):
             '/coord.api.v1.DiscoveryService/CheckTerm',
             coord_dot_api_dot_v1_dot_discovery__pb2.CheckTermRequest.SerializeToString,
             coord_dot_api_dot_v1_dot_discovery__pb2.CheckTermResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListNodes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coord.api.v1.DiscoveryService/ListNodes',
+            coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesRequest.SerializeToString,
+            coord_dot_api_dot_v1_dot_discovery__pb2.ListNodesResponse.FromString,
             options,
             channel_credentials,
             insecure,

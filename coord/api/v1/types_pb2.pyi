@@ -84,18 +84,36 @@ SYNC_MODE_ASYNC: SyncMode
 SYNC_MODE_SYNC: SyncMode
 
 class ResponseHeader(_message.Message):
-    __slots__ = ("cluster_id", "node", "applied_index", "raft_term", "leader")
+    __slots__ = ("cluster_id", "node", "applied_index", "raft_term", "leader", "node_list")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
+    NODE_LIST_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: str
     applied_index: int
     raft_term: int
     leader: str
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., applied_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., leader: _Optional[str] = ...) -> None: ...
+    node_list: NodeList
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., applied_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., leader: _Optional[str] = ..., node_list: _Optional[_Union[NodeList, _Mapping]] = ...) -> None: ...
+
+class NodeList(_message.Message):
+    __slots__ = ("epoch", "nodes")
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    epoch: int
+    nodes: _containers.RepeatedCompositeFieldContainer[NodeAddress]
+    def __init__(self, epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeAddress, _Mapping]]] = ...) -> None: ...
+
+class NodeAddress(_message.Message):
+    __slots__ = ("name", "api")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    API_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    api: str
+    def __init__(self, name: _Optional[str] = ..., api: _Optional[str] = ...) -> None: ...
 
 class GroupSpec(_message.Message):
     __slots__ = ("slots", "lease", "failover", "failback", "failback_hold", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window", "start_grace", "hold", "release_timeout", "max_moves", "objective", "drill_every", "resume", "probe")
