@@ -1,0 +1,37 @@
+"""Helpers for testing programs that use coord.
+
+`Member` and `SyncMember` need no cluster: the test promotes and demotes them.
+
+    async with coord.testing.Member("payments", "a", on_promote=start, on_demote=stop) as member:
+        grant = await member.promote()
+        await member.demote()
+
+`Cluster` runs real nodes on free ports. With `pytest_plugins = ["coord.testing"]` in the top-level
+conftest.py, the fixture `coord_cluster` gives each test its own.
+
+    def test_takeover(coord_cluster):
+        with coord.sync.Member("payments", "a", endpoints=coord_cluster.endpoints) as member:
+            member.until_primary()
+
+Only the fixture needs pytest. PYTEST_DONT_REWRITE lets conftest.py also import this package.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from coord.testing.cluster import Cluster
+    from coord.testing.members import Member, SyncMember
+
+__all__ = ["Cluster", "Member", "SyncMember"]
+
+pytest_plugins = ["coord.testing.fixtures"]
+
+_DEFINED_IN = {"Cluster": "cluster", "Member": "members", "SyncMember": "members"}
+
+
+def __getattr__(name: str) -> Any:
+    """Imports on first use, so that loading the pytest plugin does not load gRPC."""
+    if name in _DEFINED_IN:
+        return getattr(import_module(f"{__name__}.{_DEFINED_IN[name]}"), name)
+    raise AttributeError(f"module '{__name__}' has no attribute '{name}'")

@@ -1,0 +1,98 @@
+"""Changes the role of an in-memory member, and waits until the member has reacted."""
+
+import asyncio
+from collections.abc import Callable
+
+from coord.client import aio
+from coord.client.driver import SessionDriver, closed_error
+from coord.client.records import Grant
+from coord.errors import InvalidArgument
+from coord.testing.coordinator import InMemoryCoordinator, InMemoryPool
+
+TIMEOUT_S = 15.0
+"""Longer than the longest wait after a failed promotion."""
+POLL_S = 0.001
+TERM_MAX = 2**63 - 1
+SETTLE_STEPS = 10
+"""Enough steps of the event loop for `run_while_primary` to start its work."""
+
+
+class Controls:
+    """Runs in the member's event loop. `members.Member` documents the methods."""
+
+    def __init__(self, member: aio.Member) -> None:
+        self._member = member
+        self._coordinator = coordinator = InMemoryCoordinator()
+        member.pool_factory = lambda: InMemoryPool(coordinator, member._clock, member._rng)
+        member._witness = ""
+
+    async def promote(self, slot: int, term: int | None, wait: bool) -> Grant:
+        driver, coordinator = await self._joined(), self._coordinator
+        if slot < 0:
+            raise InvalidArgument(f"slot must be 0 or more, not {slot}")
+        current, last = self._member.term(slot), coordinator.last_terms.get(slot, 0)
+        term = (current or last + 1) if term is None else term
+        if term != current:
+            if not last < term <= TERM_MAX:
+                raise InvalidArgument(
+                    f"terms only increase: pass one from {last + 1} to {TERM_MAX}, not {term}"
+                )
+            coordinator.grant(slot, term)
+        grant = Grant(self._member.group, slot, term)
+
+        def done() -> bool:
+            if coordinator.owned.get(slot) != term:
+                return True  # The member has given the slot up again.
+            if wait:
+                return driver.callbacks.ready_grant(slot) == grant
+            return self._member.term(slot) == term
+
+        await self._until(done, "on_promote has not returned; if it never does, pass wait=False")
+        return grant
+
+    async def demote(self, slot: int, why: str, wait: bool) -> None:
+        await self._joined()
+        owned = self._coordinator.owned
+        if (term := owned.get(slot)) is None:
+            return
+        self._coordinator.request_release(slot, why)
+        await self._until(
+            lambda: (owned.get(slot) if wait else self._member.term(slot)) != term,
+            "the work or on_demote has not ended; to go on regardless, pass wait=False",
+        )
+
+    async def expire_lease(self) -> None:
+        await self._joined()
+        self._coordinator.end_session("expired", "the lease ran out")
+        await self._joined()
+
+    async def warn_at_risk(self) -> None:
+        callbacks = (await self._joined()).callbacks
+        for slot, term in self._member.terms().items():
+            why = "no recent heartbeat was acknowledged"
+            callbacks.at_risk(Grant(self._member.group, slot, term, why))
+        await self._until(
+            lambda: all(call.done for call in callbacks._at_risk.values()),
+            "on_at_risk has not returned",
+        )
+
+    async def _joined(self) -> SessionDriver:
+        """Waits for a session. A member that has lost one rejoins when its work has stopped."""
+        driver = self._member._require_driver()
+        if driver.leaving:
+            raise closed_error(f"{self._member.group}/{self._member.member}")
+        await self._until(
+            lambda: bool(self._coordinator.session), "the work or on_demote has not ended"
+        )
+        return driver
+
+    async def _until(self, condition: Callable[[], bool], problem: str) -> None:
+        driver = self._member._require_driver()
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                while not (condition() or driver.closed):  # noqa: ASYNC110
+                    await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            raise TimeoutError(f"after {TIMEOUT_S:g} s, {problem}") from None
+        for _ in range(SETTLE_STEPS):
+            await asyncio.sleep(0)
