@@ -4,7 +4,7 @@ It uses the blocking `Connection` and `Session`. Their asyncio versions run it t
 """
 
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from typing import Any, Final
 
 from sqlalchemy import Connection, event, text
@@ -63,12 +63,12 @@ class SqlAlchemyDriver:
         with ExitStack() as stack:
             nested = self.in_transaction()
             if not nested:
-                self._block = stack.enter_context(self._target.begin())
+                self._block = stack.enter_context(_outermost(self._target))
             if self._autocommits() and not self._server_in_transaction():
                 stack.enter_context(_transaction_despite_autocommit(self._connection))
                 nested = True
             if nested:
-                self._block = stack.enter_context(self._target.begin_nested())
+                self._block = stack.enter_context(_savepoint(self._target))
             info, depth = self._connection.info, self.depth()
             info[DEPTH] = depth + 1
             stack.callback(info.update, {DEPTH: depth})
@@ -119,6 +119,29 @@ class SqlAlchemyDriver:
         if hasattr(driver, "is_in_transaction"):
             return bool(driver.is_in_transaction())
         return bool(driver.info.transaction_status)
+
+
+@contextmanager
+def _outermost(target: Connection | Session) -> Iterator[object]:
+    try:
+        with target.begin() as block:
+            yield block
+    except BaseException:
+        target.rollback()  # After a failed commit, a `Connection` is unusable without this.
+        raise
+
+
+@contextmanager
+def _savepoint(target: Connection | Session) -> Iterator[object]:
+    with ExitStack() as stack:
+        block = stack.enter_context(target.begin_nested())
+        try:
+            yield block
+        except BaseException as error:
+            # If a statement has ended the transaction, the savepoint is gone. `error` says why.
+            with suppress(DBAPIError):
+                stack.__exit__(type(error), error, error.__traceback__)
+            raise
 
 
 @contextmanager
