@@ -10,7 +10,7 @@ out, so a failover does not need to reach the failed primary.
 The layers. Each imports only those below it; packages joined by | do not import each other.
 
     cli                                   coordctl
-    sim                                   deterministic simulation of a whole cluster
+    sim | testing                         deterministic simulation; helpers for users' tests
     daemon | agent                        coordd; coord-agent
     sync                                  the SDK for programs without asyncio
     server | web | client | fencing       gRPC API; HTTP and DNS; the SDK; term checks at a resource
@@ -34,7 +34,7 @@ from typing import TYPE_CHECKING, Any
 from coord.compat import NAMES as _ALIASES
 
 if TYPE_CHECKING:
-    from coord import fencing, sync
+    from coord import fencing, sync, testing
     from coord.client.aio import Client, Member
     from coord.client.channel import Tls
     from coord.client.records import Change, Grant, MemberStatus, Primary
@@ -63,6 +63,7 @@ __all__ = [
     "fencing",
     "slot_for",
     "sync",
+    "testing",
 ]
 
 _DEFINED_IN = {
@@ -79,7 +80,7 @@ _DEFINED_IN = {
     "Tls": "coord.client.channel",
     "slot_for": "coord.core.keys",
 }
-_SUBMODULES = ("fencing", "sync")
+_SUBMODULES = ("fencing", "sync", "testing")
 
 
 def __getattr__(name: str) -> Any:

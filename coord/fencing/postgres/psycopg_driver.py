@@ -77,9 +77,7 @@ class PsycopgDriver:
 
     async def _execute_now(self, query: str, parameters: Any = None) -> Any:
         cursor = await _result(self._connection.execute(query, parameters))
-        if (
-            getattr(cursor, "rowcount", 0) < 0
-        ):  # In pipeline mode only a fetch waits.
+        if getattr(cursor, "rowcount", 0) < 0:  # In pipeline mode only a fetch waits.
             await _result(cursor.fetchall())
         return cursor
 
