@@ -69,7 +69,7 @@ class WorkRunner:
     async def _call_work(self, grant: Grant) -> None:
         if self._driver.ownership.term(grant.slot) != grant.term:
             return  # The slot was lost before this task's first step.
-        result = self._work(grant)
+        result: object = self._work(grant)
         self._not_async = not inspect.isawaitable(result)
         while inspect.isawaitable(result):
             result = await result
