@@ -25,7 +25,7 @@ async def until_primary(gateway: asyncio.subprocess.Process) -> int:
 async def test_the_first_program_fails_over(tmp_path: Path) -> None:
     programs = re.findall(r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.M | re.S)
     async with LocalCluster(tmp_path) as cluster:
-        program = programs[0].replace("127.0.0.1:7101", cluster.endpoints[0])
+        program = re.sub(r"(?m)^NODES = .*", f"NODES = {cluster.endpoints}", programs[0])
         assert cluster.endpoints[0] in program
         (tmp_path / "gateway.py").write_text(program)
 
