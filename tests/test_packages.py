@@ -5,11 +5,13 @@ import re
 import subprocess
 import sys
 import tarfile
+import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
 import yaml
+from packaging.version import Version
 
 from coord.config import load
 
@@ -130,3 +132,14 @@ def test_the_container_files_are_consistent() -> None:
     for step in steps:
         if step[0] == "COPY" and not step[1].startswith("--from"):
             assert all((ROOT / source).exists() for source in step[1:-1])
+
+
+def test_the_lowest_allowed_versions_are_those_that_the_generated_code_needs() -> None:
+    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    floors = dict(re.findall(r"^([\w-]+)>=([\d.]+)", "\n".join(dependencies), re.MULTILINE))
+    code = "".join(path.read_text() for path in ROOT.glob("coord/*/v1/*_pb2*.py"))
+    [protobuf] = set(re.findall(r"Protobuf Python Version: (\S+)", code))
+    [grpcio] = set(re.findall(r"GRPC_GENERATED_VERSION = '(\S+)'", code))
+    assert Version(floors["protobuf"]) == Version(protobuf)
+    for name in ("grpcio", "grpcio-health-checking", "grpcio-reflection"):
+        assert Version(floors[name]) == Version(grpcio), name
