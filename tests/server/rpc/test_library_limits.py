@@ -1,0 +1,127 @@
+"""grpcio enforces exactly the limits that coord expects of its version.
+
+These tests pass with every supported version; scripts/install-matrix runs them with the lowest.
+"""
+
+import asyncio
+import gzip
+import queue
+import struct
+from contextlib import asynccontextmanager
+
+import grpc
+import h2.connection
+import h2.events
+
+from coord.server.rpc import library_limits, transport
+from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
+
+TIMEOUT_S = 20
+EXHAUSTED = str(grpc.StatusCode.RESOURCE_EXHAUSTED.value[0]).encode()
+
+
+def expected(limit):
+    return limit not in library_limits.missing_limits()
+
+
+@asynccontextmanager
+async def listening(connections_max=100):
+    """A server with the node's options. Its methods read one message."""
+
+    async def read(_requests, context):
+        await context.read()
+        return b""
+
+    methods = dict.fromkeys(["Heartbeat", "Read"], grpc.stream_unary_rpc_method_handler(read))
+    server, port = transport.create_server({"test": methods}, "127.0.0.1:0", None, connections_max)
+    await server.start()
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            yield port
+    finally:
+        await server.stop(None)
+
+
+async def status_of(port, body, *headers):
+    """Sends the bytes as a whole request, and returns its grpc-status; None if it was reset."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    client = h2.connection.H2Connection()
+    client.initiate_connection()
+    request = {":method": "POST", ":scheme": "http", ":authority": "node", ":path": "/test/Read"}
+    request |= {"content-type": "application/grpc", "te": "trailers"}
+    client.send_headers(1, [*request.items(), *headers])
+    client.send_data(1, body, end_stream=True)
+    try:
+        while True:
+            writer.write(client.data_to_send())
+            data = await reader.read(4096)
+            assert data, "the connection was closed"
+            for event in client.receive_data(data):
+                if status := dict(getattr(event, "headers", ())).get(b"grpc-status"):
+                    return status
+                if isinstance(event, h2.events.StreamReset):
+                    return None
+    finally:
+        writer.close()
+
+
+async def test_an_oversized_message_is_refused_by_its_declared_length():
+    async with listening() as port:
+        status = await status_of(port, struct.pack(">BI", 0, MEMBER_REQUEST_BYTES_MAX + 1))
+    assert (status == EXHAUSTED) == expected(library_limits.EARLY_SIZE_CHECK)
+
+
+async def test_decompression_stops_at_the_size_limit():
+    # Only a decompressor that reads to the end notices the wrong checksum.
+    message = gzip.compress(bytes(2 * MEMBER_REQUEST_BYTES_MAX))[:-8] + bytes(8)
+    async with listening() as port:
+        body = struct.pack(">BI", 1, len(message)) + message
+        status = await status_of(port, body, ("grpc-encoding", "gzip"))
+    assert (status == EXHAUSTED) == expected(library_limits.BOUNDED_DECOMPRESSION)
+
+
+async def test_waiting_calls_are_bounded_and_heartbeats_have_their_own_queue(monkeypatch):
+    for option in ("max_pending_requests", "max_pending_requests_hard_limit"):
+        monkeypatch.setitem(transport.OPTIONS, f"grpc.server.{option}", 5)
+    monkeypatch.setitem(transport.OPTIONS, "grpc.server_max_unrequested_time_in_server", 60)
+    async with listening() as port:
+        with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+            ended = queue.SimpleQueue()
+
+            def fill_queue(count):
+                """Blocks the event loop, so the server accepts no call meanwhile."""
+                calls = [channel.unary_unary("/test/Read").future(b"") for _ in range(count)]
+                for call in calls:
+                    call.add_done_callback(ended.put)
+                while (call := ended.get(timeout=TIMEOUT_S)) not in calls:
+                    pass
+                assert call.exception() is not None
+                return calls
+
+            reads = fill_queue(20)
+            heartbeats = [channel.unary_unary("/test/Heartbeat").future(b"") for _ in range(3)]
+            reads += fill_queue(20)
+            served = [await asyncio.to_thread(call.exception) is None for call in heartbeats]
+    assert all(served) == expected(library_limits.OWN_QUEUES)
+
+
+async def test_connections_above_the_limit_are_closed():
+    async with listening(connections_max=2) as port:
+        writers, accepted = [], []
+        for _ in range(3):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writers.append(writer)
+            accepted.append(bool(await reader.read(1)))  # The server's HTTP/2 settings.
+        for writer in writers:
+            writer.close()
+    assert accepted == [True, True, False]
+
+
+def test_an_old_grpcio_causes_a_warning_with_the_version_to_install(caplog):
+    library_limits.warn_about_missing_limits("1.100.0rc1")
+    assert not caplog.records
+    library_limits.warn_about_missing_limits("1.70.0")
+    [record] = caplog.records
+    wanted = record.message.partition("grpcio>=")[2].rstrip("'")
+    assert library_limits.missing_limits(wanted) == []
+    assert library_limits.OWN_QUEUES in record.not_enforced
