@@ -8,6 +8,7 @@ import asyncio
 import json
 import pkgutil
 import platform
+import ssl
 import sys
 import tempfile
 from importlib import import_module
@@ -73,10 +74,13 @@ async def coordctl(cluster: LocalCluster, *arguments: str) -> str:
     return output.decode()
 
 
-async def check_http(cluster: LocalCluster) -> None:
+async def check_http(cluster: LocalCluster, tls: coord.Tls) -> None:
+    context = ssl.create_default_context(cafile=tls.ca)
     async with aiohttp.ClientSession(raise_for_status=True) as session:
         for path, expected in (("/", "<html"), ("/metrics", "coord_")):
-            async with session.get(f"http://{cluster.running[0].http}{path}") as response:
+            async with session.get(
+                f"https://{cluster.running[0].http}{path}", ssl=context
+            ) as response:
                 assert expected in await response.text(), path
 
 
@@ -119,7 +123,7 @@ async def check(folder: Path) -> None:
     tls = coord.Tls(ca=ca, cert=cert, key=key)
     cluster = LocalCluster(folder, security=SECURITY, credentials=tls.credentials())
     async with asyncio.timeout(TIMEOUT_S), cluster:
-        await check_http(cluster)
+        await check_http(cluster, tls)
         await check_failovers(cluster, tls)
 
 

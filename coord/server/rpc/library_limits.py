@@ -12,14 +12,16 @@ import grpc
 
 log = logging.getLogger("coord.server")
 
+BOUNDED_QUEUES: Final = "the number of calls that wait to be accepted is bounded"
 OWN_QUEUES: Final = "members' calls have their own queues"
 EARLY_SIZE_CHECK: Final = "an oversized message is refused before it is buffered"
 BOUNDED_DECOMPRESSION: Final = "decompression stops at the size limit"
 
 FIRST_VERSION: Final = {
-    OWN_QUEUES: (1, 86),
-    EARLY_SIZE_CHECK: (1, 86),
-    BOUNDED_DECOMPRESSION: (1, 86),
+    BOUNDED_QUEUES: (1, 82),
+    OWN_QUEUES: (1, 84),
+    EARLY_SIZE_CHECK: (1, 84),
+    BOUNDED_DECOMPRESSION: (1, 84),
 }
 
 

@@ -1,12 +1,12 @@
 """grpcio enforces exactly the limits that coord expects of its version.
 
-These tests pass with every supported version; scripts/install-matrix runs them with the lowest.
+Run these tests with an old grpcio to check the versions in `library_limits.FIRST_VERSION`.
 """
 
 import asyncio
 import gzip
-import queue
 import struct
+import threading
 from contextlib import asynccontextmanager
 
 import grpc
@@ -65,6 +65,15 @@ async def status_of(port, body, *headers):
         writer.close()
 
 
+def overflows(channel, wait_s):
+    """Whether one of 20 calls is refused. Blocks the event loop, so the server accepts none."""
+    ended = threading.Event()
+    for _ in range(20):
+        call = channel.unary_unary("/test/Read").future(b"")
+        call.add_done_callback(lambda _, keep=call: ended.set())
+    return ended.wait(wait_s)
+
+
 async def test_an_oversized_message_is_refused_by_its_declared_length():
     async with listening() as port:
         status = await status_of(port, struct.pack(">BI", 0, MEMBER_REQUEST_BYTES_MAX + 1))
@@ -86,23 +95,13 @@ async def test_waiting_calls_are_bounded_and_heartbeats_have_their_own_queue(mon
     monkeypatch.setitem(transport.OPTIONS, "grpc.server_max_unrequested_time_in_server", 60)
     async with listening() as port:
         with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
-            ended = queue.SimpleQueue()
-
-            def fill_queue(count):
-                """Blocks the event loop, so the server accepts no call meanwhile."""
-                calls = [channel.unary_unary("/test/Read").future(b"") for _ in range(count)]
-                for call in calls:
-                    call.add_done_callback(ended.put)
-                while (call := ended.get(timeout=TIMEOUT_S)) not in calls:
-                    pass
-                assert call.exception() is not None
-                return calls
-
-            reads = fill_queue(20)
+            bounded = expected(library_limits.BOUNDED_QUEUES)
+            assert overflows(channel, TIMEOUT_S if bounded else 1) == bounded
             heartbeats = [channel.unary_unary("/test/Heartbeat").future(b"") for _ in range(3)]
-            reads += fill_queue(20)
+            if bounded:
+                assert overflows(channel, TIMEOUT_S)  # By now the heartbeats have arrived.
             served = [await asyncio.to_thread(call.exception) is None for call in heartbeats]
-    assert all(served) == expected(library_limits.OWN_QUEUES)
+    assert all(served) == (expected(library_limits.OWN_QUEUES) or not bounded)
 
 
 async def test_connections_above_the_limit_are_closed():
