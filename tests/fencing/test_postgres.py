@@ -146,6 +146,23 @@ def test_a_block_that_ends_its_transaction_fails(connect, statement, error):
     assert payments(connection) == ["next"]
 
 
+@pytest.mark.parametrize("error", [StopIteration, StopAsyncIteration, KeyboardInterrupt, KeyError])
+def test_an_exception_rolls_back_and_is_not_replaced(connect, error):
+    connection = connect()
+    with pytest.raises(error), GUARD.writing(connection, 7):  # noqa: PT012
+        connection.execute("INSERT INTO ledger VALUES ('half')")
+        raise error
+    assert payments(connection) == []
+
+
+def test_psycopgs_rollback_exception_ends_the_block_quietly(connect):
+    connection = connect()
+    with GUARD.writing(connection, 7):
+        connection.execute("INSERT INTO ledger VALUES ('half')")
+        raise psycopg.Rollback
+    assert payments(connection) == []
+
+
 def test_pipeline_mode(connect):
     connection = connect()
     with connection.pipeline():

@@ -226,3 +226,19 @@ def test_scoped_sessions_work_and_engines_are_refused(database):
         database.guard.advance(database.engine, 7)
     with pytest.raises(InvalidArgument, match="does not support sqlite"):
         database.guard.advance(orm.Session(sqlalchemy.create_engine("sqlite://")), 7)
+
+
+@pytest.mark.parametrize(
+    ("driver", "isolation", "kind"), [("psycopg", "READ COMMITTED", "session")]
+)
+def test_a_session_that_has_joined_an_outer_transaction(database):
+    with database.engine.connect() as connection:
+        outer = connection.begin()
+        with orm.Session(connection, join_transaction_mode="create_savepoint") as session:
+            for count, payment in enumerate(("first", "second")):
+                assert session.query(Payment).count() == count
+                with database.guard.writing(session, 7):
+                    session.add(Payment(payment=payment))
+        assert database.payments() == []
+        outer.commit()
+    assert database.payments() == ["first", "second"]

@@ -87,6 +87,8 @@ class SqlAlchemyDriver:
             target.new or target.deleted or any(map(target.is_modified, target.dirty))
         ):
             return True
+        if self._connection.in_nested_transaction():
+            return False  # The session has joined an outer transaction, whose owner commits.
         return bool(self._connection.execute(text(WRITTEN)).all())
 
     async def flush(self) -> None:
