@@ -100,3 +100,19 @@ async def test_the_wrong_guard_names_the_right_one(connection, connect):
         PostgresGuard("payments/0").advance(connection, 7)
     with pytest.raises(InvalidArgument, match="use PostgresGuard"):
         await GUARD.advance(connect(), 7)
+
+
+async def test_repeated_cancellation_loses_no_later_write(server, payments):
+    """AnyIO cancels every wait, also those of the rollback. The connection may end up closed."""
+    for steps in itertools.count():
+        async with await psycopg.AsyncConnection.connect(server) as connection:
+            paying = asyncio.create_task(pay(connection, 7, "cancelled"))
+            for _ in range(steps * steps):
+                await asyncio.sleep(0)
+            if paying.done():
+                break
+            while paying.cancel():  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            if not connection.closed:
+                await pay(connection, 7, str(steps))
+                assert str(steps) in payments()

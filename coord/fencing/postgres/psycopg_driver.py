@@ -41,8 +41,8 @@ class PsycopgDriver:
             raise
 
     async def _recover(self, depth: int, outermost: bool) -> None:
-        """Interrupted during BEGIN, psycopg leaves the transaction open and counts it as a block.
-        Every later block would be a savepoint in it, and would never be committed."""
+        """Interrupted during BEGIN, psycopg 3.2 leaves the transaction open and counts it as a
+        block. Every later block would be a savepoint in it, and would never be committed."""
         if self.depth() > depth:
             self._connection._num_transactions = depth
         if outermost and self.in_transaction():
