@@ -40,7 +40,7 @@ async def observe(pool: ChannelPool, group: str, member: str) -> Observation | N
         response = await stub.ListMembers(
             discovery_pb2.ListMembersRequest(group=group),
             timeout=READ_TIMEOUT_S,
-            metadata=pool.metadata,
+            metadata=pool.metadata(endpoint),
         )
     except grpc.aio.AioRpcError:
         pool.endpoints.mark_failed(endpoint, pool.clock.member_ms())

@@ -8,7 +8,6 @@ import _thread
 import os
 import sys
 import threading
-import time
 import traceback
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -73,8 +72,8 @@ class Watchdog:
 
     def _run(self) -> None:
         probes: dict[Call, _Probe] = {}
-        while True:
-            time.sleep(CHECK_MS / 1000)
+        never_set = threading.Event()
+        while not never_set.wait(CHECK_MS / 1000):
             probes = {
                 call: _check(call, lease_ms, probes.get(call))
                 for call, lease_ms in self._lease_ms.copy().items()
