@@ -5,27 +5,25 @@ clock directly, so if the thread is stuck, the deadline passes and the member st
 """
 
 import asyncio
-import os
+import contextvars
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Generator, Mapping, Sequence
 from pathlib import Path
+from queue import SimpleQueue
 from types import TracebackType
-from typing import Any, Self, TypedDict, TypeVar, Unpack
+from typing import Self, TypedDict, Unpack
 
 from coord.client import aio
+from coord.client.blocking_calls import BlockingCall, CallbackThread, CallQueue, check_blocking
+from coord.client.calls import current_call
 from coord.client.channel import Tls, Token
+from coord.client.loop_thread import LoopCalls
 from coord.client.records import Change, Grant, MemberStatus, Primary
 from coord.client.session import LeaseTracker
 from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication
 from coord.errors import Unavailable
 from coord.ports import Clock, RandomSource
-
-Result = TypeVar("Result")
-
-CANCEL_TIMEOUT_S = 0.5
-"""How long tasks may take to end once they are cancelled."""
 
 
 class MemberOptions(TypedDict, total=False):
@@ -50,6 +48,7 @@ class MemberOptions(TypedDict, total=False):
     clock: Clock | None
     rng: RandomSource | None
     tracker: LeaseTracker | None
+    end_stuck_callbacks: bool
 
 
 class ClientOptions(TypedDict, total=False):
@@ -71,8 +70,10 @@ class Member(SyncMemberAliases):
     ...     member.is_primary(), member.term() == grant.term
     (True, True)
 
-    The callbacks are plain functions. They run one at a time in a separate thread, so they may
-    block. `on_demote` waits for a running `on_promote`, but `is_primary` turns false at once.
+    The callbacks are plain functions and may block. `on_promote` and `on_demote` run one at a time
+    in one thread, so `on_demote` waits for a running `on_promote`; `is_primary` turns false at
+    once. `on_at_risk` has its own thread, so that it cannot delay `on_demote`. `sys.exit()` in a
+    callback ends the process at once.
     """
 
     def __init__(
@@ -85,16 +86,92 @@ class Member(SyncMemberAliases):
         on_at_risk: Callable[[Grant], object] | None = None,
         **options: Unpack[MemberOptions],
     ) -> None:
+        self._callback_thread = CallbackThread(f"coord-{member}-callbacks")
+        self._at_risk_thread = CallbackThread(f"coord-{member}-at-risk")
         self._member = aio.Member(
             group,
             member,
-            on_promote=self._in_callback_thread(on_promote),
-            on_demote=self._in_callback_thread(on_demote),
-            on_at_risk=self._in_callback_thread(on_at_risk),
+            on_promote=_in_thread(self._callback_thread, "on_promote", on_promote),
+            on_demote=_in_thread(self._callback_thread, "on_demote", on_demote),
+            on_at_risk=_in_thread(self._at_risk_thread, "on_at_risk", on_at_risk),
             **options,
         )
-        self._thread: _LoopThread | None = None
-        self._callbacks: ThreadPoolExecutor | None = None
+        self.group = group
+        self.member = member
+        self._calls = LoopCalls("member")
+        self._work_threads: set[int] = set()
+        """The threads that are in `run_while_primary`."""
+        self._closing = False
+
+    def start(self) -> None:
+        """Joins the group, as `coord.Member.start` does. In a server that forks workers, call it
+        in the worker."""
+        self._closing = False
+        self._calls.run(self._member.start())
+
+    def close(self) -> None:
+        """Stops the work and leaves the group. May be called repeatedly, from any thread and from
+        a signal handler. In a callback or the work it does not wait, and in a forked child it does
+        nothing."""
+        if not self._calls.used:
+            return
+        self._closing = True
+        # With an empty context, the member waits for the work even if that is the caller.
+        closed = contextvars.Context().run(self._calls.submit, self._close())
+        if current_call.get() is not None:
+            self._calls.run(self._member.close())
+        elif threading.get_ident() not in self._work_threads:
+            closed.result()
+
+    def run_while_primary(
+        self,
+        work: Callable[[Grant, threading.Event], object],
+        slot: int = 0,
+        *,
+        stop_margin_ms: int | None = None,
+    ) -> None:
+        """Calls `work(grant, stop)` in this thread whenever this member owns the slot, and returns
+        when the member is closed.
+
+        `stop` is set where `coord.Member.run_while_primary` cancels: on demotion, and
+        `stop_margin_ms` before the lease ends. The work must then return, and a switchover waits
+        for that. If it raises, the member logs that and steps down. In the main thread, SystemExit
+        and KeyboardInterrupt reach the caller instead.
+        """
+        check_blocking("work", work, "grant", "stop")
+        queue: CallQueue = SimpleQueue()
+
+        async def hand_to_caller(grant: Grant) -> None:
+            stop = threading.Event()
+            call = BlockingCall(work, grant, stop)
+
+            def cancel() -> None:
+                stop.set()
+                call.withdraw()
+
+            queue.put(call)
+            try:
+                await call.wait(cancel)
+            finally:
+                stop.set()  # For threads that the work has started.
+
+        running = self._started().submit(
+            self._member.run_while_primary(hand_to_caller, slot, stop_margin_ms=stop_margin_ms)
+        )
+        try:
+            self._work_threads.add(threading.get_ident())
+            running.add_done_callback(lambda _: queue.put(None))
+            while (call := queue.get()) is not None:
+                call.execute(_raise_in_main_thread)
+                if self._calls.inherited:
+                    return  # The work has forked, and this is the child.
+            running.result()
+        finally:
+            self._work_threads.discard(threading.get_ident())
+            if not self._calls.inherited:
+                running.cancel()
+        if self._closing:
+            self.close()  # The caller may exit next, so the slot has to be released by then.
 
     def is_primary(self, slot: int = 0) -> bool:
         """Whether this process owns the slot right now. Reads the clock on every call, never
@@ -109,24 +186,33 @@ class Member(SyncMemberAliases):
         """Slot -> term, for every slot that this member owns right now."""
         return self._member.terms()
 
+    def lease_left_ms(self) -> int:
+        """How long this member keeps its slots if no further heartbeat is acknowledged."""
+        return self._member.lease_left_ms()
+
     def primary(self, slot: int = 0) -> Primary | None:
         """The slot's owner as last reported to this member; may be stale."""
         return self._member.primary(slot)
 
     def until_primary(self, slot: int = 0, timeout_ms: int | None = None) -> Grant:
-        """Waits until this member owns the slot. Raises TimeoutError after `timeout_ms`."""
+        """Waits until this member owns the slot. Raises TimeoutError after `timeout_ms`, and
+        Unavailable if the member is closed meanwhile."""
         timeout_s = None if timeout_ms is None else timeout_ms / 1000
-        return self._require_thread().run(
-            asyncio.wait_for(self._member.until_primary(slot), timeout_s)
-        )
+
+        async def wait() -> Grant:
+            async with asyncio.timeout(timeout_s):
+                return await self._member.until_primary(slot)
+
+        return self._started().run(wait())
 
     def step_down(self, slot: int = 0) -> None:
-        """Gives up a slot in favour of another eligible member. Do not call it from a callback."""
-        self._require_thread().run(self._member.step_down(slot))
+        """Gives up a slot in favour of another eligible member. In a callback or the work, it does
+        not wait for the release."""
+        self._started().run(self._member.step_down(slot))
 
     def register_child(self, pid: int) -> None:
         """See `coord.Member.register_child`."""
-        self._require_thread().run(self._member.register_child(pid))
+        self._started().run(self._member.register_child(pid))
 
     def report(
         self,
@@ -141,16 +227,10 @@ class Member(SyncMemberAliases):
         async def call() -> None:
             self._member.report(health, detail, progress, replication=replication)
 
-        self._require_thread().run(call())
+        self._started().run(call())
 
     def __enter__(self) -> Self:
-        self._callbacks = ThreadPoolExecutor(1, f"coord-{self._member.member}-callbacks")
-        self._thread = _LoopThread(f"coord-{self._member.member}")
-        try:
-            self._thread.run(self._member.__aenter__())
-        except BaseException:
-            self._close()
-            raise
+        self.start()
         return self
 
     def __exit__(
@@ -159,42 +239,19 @@ class Member(SyncMemberAliases):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        thread = self._require_thread()
-        if thread.inherited:
-            return  # A forked child also leaves the block, but the session is its parent's.
+        self.close()
+
+    async def _close(self) -> None:
         try:
-            thread.run(self._member.__aexit__(kind, error, traceback))
+            await self._member.close()
         finally:
-            self._close()
+            self._callback_thread.stop()
+            self._at_risk_thread.stop()
 
-    def _close(self) -> None:
-        thread, self._thread = self._thread, None
-        if thread is not None:
-            thread.close()
-        if self._callbacks is not None:
-            self._callbacks.shutdown(wait=False)
-
-    def _require_thread(self) -> "_LoopThread":
-        if self._thread is None:
-            raise Unavailable("the member has not joined its group: use it inside `with`")
-        return self._thread
-
-    def _in_callback_thread(
-        self, callback: Callable[[Grant], object] | None
-    ) -> Callable[[Grant], object] | None:
-        if callback is None:
-            return None
-
-        async def run(grant: Grant) -> None:
-            work = asyncio.get_running_loop().run_in_executor(self._callbacks, callback, grant)
-            try:
-                await asyncio.shield(work)
-            except asyncio.CancelledError:
-                # A thread cannot be cancelled: wait until the callback has finished.
-                await asyncio.wait({work})
-                raise
-
-        return run
+    def _started(self) -> LoopCalls:
+        if not self._calls.used and not self._calls.inherited:
+            raise Unavailable("the member has not joined its group: use `with`, or call start()")
+        return self._calls
 
 
 class Client:
@@ -203,37 +260,67 @@ class Client:
     >>> with coord.sync.Client() as client:
     ...     client.primary("payments").member
     'gateway-1'
+
+    It connects on first use, so a server may create it before it forks its workers. Threads may
+    share it.
     """
 
     def __init__(
         self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
     ) -> None:
         self._client = aio.Client(endpoints, **options)
-        self._thread = _LoopThread("coord-client")
+        self._calls = LoopCalls("client")
+
+    def start(self) -> None:
+        """Optional, because the client connects on first use. Raises ConfigError if gRPC cannot
+        work in this process."""
+        self._calls.run(self._client.start())
+
+    def close(self) -> None:
+        """Closes the connections and ends all watches. May be called repeatedly. In a forked child
+        it does nothing."""
+        if self._calls.used:
+            self._calls.cancel()
+            self._calls.run(self._client.close())
 
     def primary(
         self, group: str, slot: int = 0, *, key: str = "", local: bool = False
     ) -> Primary | None:
-        return self._thread.run(self._client.primary(group, slot, key=key, local=local))
+        return self._calls.run(self._client.primary(group, slot, key=key, local=local))
 
     def members(self, group: str) -> list[MemberStatus]:
-        return self._thread.run(self._client.members(group))
+        return self._calls.run(self._client.members(group))
 
     def check_term(self, group: str, term: int, slot: int = 0) -> bool:
-        return self._thread.run(self._client.check_term(group, term, slot))
+        return self._calls.run(self._client.check_term(group, term, slot))
 
-    def watch(self, group: str | None = None) -> Iterator[Change]:
-        """Yields the current state of every group (or of one), then each change."""
+    def watch(self, group: str | None = None) -> Generator[Change, None, None]:
+        """Yields the current state of every group (or of one), then each change, until the client
+        is closed."""
         changes = self._client.watch(group)
+        closes = self._calls.cancellations
+        reading = asyncio.Lock()
 
-        async def next_change() -> Change:
-            return await anext(changes)
+        async def next_change() -> Change | None:
+            async with reading:
+                return await anext(changes, None)
+
+        async def end() -> None:
+            async with reading:  # An interrupted read may still be ending.
+                await changes.aclose()
 
         try:
-            while True:
-                yield self._thread.run(next_change())
+            while closes == self._calls.cancellations and (
+                change := self._calls.run(next_change())
+            ):
+                yield change
+        except Unavailable:
+            if closes == self._calls.cancellations:
+                raise
         finally:
-            self._thread.run(changes.aclose())
+            if self._calls.used:
+                # The garbage collector may run this in any thread, including the loop's.
+                self._calls.submit(end())
 
     def __enter__(self) -> Self:
         return self
@@ -244,50 +331,19 @@ class Client:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        if not self._thread.inherited:
-            self._thread.run(self._client.__aexit__(kind, error, traceback))
-            self._thread.close()
+        self.close()
 
 
-class _LoopThread:
-    """An event loop in a thread that does not keep the process alive."""
-
-    def __init__(self, name: str) -> None:
-        self._pid = os.getpid()
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name=name, daemon=True)
-        self._thread.start()
-
-    @property
-    def inherited(self) -> bool:
-        """True in a forked child: it has the object, but not the thread."""
-        return os.getpid() != self._pid
-
-    def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Runs `work` in the loop and waits for it. Cancels it if the wait is interrupted."""
-        if self.inherited:
-            work.close()
-            raise Unavailable("a member or client cannot be used after fork: create a new one here")
-        future = asyncio.run_coroutine_threadsafe(work, self._loop)
-        try:
-            return future.result()
-        except BaseException:
-            future.cancel()
-            raise
-
-    def close(self) -> None:
-        self.run(_cancel_other_tasks())
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
+def _in_thread(
+    thread: CallbackThread, name: str, callback: Callable[[Grant], object] | None
+) -> Callable[[Grant], object] | None:
+    if callback is None:
+        return None
+    check_blocking(name, callback, "grant")
+    return lambda grant: thread.call(callback, grant)
 
 
-async def _cancel_other_tasks() -> None:
-    """Cancels the tasks that closing the loop would destroy. A task that waits for a callback
-    thread has to be cancelled twice."""
-    for _ in range(2):
-        others = asyncio.all_tasks() - {asyncio.current_task()}
-        for task in others:
-            task.cancel()
-        if others:
-            await asyncio.wait(others, timeout=CANCEL_TIMEOUT_S)
+def _raise_in_main_thread(error: BaseException) -> None:
+    """In another thread, it would end only the work and leave the member primary."""
+    if threading.current_thread() is threading.main_thread():
+        raise error

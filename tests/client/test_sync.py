@@ -9,6 +9,7 @@ import pytest
 
 import coord
 from coord.client import sync
+from coord.client.loop_thread import shared_loop
 from coord.errors import AlreadyExists, Unavailable
 from tests.client.fake_cluster import FakeCluster
 
@@ -66,8 +67,8 @@ def test_when_the_background_thread_is_stuck_the_deadline_still_ends_authority(
     released = threading.Event()
     with member(threaded_cluster) as first:
         first.until_primary()
-        assert first._thread is not None
-        first._thread._loop.call_soon_threadsafe(released.wait)
+        assert first.is_primary()
+        shared_loop().call_soon_threadsafe(released.wait)
         deadline = time.monotonic() + 60
         while first.is_primary():
             assert time.monotonic() < deadline

@@ -1,0 +1,124 @@
+"""Keeps a forked child away from its parent's gRPC state.
+
+gRPC's threads do not survive a fork, but its sockets and epoll instances do, and the parent still
+uses them. A call in the child would wait forever, and could consume the parent's events.
+"""
+
+import asyncio
+import ctypes
+import gc
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from coord.client.green_threads import require_native_threads
+from coord.errors import ConfigError
+from coord.system import monotonic_s, sleep
+
+GRPC_THREADS = {b"event_engine", b"grpc_global_tim", b"lifeguard"}
+"""Names of gRPC's own threads, as Linux abbreviates them."""
+STOP_S = 1.0
+"""How long the first fork after closing all members and clients waits for gRPC to stop."""
+POLL_S = 0.005
+
+_grpc_pid: int | None = None
+"""The process in which gRPC was started."""
+_users: WeakKeyDictionary[object, asyncio.AbstractEventLoop] = WeakKeyDictionary()
+_may_stop = False
+_forking_loop: asyncio.AbstractEventLoop | None = None
+"""The event loop of the thread that is forking, if members or clients run in it."""
+
+
+def is_inherited() -> bool:
+    """Whether this process was forked while gRPC was running."""
+    return _grpc_pid not in (None, os.getpid())
+
+
+def require_usable_grpc() -> None:
+    """Raises ConfigError in a process that was forked while gRPC was running, or that uses
+    green threads."""
+    require_native_threads()
+    if is_inherited():
+        raise ConfigError(
+            f"gRPC cannot work in this process, because it was forked while process {_grpc_pid} "
+            f"was using gRPC. Start members and clients only after the fork (gunicorn: in "
+            f"post_worker_init; Celery: in the task), or use the 'spawn' or 'forkserver' start "
+            f"method of multiprocessing"
+        )
+
+
+def note_open(user: object) -> None:
+    """Call it before a member or client connects. Raises ConfigError where gRPC cannot work."""
+    global _grpc_pid
+    require_usable_grpc()
+    _grpc_pid = os.getpid()
+    _users[user] = asyncio.get_running_loop()
+
+
+def note_closed(user: object) -> None:
+    global _may_stop
+    _users.pop(user, None)
+    _may_stop = True
+
+
+def _before_fork() -> None:
+    global _forking_loop
+    loop = asyncio._get_running_loop()
+    _forking_loop = loop if loop is not None and loop in list(_users.values()) else None
+    _check_grpc()
+
+
+def _check_grpc() -> None:
+    """Finds out whether gRPC is running. Another library may have started it, and it stops when its
+    last channel is freed."""
+    global _grpc_pid, _may_stop
+    if is_inherited() or _users or "grpc" not in sys.modules:
+        return
+    if _may_stop:
+        _may_stop = False
+        gc.collect()
+        deadline = monotonic_s() + STOP_S
+        while _has_grpc_threads() and monotonic_s() < deadline:
+            sleep(POLL_S)
+    _grpc_pid = os.getpid() if _has_grpc_threads() else None
+
+
+def _has_grpc_threads() -> bool:
+    for name in Path("/proc/self/task").glob("*/comm"):
+        with suppress(OSError):  # The thread has ended.
+            if name.read_bytes().strip() in GRPC_THREADS:
+                return True
+    return False
+
+
+def _after_fork_in_child() -> None:
+    """The child's exit would cancel the parent's calls, on the parent's connections: destructors do
+    that, and so does `asyncio.run`, which cancels all tasks."""
+    inherited: list[object] = list(_users.items())
+    if _forking_loop is not None:
+        inherited += _disable(_forking_loop)
+    if inherited:
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))  # Never freed, even at exit.
+
+
+def _disable(loop: Any) -> set[asyncio.Task[Any]]:
+    """Keeps the child from running or closing the parent's loop. Returns the loop's tasks."""
+    tasks = asyncio.all_tasks(loop)
+    for task in tasks:
+        asyncio.tasks._unregister_task(task)
+    loop.stop()
+    loop.run_until_complete = _discard
+    loop.close = lambda: None
+    return tasks
+
+
+def _discard(work: object) -> None:
+    if asyncio.iscoroutine(work):
+        work.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)

@@ -1,0 +1,25 @@
+"""Refuses to run where gevent or eventlet has replaced threads with greenlets.
+
+grpc.aio waits for events in a thread that blocks in C. As a greenlet, it would block the whole
+process forever.
+"""
+
+import sys
+
+from coord.errors import ConfigError
+
+
+def require_native_threads() -> None:
+    """Raises ConfigError if `threading` is monkey-patched."""
+    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    if gevent is not None and gevent.is_module_patched("threading"):
+        library = "gevent"
+    elif eventlet is not None and eventlet.is_monkey_patched("thread"):
+        library = "eventlet"
+    else:
+        return
+    raise ConfigError(
+        f"{library} has monkey-patched threading, and gRPC would block this process forever. Use "
+        f"workers without {library} (gunicorn: -k gthread; Celery: --pool prefork or threads), or "
+        f"run the service under coord-agent instead of using the SDK"
+    )

@@ -1,0 +1,77 @@
+"""Runs Python programs that use the SDK, each in its own process group."""
+
+import os
+import signal
+import subprocess
+import sys
+import textwrap
+import time
+from contextlib import suppress
+
+from tests.client.fake_cluster import TIMEOUT_S
+
+
+def wait_for(condition, explain=str):
+    deadline = time.monotonic() + TIMEOUT_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, explain()
+        time.sleep(0.01)
+    return result
+
+
+class Program:
+    def __init__(self, arguments, log, variables):
+        self._log = log
+        with log.open("w") as output:
+            self.process = subprocess.Popen(
+                [sys.executable, *arguments],
+                cwd=log.parent,
+                stdout=output,
+                stderr=output,
+                env={**os.environ, "PYTHONUNBUFFERED": "1", **variables},
+                start_new_session=True,
+            )
+
+    def output(self):
+        return self._log.read_text()
+
+    def expect(self, text, times=1):
+        wait_for(
+            lambda: self.output().count(text) >= times or self.process.poll() is not None,
+            self.output,
+        )
+        assert self.output().count(text) >= times, self.output()
+
+    def finish(self, status=0):
+        wait_for(lambda: self.process.poll() is not None, self.output)
+        assert self.process.returncode == status, self.output()
+        return self.output()
+
+    def terminate(self, status=0):
+        self.process.terminate()
+        return self.finish(status)
+
+
+class Programs:
+    def __init__(self, folder, endpoints):
+        self.folder = folder
+        self._variables = {"COORD_ENDPOINTS": ",".join(endpoints)}
+        self._started = []
+
+    def start(self, *arguments, **variables):
+        log = self.folder / f"{len(self._started)}.log"
+        self._started.append(Program(arguments, log, self._variables | variables))
+        return self._started[-1]
+
+    def script(self, source, *arguments):
+        (self.folder / "script.py").write_text(textwrap.dedent(source))
+        return self.start("script.py", *arguments)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for program in self._started:
+            with suppress(ProcessLookupError):
+                os.killpg(program.process.pid, signal.SIGKILL)
+            program.process.wait()

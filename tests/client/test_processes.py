@@ -1,0 +1,192 @@
+"""The SDK in processes that fork, use green threads or run several event loops."""
+
+import pytest
+
+from tests.client.programs import Programs
+
+
+@pytest.fixture
+def programs(threaded_cluster, tmp_path):
+    with Programs(tmp_path, threaded_cluster.endpoints) as programs:
+        yield programs
+
+
+ATTEMPTS = """
+import asyncio, os, sys
+import coord.sync
+from coord.errors import ConfigError
+
+async def join():
+    async with coord.Member("payments", f"aio-{os.getpid()}"):
+        pass
+
+async def look_up():
+    async with coord.Client() as client:
+        await client.members("payments")
+
+def try_everything():
+    for attempt in (
+        coord.sync.Member("payments", f"sync-{os.getpid()}").start,
+        lambda: coord.sync.Client().members("payments"),
+        lambda: asyncio.run(join()),
+        lambda: asyncio.run(look_up()),
+    ):
+        try:
+            attempt()
+            print("worked")
+        except ConfigError as error:
+            print("refused:", error)
+"""
+
+
+def test_each_start_method_of_multiprocessing_works_or_names_the_remedy(programs):
+    source = """
+import multiprocessing, subprocess
+
+if __name__ == "__main__":
+    with coord.sync.Member("payments", "parent") as parent:
+        term = parent.until_primary().term
+        for method in ("fork", "spawn", "forkserver"):
+            child = multiprocessing.get_context(method).Process(target=try_everything)
+            child.start()
+            child.join()
+            assert child.exitcode == 0
+        subprocess.run(["true"], check=True)
+        subprocess.run(["true"], check=True, preexec_fn=os.setsid)
+        assert parent.term() == term
+"""
+    output = programs.script(ATTEMPTS + source).finish()
+    assert output.count("'spawn' or 'forkserver'") == 4
+    assert output.count("worked") == 8
+
+
+def test_a_child_is_refused_if_another_library_has_used_grpc(programs):
+    source = """
+import grpc
+
+channel = grpc.insecure_channel(os.environ["COORD_ENDPOINTS"].split(",")[0])
+grpc.channel_ready_future(channel).result()
+if os.fork() == 0:
+    try_everything()
+    os._exit(0)
+os.wait()
+"""
+    assert programs.script(ATTEMPTS + source).finish().count("forked while") == 4
+
+
+def test_objects_that_were_created_before_the_fork_can_be_started_in_the_child(programs):
+    source = """
+        import os, coord.sync
+
+        member, client = coord.sync.Member("payments", "a"), coord.sync.Client()
+        if os.fork() == 0:
+            with member, client:
+                member.until_primary()
+                print("child:", client.primary("payments").member)
+        else:
+            assert os.wait()[1] == 0
+    """
+    assert programs.script(source).finish() == "child: a\n"
+
+
+SYNC_PARENT = """
+    import os, sys, coord.sync
+
+    with coord.sync.Member("payments", "a", on_demote=lambda _: print("demoted")) as member:
+        with coord.sync.Client() as client:
+            changes = client.watch()
+            next(changes)
+            term = member.until_primary().term
+            for _ in range(3):
+                if os.fork() == 0:
+                    sys.exit(member.is_primary())
+                assert os.wait()[1] == 0
+            assert client.check_term("payments", term)
+            member.step_down()
+            assert member.until_primary().term == term + 1
+            while not (primary := next(changes).primary()) or primary.term == term:
+                pass
+"""
+ASYNCIO_PARENT = """
+    import asyncio, os, sys, coord
+
+    async def main():
+        member = coord.Member("payments", "a", on_demote=lambda _: print("demoted"))
+        async with member, coord.Client() as client:
+            changes = client.watch()
+            await anext(changes)
+            term = (await member.until_primary()).term
+            for _ in range(3):
+                if os.fork() == 0:
+                    sys.exit(member.is_primary())
+                assert (await asyncio.to_thread(os.wait))[1] == 0
+            assert await client.check_term("payments", term)
+            await member.step_down()
+            assert (await member.until_primary()).term == term + 1
+            while not (primary := (await anext(changes)).primary()) or primary.term == term:
+                pass
+
+    asyncio.run(main())
+"""
+UVLOOP_PARENT = ASYNCIO_PARENT.replace("asyncio.run(", "import uvloop; uvloop.run(")
+
+
+@pytest.mark.parametrize(
+    "source", [SYNC_PARENT, ASYNCIO_PARENT, UVLOOP_PARENT], ids=["sync", "asyncio", "uvloop"]
+)
+def test_a_child_that_exits_normally_does_not_disturb_its_parent(programs, source):
+    assert programs.script(source).finish() == "demoted\n" * 2
+
+
+@pytest.mark.parametrize(
+    ("library", "patch"),
+    [
+        ("gevent", "from gevent import monkey; monkey.patch_all()"),
+        ("eventlet", "import eventlet; eventlet.monkey_patch()"),
+    ],
+    ids=["gevent", "eventlet"],
+)
+def test_green_threads_are_refused(programs, library, patch):
+    output = programs.script(f"{patch}\n{ATTEMPTS}\ntry_everything()").finish()
+    assert output.count(f"refused: {library} has monkey-patched") == 4
+
+
+def test_gevent_without_patched_threads_works(programs):
+    patch = "from gevent import monkey; monkey.patch_all(thread=False)"
+    assert programs.script(f"{patch}\n{ATTEMPTS}\ntry_everything()").finish().count("worked") == 4
+
+
+def test_members_and_clients_in_several_threads_log_no_errors(programs):
+    source = """
+        import asyncio, coord
+
+        def look_up():
+            for _ in range(30):
+                with coord.sync.Client() as client:
+                    client.primary("payments")
+                    next(client.watch("payments"))
+
+        async def main():
+            async with coord.Member("payments", "b"):
+                await asyncio.gather(asyncio.to_thread(look_up), asyncio.to_thread(look_up))
+
+        with coord.sync.Member("payments", "a") as member:
+            term = member.until_primary().term
+            asyncio.run(main())
+            look_up()
+            assert member.term() == term
+    """
+    assert programs.script(source).finish() == ""
+
+
+def test_a_parent_may_fork_after_it_has_closed_its_members_and_clients(programs):
+    source = """
+with coord.sync.Member("payments", "a") as member, coord.sync.Client() as client:
+    member.until_primary()
+    client.primary("payments")
+if os.fork() == 0:
+    try_everything()
+    os._exit(0)
+os.wait()
+"""
+    assert programs.script(ATTEMPTS + source).finish() == "worked\n" * 4
