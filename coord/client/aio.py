@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Self
 
 from coord.api.v1 import member_pb2
+from coord.client import fork
 from coord.client.callbacks import Callback
 from coord.client.calls import check_callback
 from coord.client.channel import Tls, Token, endpoints_or_default
@@ -133,7 +134,6 @@ class Member(MemberAliases):
         self._open_request = member_pb2.Open(
             group=group,
             member=member,
-            incarnation=f"{socket.gethostname()} pid {os.getpid()}",
             address=address,
             zone=zone,
             region=region,
@@ -287,12 +287,17 @@ class Member(MemberAliases):
         raises AlreadyExists if the other process keeps renewing that lease, NotFound if there is no
         such group, and Unavailable if no node answers for `open_timeout_ms`.
         """
+        fork.note_open(self)
         async with self._start_lock:
             if self._closing is not None and not self._closing.done():
                 await asyncio.wait({self._closing})
             if self._driver is None or self._driver.closed:
                 self._closing, self._left_block = None, False
-                await self._join()
+                try:
+                    await self._join()
+                except BaseException:
+                    fork.note_closed(self)
+                    raise
 
     async def close(self) -> None:
         """Stops the work and leaves the group, so that a standby need not wait for the lease to
@@ -324,6 +329,7 @@ class Member(MemberAliases):
         await self.close()
 
     async def _join(self) -> None:
+        self._open_request.incarnation = f"{socket.gethostname()} pid {os.getpid()}"
         if self._witness:
             self._open_request.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
@@ -361,8 +367,11 @@ class Member(MemberAliases):
             await self._registration.wait_saved()
         finally:
             await driver.close()
+            fork.note_closed(self)
 
     def _require_driver(self) -> SessionDriver:
         if self._driver is None:
             raise Unavailable("the member has not joined yet: use `async with`, or await start()")
+        if self._driver.ownership.inherited:
+            raise Unavailable("this member belongs to the parent process, which forked this one")
         return self._driver

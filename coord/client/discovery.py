@@ -11,6 +11,7 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
+from coord.client import fork
 from coord.client.channel import OPTIONS, Tls, Token, endpoints_or_default
 from coord.client.directory import NodeDirectory
 from coord.client.pool import NodeChannels
@@ -81,10 +82,13 @@ class Client:
     async def start(self) -> None:
         """For symmetry with `Member.start`. A client connects with its first call, so a service can
         start while the cluster is down."""
+        fork.require_usable_grpc()
 
     async def close(self) -> None:
         """Closes the connections. May be called repeatedly."""
-        await self._pool.close()
+        if not fork.is_inherited():
+            await self._pool.close()
+            fork.note_closed(self)
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -149,6 +153,7 @@ class Client:
         self, group: str | None = None, after_index: int = 0
     ) -> AsyncGenerator[discovery_pb2.WatchResponse, None]:
         """Like `watch`, but yields the protobuf messages, for tools that need every field."""
+        fork.note_open(self)
         pool, cluster_id, silence_s = self._pool, "", SILENCE_S
         await self._prepare()
         while True:
@@ -205,6 +210,7 @@ class Client:
 
     async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
         """Tries the nodes in turn until one replies. All calls are reads, so retries are safe."""
+        fork.note_open(self)
         pool, deadline_ms = self._pool, self._clock.member_ms() + self._timeout_ms
         await self._prepare()
         errors: dict[str, CoordError] = {}

@@ -276,7 +276,7 @@ class SessionDriver:
 
     def _run_actions(self, actions: list[Action]) -> None:
         """Executes the actions in order, including those that they trigger."""
-        if self.closed:
+        if self.closed or self.ownership.inherited:
             return
         self._actions.extend(actions)
         if self._executing:

@@ -77,19 +77,19 @@ class SyncMember(sync.Member):
 
     def promote(self, slot: int = 0, *, term: int | None = None, wait: bool = True) -> Grant:
         """See `coord.testing.Member.promote`."""
-        return self._require_thread().run(self._controls.promote(slot, term, wait))
+        return self._started().run(self._controls.promote(slot, term, wait))
 
     def demote(self, slot: int = 0, *, why: str = DEMOTED, wait: bool = True) -> None:
         """See `coord.testing.Member.demote`."""
-        self._require_thread().run(self._controls.demote(slot, why, wait))
+        self._started().run(self._controls.demote(slot, why, wait))
 
     def expire_lease(self) -> None:
         """See `coord.testing.Member.expire_lease`."""
-        self._require_thread().run(self._controls.expire_lease())
+        self._started().run(self._controls.expire_lease())
 
     def warn_at_risk(self) -> None:
         """See `coord.testing.Member.warn_at_risk`."""
-        self._require_thread().run(self._controls.warn_at_risk())
+        self._started().run(self._controls.warn_at_risk())
 
 
 def _in_memory(options: Mapping[str, Any]) -> dict[str, Any]:
