@@ -10,6 +10,8 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Final
 
+import grpc.aio
+
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.channel import Tls, Token, endpoints_or_default
@@ -153,11 +155,17 @@ class _MemberPool(ChannelPool):
     async def load_credentials(self, timeout_ms: int) -> None:
         await self._shared.load_credentials(timeout_ms)
 
+    def channel(self, endpoint: str) -> grpc.aio.Channel:
+        return self._shared.channel(endpoint)
+
+    def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
+        return self._shared.metadata(endpoint)
+
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return self._connection.stream(endpoint, on_message, on_end)
 
     async def close(self) -> None:
-        await super().close()  # Channels for calls other than the session stream.
+        await super().close()
         await self._connection.leave(self._member)
 
 

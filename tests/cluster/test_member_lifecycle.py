@@ -32,7 +32,7 @@ async def test_an_id_whose_holder_keeps_renewing_is_refused(cluster):
     async with coord.Member("twice", "a", endpoints=cluster.endpoints) as first:
         await first.until_primary()
         with pytest.raises(AlreadyExists, match=r"live elsewhere.*lease of 2000 ms"):
-            await coord.Member("twice", "a", endpoints=cluster.endpoints).start()
+            await coord.SharedConnection(endpoints=cluster.endpoints).member("twice", "a").start()
 
 
 async def test_a_healthy_member_takes_over_from_two_that_fail_slowly(cluster):
