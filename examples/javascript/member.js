@@ -1,7 +1,7 @@
 // A member of a group with one primary, for services that are not written in Python.
 //
 // The server decides who is primary; the client must know when to stop. Every client, in any
-// language, has to follow the numbered rules. They are explained in README.md.
+// language, has to follow the numbered rules. They are explained in docs/protocol.md.
 
 'use strict'
 
@@ -13,6 +13,8 @@ const loader = require('@grpc/proto-loader')
 
 const PROTO = join(__dirname, '..', '..', 'proto') // Copy coord's proto directory with this file.
 const RECONNECT_MS = 100
+const REOPEN_MS = 1000
+const STOP_TIMEOUT_MS = 10000
 
 const api = grpc.loadPackageDefinition(
   loader.loadSync('coord/api/v1/member.proto', {
@@ -44,7 +46,7 @@ class Member {
    * @param {string} [options.address] where clients reach the service
    * @param {grpc.ChannelCredentials} [options.credentials] for TLS
    * @param {string} [options.token] from `coordctl token`
-   * @param {(error: grpc.ServiceError) => void} [options.onError] a stream failed; it is retried
+   * @param {(error: Error) => void} [options.onError] a stream or joining failed; it is retried
    */
   constructor (group, name, options) {
     this.registration = { group, member: name, address: options.address || '' }
@@ -64,6 +66,7 @@ class Member {
     this.index = -1n
     this.grantedTerm = 0n // The term that the server has granted, or 0.
     this.stopping = null // The pending onDemote call.
+    this.stopBy = 0 // When that call should have ended.
     this.attempts = 0
     this._connect()
   }
@@ -116,7 +119,8 @@ class Member {
     this._checkLease(at)
     if (this.stream && at - this.lastReceived > 1.5 * this.heartbeat) {
       this.stream.cancel() // The node may be partitioned: try the next one.
-    } else if (this.stream) {
+    } else if (this.stream && !(this.stopping && at > this.stopBy)) { // Stuck work: let the session expire.
+      this._release()
       this.sent.set(++this.sequence, at) // Rule 3: a sequence is never used twice.
       const taken = this.term ? [{ slot: 0, term: String(this.term) }] : []
       const beat = { session_id: this.session, sequence: this.sequence, health: 1, taken }
@@ -130,10 +134,10 @@ class Member {
     const at = this.lastReceived = now()
     this._checkLease(at)
     if (message.opened) this._opened(message.opened)
-    else if (message.open_failed) setTimeout(() => this._open(), 1000)
+    else if (message.open_failed) this._openFailed(message.open_failed)
     else if (message.acks) message.acks.acks.forEach((ack) => this._acked(ack))
     else if (message.roles) this._roles(message.roles)
-    else if (message.release_requested) this._demote('asked to hand over')
+    else if (message.release_requested) this._releaseRequested(message.release_requested)
     else if (message.closed) this._closed(message.closed)
     if (!this.leaving) this._promote(at)
   }
@@ -141,7 +145,7 @@ class Member {
   // ---- session, lease and role ----
 
   _opened (opened) {
-    if (this.session && this.session.equals(opened.session_id)) return
+    if (!this.request) return // A repeated reply.
     this.session = opened.session_id
     this.token = opened.resume_token
     this.heartbeat = milliseconds(opened.heartbeat)
@@ -153,23 +157,41 @@ class Member {
     this._sendHeartbeat()
   }
 
+  _openFailed ({ request_id: request, message }) {
+    if (request !== this.request) return
+    this.request = null // The cluster remembers the refusal under this ID.
+    this.onError(new Error(message))
+    setTimeout(() => { if (!this.session && !this.leaving) this._open() }, REOPEN_MS)
+  }
+
+  /** Rule 10: messages of other sessions are ignored. */
+  _isCurrent (session) {
+    return this.session !== null && this.session.equals(session)
+  }
+
   _acked ({ session_id: session, sequence }) {
     const at = this.sent.get(Number(sequence))
-    if (at === undefined || !session.equals(this.session)) return
+    if (at === undefined || !this._isCurrent(session)) return
     // Rule 4: count from when the heartbeat was sent, not from the reply.
     this.deadline = Math.max(this.deadline, at + this.lease)
     for (const older of this.sent.keys()) if (older <= Number(sequence)) this.sent.delete(older)
   }
 
   _roles ({ session_id: session, index, owned }) {
-    if (!session.equals(this.session) || BigInt(index || 0) < this.index) return // Stale.
+    if (!this._isCurrent(session) || BigInt(index || 0) < this.index) return // Stale.
     this.index = BigInt(index || 0)
     this.grantedTerm = owned && owned.length ? BigInt(owned[0].term) : 0n
     if (this.term && this.grantedTerm !== this.term) this._demote('another member is primary')
   }
 
+  _releaseRequested ({ session_id: session, slot_term: { term } }) {
+    if (!this._isCurrent(session) || BigInt(term) < this.grantedTerm) return // Stale.
+    this.grantedTerm = BigInt(term)
+    this._demote('asked to hand over')
+  }
+
   _closed ({ session_id: session, cause }) {
-    if (!this.session || !session.equals(this.session)) return
+    if (!this._isCurrent(session)) return
     this._demote(`the session ended: ${cause}`)
     this.session = null
     this.grantedTerm = 0n
@@ -193,16 +215,22 @@ class Member {
   _demote (why) {
     const term = this.term || this.grantedTerm
     if (term <= this.releasedTerm) return
-    const session = this.session
     this.releasedTerm = term
-    const worked = this.term !== 0n
+    if (!this.term) return this._release() // No work was started under it.
     this.term = 0n // isPrimary() turns false before the work is stopped.
-    this.stopping = Promise.resolve(worked ? this.onDemote(term, why) : undefined).then(() => {
+    this.stopBy = now() + STOP_TIMEOUT_MS
+    this.stopping = Promise.resolve(this.onDemote(term, why)).then(() => {
       this.stopping = null
-      const released = { session_id: session, slot_terms: [{ slot: 0, term: String(term) }] }
-      if (session === this.session) this._send({ released })
+      this._release()
       if (!this.leaving) this._promote(now())
     })
+  }
+
+  /** Rule 9: only after the work has stopped. Repeated until the roles no longer list the term. */
+  _release () {
+    if (this.stopping || !this.grantedTerm || this.grantedTerm > this.releasedTerm) return
+    const terms = [{ slot: 0, term: String(this.grantedTerm) }]
+    this._send({ released: { session_id: this.session, slot_terms: terms } })
   }
 }
 

@@ -6,7 +6,7 @@ const { endpoints, credentials, token } = require('./environment')
 const { Member } = require('./member')
 
 const name = process.argv[2]
-let lastError
+let lastError = null
 
 const member = new Member('payments', name, {
   endpoints,

@@ -62,6 +62,11 @@ async def test_a_javascript_member_survives_a_node_failure_and_hands_over(
         assert await wait_for_output(second, "gateway-2 is primary, term") > term
         second.kill()
         await asyncio.gather(first.wait(), second.wait())
+        # After a crash, its id is refused until the old lease has ended.
+        restarted = await start("gateway-2")
+        assert await wait_for_output(restarted, "gateway-2 is primary, term") > term
+        restarted.kill()
+        await restarted.wait()
 
 
 @pytest.mark.parametrize("kind", ROUTES)
