@@ -330,7 +330,7 @@ def _member_status(state: dict[str, Any], member: str) -> dict[str, Any]:
 
 def _format_status(fields: dict[str, Any]) -> str:
     several = len(fields.get("members", [])) > 1
-    hidden = ("members", "role") if several else ("members",)
+    hidden = ("members", "term_text", "role") if several else ("members", "term_text")
     by_name = {
         name: value
         for name, value in fields.items()

@@ -33,6 +33,7 @@ def test_inspect_works_offline(coordctl) -> None:
     assert summary["cluster_name"] == "shop"
     assert summary["groups"] == ["payments"]
     assert summary["highest_term"] == 43
+    assert summary["highest_term_text"] == "43"
 
 
 def test_file_is_a_json_header_followed_by_the_state(coordctl, state) -> None:

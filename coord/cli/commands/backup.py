@@ -107,7 +107,7 @@ def inspect(settings: Settings, file: Path) -> None:
     """
     summary = summarize_backup(file)
     if settings.as_json:
-        settings.show_json(summary)
+        settings.show_json({**summary, "highest_term_text": str(summary["highest_term"])})
         return
     width = max(map(len, summary))
     for name, value in summary.items():
