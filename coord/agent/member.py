@@ -172,6 +172,7 @@ class ManagedMember:
             "member": identity.id,
             "role": "none" if unfit and condition.standby else supervisor.role,
             "term": active.term if active else None,
+            "term_text": str(active.term) if active else None,
             "slot": active.slot if active else None,
             "program": supervisor.phase.value,
             "pid": self._program.pid.result() if self._program and running else None,
@@ -422,7 +423,9 @@ class ManagedMember:
         stop = (settings.program.stop_signal, settings.program.stop_timeout_ms)
         command = self._driver.command(context)
         log.info("starting the program as %s", context.role)
-        self._monitor(self._processes.run(command, environment, main=True, stop=stop))
+        # A database stops its own processes. Any that outlive the server must not go on writing.
+        tree = self._database is None
+        self._monitor(self._processes.run(command, environment, main=True, stop=stop, tree=tree))
 
     def _monitor(self, program: GuardedProcess) -> None:
         self._program = program

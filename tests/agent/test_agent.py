@@ -12,6 +12,7 @@ import pytest
 
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from tests.agent.process.test_guardian import SLOW_TO_STOP
 from tests.agent.test_parent import children
 
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
@@ -29,6 +30,7 @@ async def test_a_crashed_program_restarts_under_its_term_and_fails_over_after_th
         os.kill(before["pid"], signal.SIGKILL)
         again = await until(lambda: _other_pid(first, before["pid"]))
         assert again["term"] == before["term"]
+        assert again["term_text"] == again["members"][0]["term_text"] == str(again["term"])
 
         os.kill(again["pid"], signal.SIGKILL)
         after = await second.until(role="primary")  # Long before a lease of a minute ends.
@@ -41,6 +43,25 @@ async def test_a_crashed_program_restarts_under_its_term_and_fails_over_after_th
         assert successor["term"] > after["term"]
         assert not is_alive(after["pid"])
     agents.check()
+
+
+async def test_a_program_behind_a_start_script_gets_its_stop_timeout(
+    agent_group: Any, until: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also on a Python build without pidfd functions."""
+    (tmp_path / "sitecustomize.py").write_text(
+        "import os, signal\n"
+        "vars(os).pop('pidfd_open', None)\n"
+        "vars(signal).pop('pidfd_send_signal', None)\n"
+    )
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    marker = tmp_path / "marker"
+    script = ("sh", "-c", '"$@"; true', "sh", sys.executable, "-ISc", SLOW_TO_STOP, str(marker))
+    async with agent_group() as agents:
+        agent = await agents.agent("a", PRIMARY_ONLY + 'stop_timeout = "1m"\n', *script)
+        await until(marker.exists)
+    assert marker.read_text() == "stopped after 1 signal"
+    assert "Traceback" not in agent.log()
 
 
 async def _other_pid(running: Any, pid: int) -> Any:

@@ -23,7 +23,7 @@ def name_for(state: Path) -> str:
 
 
 class Cgroup:
-    def __init__(self, name: str, state: Path) -> None:
+    def __init__(self, name: str, state: Path | None) -> None:
         """Kills any processes left in the cgroup. `state` is the member's state directory."""
         self._directory = _own_cgroup()
         self._kill: int | None = None
@@ -37,12 +37,14 @@ class Cgroup:
                     self._directory = None
             except OSError:
                 self._directory = None
-        (state / PATH_FILE).unlink(missing_ok=True)
+        if state is not None:
+            (state / PATH_FILE).unlink(missing_ok=True)
         if self._directory is not None:
             kill_and_wait(self._directory)
             with suppress(OSError):  # Without this file, the next agent waits for the lease.
                 self._kill = os.open(self._directory / "cgroup.kill", os.O_WRONLY)
-                (state / PATH_FILE).write_text(str(self._directory))
+                if state is not None:
+                    (state / PATH_FILE).write_text(str(self._directory))
 
     def enter(self) -> None:
         """Moves the calling process into the cgroup. Raises OSError."""
@@ -83,6 +85,13 @@ def kill_leftovers(state: Path) -> bool:
     # A different name means that the file is truncated, or was copied from an agent that may still
     # be running.
     return directory.name == name_for(state) and kill_and_wait(directory)
+
+
+def remove(name: str) -> None:
+    """Removes the empty cgroup that a killed guardian of this process has left behind."""
+    if (directory := _own_cgroup()) is not None:
+        with suppress(OSError):
+            (directory / name).rmdir()
 
 
 def kill_and_wait(directory: Path, timeout_ms: int = TIMEOUT_MS) -> bool:

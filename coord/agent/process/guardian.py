@@ -14,8 +14,12 @@ The logic is in `jobs.py`. This module does the I/O, and blocks only in its one 
 The guardian runs without site-packages. It keeps running during an upgrade, so the keys of its
 protocol must stay the same between releases. Messages are lines of JSON; `->` is from the agent:
 
-    -> {"run": ID, "argv": [...], "env": {...}, "main": bool, "spared": bool, "stop": [signal, ms]}
+    -> {"run": ID, "argv": [...], "env": {...}, "main": bool, "spared": bool, "stop": [signal, ms],
+        "tree": bool}        see `jobs.Job.tree`. Older guardians ignore the key.
     -> {"stop": ID}          send the stop signal, then SIGKILL after `ms`
+    -> {"signal": ID, "number": N}
+          forward a signal. If the first process then exits, the others get `ms` to stop. Older
+          guardians ignore the message.
     -> {"fuse": [boot_ns, raw_ns], "margin_ms": N, "grace_ms": N}
           the kill deadline (system.steady_ns), or null. The lease expires `margin_ms` later.
           Without an agent, the program gets the stop signal `grace_ms` earlier.
@@ -84,8 +88,10 @@ EXIT_REPORT_VARIABLE = "COORD_EPITAPH"
 class Guardian:
     """The event loop, and the real `jobs.Host`."""
 
-    def __init__(self, parent: socket.socket, cgroup: Cgroup) -> None:
-        """The parent passes each new agent's socket over `parent`. EOF means that it has exited."""
+    def __init__(self, parent: socket.socket, cgroup: Cgroup, *, stdin: bool = False) -> None:
+        """The parent passes each new agent's socket over `parent`. EOF means that it has exited.
+        With `stdin`, the program inherits the standard input."""
+        self._stdin = stdin
         self.pid = os.getpid()
         self._parent = parent
         self._agent: socket.socket | None = None
@@ -215,7 +221,8 @@ class Guardian:
             if guarded:
                 self._cgroup.enter()
             reset_signals()
-            os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+            if not (main and self._stdin):
+                os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             if not main:
                 for number, pipe in enumerate(self._hook_output, 1):
                     os.dup2(pipe, number)
@@ -246,6 +253,9 @@ class Guardian:
     def orphans(self, running: Container[int]) -> list[int] | None:
         return procfs.orphans(running)
 
+    def adopted_groups(self, running: Container[int]) -> list[int]:
+        return procfs.child_groups(running)
+
     def send(self, event: dict[str, object]) -> None:
         if self._agent is not None:
             with suppress(OSError):  # The agent is dead or frozen; the deadline still applies.
@@ -274,13 +284,17 @@ def main(options: str) -> NoReturn:
         "cgroup"      the name of the program's cgroup
         "state"       the member's state directory
         "last_word"   the command to exec if there is an exit report and the parent is gone
+        "stdin"       whether the program inherits the standard input
+
+    Only "parent" and "cgroup" are required.
     """
     set_process_name("coord-guardian")
     parsed = json.loads(options)
-    for descriptor in (parsed["parent"], parsed["keep"]):
-        os.set_inheritable(descriptor, False)
+    for name in parsed.keys() & {"parent", "keep"}:
+        os.set_inheritable(parsed[name], False)
     parent = socket.socket(fileno=parsed["parent"])
-    guardian = Guardian(parent, Cgroup(parsed["cgroup"], Path(parsed["state"])))
+    cgroup = Cgroup(parsed["cgroup"], Path(parsed["state"]) if "state" in parsed else None)
+    guardian = Guardian(parent, cgroup, stdin=parsed.get("stdin", False))
     exit_report = guardian.serve()
     guardian.flush()
     if exit_report is None:

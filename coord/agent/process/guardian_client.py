@@ -108,21 +108,33 @@ class GuardianClient:
         main: bool = False,
         spared: bool = False,
         stop: tuple[int, int] = (signal.SIGKILL, 0),
+        tree: bool = False,
     ) -> GuardedProcess:
         """Starts a process.
 
         `main`: it counts as ended only when all of its descendants have exited. `spared`: it is
-        exempt from the kill deadline. `stop`: the stop signal, and the ms until SIGKILL.
+        exempt from the kill deadline. `stop`: the stop signal, and the ms until SIGKILL. `tree`:
+        `stop` also applies to the descendants that outlive the first process.
         """
         process = GuardedProcess(next(self._ids), spared=spared)
         self._running[process.name] = process
         self._send(
-            run=process.name, argv=list(argv), env=dict(env), main=main, spared=spared, stop=stop
+            run=process.name,
+            argv=list(argv),
+            env=dict(env),
+            main=main,
+            spared=spared,
+            stop=stop,
+            tree=tree,
         )
         return process
 
     def stop(self, process: GuardedProcess) -> None:
         self._send(stop=process.name)
+
+    def send_signal(self, process: GuardedProcess, number: int) -> None:
+        """Signals its process group. Unlike after `stop`, it may keep running."""
+        self._send(signal=process.name, number=number)
 
     async def call(
         self, argv: Sequence[str], env: Mapping[str, str], *, spared: bool = False

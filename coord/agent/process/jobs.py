@@ -7,7 +7,7 @@ handoff state and the exit report.
 
 import signal
 from collections.abc import Container, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from coord.agent.process.deadline import NS_PER_MS, Due, KillDeadline, Reading
@@ -17,6 +17,8 @@ VERSION = 2
 hung agent and killing the program."""
 RETRY_MS = 5
 """The poll interval while processes are being killed, because they may fork meanwhile."""
+ADOPTED_MS = 50
+"""The poll interval while a process tree stops. No event announces that a process was adopted."""
 SPARED_MS = 3000
 """The timeout for a demotion hook that was running when the agent was lost."""
 CLEANUP = -1
@@ -45,6 +47,9 @@ class Host(Protocol):
     def orphans(self, running: Container[int]) -> list[int] | None:
         """All descendants but `running` and theirs; None if unknown."""
 
+    def adopted_groups(self, running: Container[int]) -> list[int]:
+        """The process groups of all children but `running`, as far as they are known."""
+
     def send(self, event: dict[str, object]) -> None:
         """Sends an event to the agent, if one is connected."""
 
@@ -63,6 +68,11 @@ class Job:
     """A demotion hook, which is exempt from the kill deadline."""
     signal: int
     stop_timeout_ms: int
+    tree: bool = False
+    """All of its processes get the stop signal and the stop timeout. Otherwise the others are
+    killed as soon as the first one has exited."""
+    signalled: set[int] = field(default_factory=set)
+    """The process groups that have been asked to stop."""
     kill_at_ns: int | None = None
     result: str = ""
     """The exit status of its first process; empty while that runs."""
@@ -87,6 +97,8 @@ class Jobs:
         self._enforced: KillDeadline | None = None
         self._leftovers = False
         """Processes that must be dead may still exist."""
+        self._draining = False
+        """The program's first process has exited, and the others have time left to stop."""
         self._cleanup: dict[str, Any] | None = None
         self._demoting = False
         """The agent has started the demotion hook itself."""
@@ -114,6 +126,8 @@ class Jobs:
                 self._run(message)
             case {"stop": name} if (job := self._jobs.get(name)) is not None:
                 self._stop(job)
+            case {"signal": name, "number": number} if (job := self._jobs.get(name)) is not None:
+                self._forward(job, number)
             case {"fuse": _}:
                 self._deadline = KillDeadline.from_message(message)
             case {"will": cleanup}:
@@ -148,10 +162,14 @@ class Jobs:
         exited = self._host.reap()
         for job in self._jobs.values():
             job.result = job.result or exited.get(job.pid, "")
+            if job.result and job.signalled and job.kill_at_ns is None:
+                job.kill_at_ns = self._after(job.stop_timeout_ms)  # After a forwarded signal.
         due = self._due()
         if due.stop_program:
             self.abandon()
         self._kill(expired=due.kill_program)
+        if not self._leftovers:
+            self._signal_adopted()
         if due.kill_program and self._enforced != self._deadline:
             self._enforced = self._deadline
             self._host.send({"enforced": self._deadline and list(self._deadline.at)})
@@ -159,7 +177,7 @@ class Jobs:
             self._host.kill(agent)  # While the socket is open, this pid is the agent's.
             self._host.log("the agent hung and was killed")
         for job in list(self._jobs.values()):
-            if job.result and not (job.main and self._leftovers):
+            if job.result and not (job.main and (self._leftovers or self._draining)):
                 del self._jobs[job.name]
                 self._last_result = job.result if job.main else self._last_result
                 self._host.send({"ended": job.name, "how": job.result})
@@ -178,6 +196,8 @@ class Jobs:
             for job in self._jobs.values()
             if job.kill_at_ns is not None
         ]
+        if self._stopping_tree() is not None:
+            timeouts.append(ADOPTED_MS)
         if self._deadline is not None and self._deadline != self._enforced:
             timeouts.append(self._deadline.timeout_ms(now) or 0)
         return min(timeouts, default=None)
@@ -193,11 +213,16 @@ class Jobs:
             or (job.kill_at_ns is not None and now_ns >= job.kill_at_ns)
         ]
         for job in overdue:
-            host.signal_group(job.pid, signal.SIGKILL)
+            if not (job.result and job.tree):  # Its pid may have been reused by now.
+                host.signal_group(job.pid, signal.SIGKILL)
         main = next((job for job in jobs if job.main), None)
         left: list[int] | None = []
         if expired or (main.result if main else self.abandoned):
             left = host.orphans({job.pid for job in jobs if not job.result and job not in overdue})
+        self._draining = bool(left) and self._stopping_tree() not in (None, *overdue)
+        if self._draining:
+            self._leftovers = False
+            return
         for pid in left or ():
             host.kill(pid)
         if left is None and main is not None and not self._leftovers:
@@ -208,6 +233,7 @@ class Jobs:
 
     def _run(self, message: dict[str, Any]) -> None:
         job = Job(message["run"], 0, message["main"], message["spared"], *message["stop"])
+        job.tree = message.get("tree", False) and job.main and job.signal != signal.SIGKILL
         self._last_id = max(self._last_id, job.name)
         if not job.spared:
             if self._due().kill_program:
@@ -228,11 +254,35 @@ class Jobs:
         self._host.send({"ran": job.name, "pid": job.pid})
 
     def _stop(self, job: Job) -> None:
-        if job.kill_at_ns is None:
-            self._host.signal_group(job.pid, job.signal)
-            # A stopped process handles the signal only when it continues.
-            self._host.signal_group(job.pid, signal.SIGCONT)
+        if job.kill_at_ns is None and not job.result:
+            self._signal(job, job.pid, job.signal)
             job.kill_at_ns = self._after(job.stop_timeout_ms)
+
+    def _forward(self, job: Job, number: int) -> None:
+        """Sends a signal that the program may survive, so no timeout starts yet."""
+        if not job.result:
+            self._signal(job, job.pid, number)
+
+    def _signal(self, job: Job, group: int, number: int) -> None:
+        self._host.signal_group(group, number)
+        # A stopped process handles the signal only when it continues.
+        self._host.signal_group(group, signal.SIGCONT)
+        job.signalled.add(group)
+
+    def _stopping_tree(self) -> Job | None:
+        jobs = self._jobs.values()
+        return next((job for job in jobs if job.tree and job.kill_at_ns is not None), None)
+
+    def _signal_adopted(self) -> None:
+        """Sends the stop signal to processes that have left the program's process group and have
+        lost their parent. A process that still has its parent is left to it, because servers stop
+        their workers in a particular order."""
+        if (main := self._stopping_tree()) is None:
+            return
+        running = {job.pid for job in self._jobs.values() if not job.result}
+        groups = set(self._host.adopted_groups(running)) - running
+        for group in sorted(groups - main.signalled):
+            self._signal(main, group, main.signal)
 
     def _run_cleanup(self) -> None:
         if self._cleanup is None or self._jobs or (self._connected and self._demoting):

@@ -84,7 +84,10 @@ def receive(channel: socket.socket, max_fds: int = 1) -> tuple[bytes, list[int]]
     """One packet and its descriptors. Empty if there is none, or the peer has closed the socket."""
     for _ in range(2):
         try:
-            return socket.recv_fds(channel, PACKET_MAX, max_fds, socket.MSG_CMSG_CLOEXEC)[:2]
+            packet, files, _, _ = socket.recv_fds(channel, PACKET_MAX, max_fds)
+            for file in files:  # recv_fds ignores its flags, so MSG_CMSG_CLOEXEC would not do.
+                os.set_inheritable(file, False)
+            return packet, files
         except ConnectionResetError:
             continue  # The peer closed with unread data. Its own packets are still queued.
         except OSError:
@@ -109,6 +112,13 @@ def describe_exit(code: int) -> str:
         return f"killed by {signal.Signals(-code).name}"
     except ValueError:  # Real-time signals have no names.
         return f"killed by signal {-code}"
+
+
+def shell_exit_code(description: str) -> int | None:
+    """The code that a shell reports for a result of `describe_exit`; None for any other text."""
+    codes = {describe_exit(code): code for code in range(256)}
+    codes |= {describe_exit(-number): 128 + number for number in range(1, signal.NSIG)}
+    return codes.get(description)
 
 
 def signal_group(pid: int, number: int) -> None:

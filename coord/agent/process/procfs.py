@@ -82,6 +82,17 @@ def orphans(running: Container[int]) -> list[int] | None:
     return _with_descendants(pid for pid in children if pid not in running) if children else None
 
 
+def child_groups(running: Container[int]) -> list[int]:
+    """The process groups of this process's children, without `running`. May be incomplete."""
+    groups = []
+    with suppress(OSError, MemoryError):
+        for pid in _own_children():
+            if pid not in running:
+                groups.append(os.getpgid(pid))
+    # A child is in this process's group until it has created its own.
+    return [group for group in groups if group != os.getpgrp()]
+
+
 def kill_tree(root: int) -> None:
     """Kills a guardian that has failed to act, and all descendants that can be found."""
     for pid in _with_descendants([root]):

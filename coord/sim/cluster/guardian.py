@@ -159,6 +159,9 @@ class SimGuardian:
             return None
         return [pid for pid in programs.children if programs.parents.get(pid, pid) not in running]
 
+    def adopted_groups(self, running: Container[int]) -> list[int]:
+        return self.orphans(running) or []
+
     def send(self, event: dict[str, object]) -> None:
         if (link := self._link) is not None:
             link.agent.call_soon(link.reader.feed_data, json.dumps(event).encode() + b"\n")

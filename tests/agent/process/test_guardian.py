@@ -33,6 +33,19 @@ if os.fork() == 0:
 time.sleep(1000)
 """
 
+SLOW_TO_STOP = """
+import signal, sys, time
+signals = []
+signal.signal(signal.SIGTERM, lambda *_: signals.append(1))
+marker = open(sys.argv[1], "w")
+print("ready", flush=True)
+while not signals:
+    time.sleep(0.01)
+time.sleep(0.2)
+marker.write(f"stopped after {len(signals)} signal")
+marker.close()
+"""
+
 
 class Parent:
     """Only starts guardians, as `coord.agent.parent` does."""
@@ -103,6 +116,39 @@ async def test_a_program_counts_as_exited_only_after_its_daemons(
         os.kill(await program.pid, signal.SIGKILL)
         assert await program.ended == "killed by SIGKILL"
         assert not is_alive(daemon)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        '"$@"; true',
+        'setsid "$@" & wait',
+        '(setsid "$@" &); sleep 1000',
+        """setsid sh -c 'setsid "$@" & wait' sh "$@" & wait""",
+    ],
+    ids=["child", "own session", "daemon", "nested sessions"],
+)
+async def test_every_process_gets_the_stop_signal_once_and_time_to_stop(
+    tmp_path: Path, until: Any, script: str
+) -> None:
+    marker = tmp_path / "marker"
+    command = ("sh", "-c", script, "sh", sys.executable, "-ISc", SLOW_TO_STOP, str(marker))
+    async with guarded(tmp_path) as (processes, _):
+        program = processes.run(command, {}, main=True, stop=(signal.SIGTERM, 60_000), tree=True)
+        await until(marker.exists)
+        processes.stop(program)
+        assert await program.ended == "killed by SIGTERM"
+        assert marker.read_text() == "stopped after 1 signal"
+
+
+async def test_a_program_inherits_no_socket_of_the_guardian(tmp_path: Path) -> None:
+    """It would keep the agent's connection open after the guardian has died."""
+    listing = tmp_path / "descriptors"
+    async with guarded(tmp_path) as (processes, _):
+        script = 'exec ls -l /proc/self/fd > "$0" 2>&1'
+        await processes.run(("sh", "-c", script, str(listing)), {}, main=True).ended
+    assert str(listing) in listing.read_text()
+    assert "socket:" not in listing.read_text()
 
 
 async def test_a_hung_agent_is_killed_only_while_there_is_time_to_replace_it(

@@ -11,14 +11,14 @@ from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
 from coord.system import SystemClock
 
-PID = 7
+PID, WORKER = 7, 8
 DEADLINE_NS = 1000 * NS_PER_MS
 RUN = {"argv": ["program"], "env": {}, "spared": False, "stop": [signal.SIGTERM, 5000]}
 
 
 @pytest.fixture
 def host():
-    answers = {"now": (0, 0), "spawn": PID, "reap": {}, "orphans": []}
+    answers = {"now": (0, 0), "spawn": PID, "reap": {}, "orphans": [], "adopted_groups": []}
     return Mock(**{f"{name}.return_value": value for name, value in answers.items()})
 
 
@@ -53,6 +53,37 @@ def test_a_program_has_not_ended_while_its_descendants_are_unknown(host, jobs):
     host.orphans.return_value = []
     jobs.step()
     assert jobs.finished
+
+
+def stop_with_a_surviving_worker(host, **options):
+    jobs = Jobs(host)
+    jobs.connect()
+    jobs.handle(KillDeadline((DEADLINE_NS, DEADLINE_NS)).to_message())
+    jobs.handle(RUN | {"run": 1, "main": True} | options)
+    jobs.handle({"stop": 1})
+    host.reap.return_value, host.orphans.return_value = {PID: "exit code 0"}, [WORKER]
+    jobs.step()
+    return jobs
+
+
+@pytest.mark.parametrize(("timeout_ms", "killed_ms"), [(300, 300), (5000, 1000)])
+def test_a_tree_has_until_the_stop_timeout_or_the_deadline(host, timeout_ms, killed_ms):
+    jobs = stop_with_a_surviving_worker(host, tree=True, stop=[signal.SIGTERM, timeout_ms])
+    host.now.return_value = ((killed_ms - 2) * NS_PER_MS,) * 2
+    jobs.step()
+    host.kill.assert_not_called()
+    host.send.assert_called_with({"ran": 1, "pid": PID})
+    assert host.arm.call_args.args[0] is not None
+    host.now.return_value = (killed_ms * NS_PER_MS,) * 2
+    jobs.step()
+    host.kill.assert_called_with(WORKER)
+
+
+@pytest.mark.parametrize("options", [{}, {"tree": True, "stop": [signal.SIGKILL, 5000]}])
+def test_what_outlives_a_database_or_a_sigkill_is_killed_at_once(host, options):
+    stop_with_a_surviving_worker(host, **options)
+    host.kill.assert_called_with(WORKER)
+    assert {call.args[0] for call in host.signal_group.call_args_list} == {PID}
 
 
 def test_the_client_sends_the_keys_that_released_guardians_expect():

@@ -1,5 +1,6 @@
 """The witness reports a member's exit only when the kernel confirms it."""
 
+import asyncio
 import errno
 import hashlib
 import json
@@ -178,6 +179,16 @@ async def test_a_failed_pidfd_proves_no_death(tmp_path, sleepers, monkeypatch, c
     await stored(tmp_path, sleepers.start())
     monkeypatch.setattr(os, "pidfd_open", fail, raising=False)
     assert reported(tmp_path) == []
+
+
+async def test_processes_are_inspected_without_pidfd_open(monkeypatch):
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
+    child = await asyncio.create_subprocess_exec("sleep", "1000")
+    start_time = process_start_time(child.pid)
+    assert procfs.alive(child.pid, start_time) is True
+    child.kill()
+    await child.wait()
+    assert procfs.alive(child.pid, start_time) is False
 
 
 async def test_a_process_hidden_in_proc_is_not_dead(tmp_path, sleepers, monkeypatch):
