@@ -13,7 +13,10 @@ Start with `main` (the command tree), then `options` (global options and command
 
 import os
 
+INHERITED_ENVIRONMENT = dict(os.environ)
+"""For the command of `coordctl lock`, to which the settings below must not apply."""
+
 # gRPC reads these when it is first imported. Its log lines would be mixed into coordctl's output,
-# and coordctl does not fork while a channel is open.
+# and no child of coordctl uses an inherited channel.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

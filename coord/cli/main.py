@@ -14,6 +14,7 @@ from coord.cli.commands.explain import explain
 from coord.cli.commands.fence import fence
 from coord.cli.commands.group import group
 from coord.cli.commands.history import history
+from coord.cli.commands.lock import lock
 from coord.cli.commands.member import member
 from coord.cli.commands.node import node
 from coord.cli.commands.pause import pause, resume
@@ -28,7 +29,7 @@ from coord.cli.output.pipes import ignore_broken_pipes
 
 SECTIONS = {
     "Inspect": (status, watch, history, explain, role, verify, audit),
-    "Operate": (switchover, failover, pause, resume, drain, undrain),
+    "Operate": (switchover, failover, pause, resume, drain, undrain, lock),
     "Manage": (group, member, node, drill, agenda, fence, backup, config, certs, token, completion),
 }
 

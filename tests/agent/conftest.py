@@ -153,7 +153,7 @@ class AgentGroup:
 
 
 SHORT, LONG = "2s", "60s"
-GROUPS = 32
+GROUPS = 48
 
 
 class SharedCluster:

@@ -36,6 +36,9 @@ def role(settings: Settings, group: str, member: str | None, libpq: bool) -> Non
       8  primary     0  standby     7  none: no live session
     Without --member: 0, or 7 if there is no primary. Errors use 3 and 4 as usual.
 
+    The role can change right after the answer. To run a job that must never run twice at the same
+    time, use `coordctl lock`.
+
     \b
     Examples:
       coordctl role payments

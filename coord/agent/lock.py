@@ -1,0 +1,252 @@
+"""Runs one command once under a lease, for `coordctl lock`.
+
+The agent's supervisor decides when the command may start and by when it must be dead, and the
+agent's guardian enforces that. Unlike the agent, this never restarts or hands over the command.
+"""
+
+import asyncio
+import os
+import re
+import signal
+import socket
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+
+from coord.agent.actions import Action, Grant, SetKillDeadline, Start, Stop
+from coord.agent.drivers.base import RoleContext
+from coord.agent.process.guardian_client import READ_S, GuardedProcess, GuardianClient
+from coord.agent.process.linux import shell_exit_code
+from coord.agent.process.own_guardian import OwnGuardian
+from coord.agent.supervisor import Rules, Supervisor
+from coord.client import aio, records
+from coord.client.channel import ENDPOINTS_VARIABLE, Tls
+from coord.client.witness import VARIABLE as WITNESS_VARIABLE
+from coord.system import SystemClock, SystemRandomSource
+
+FORWARDED_SIGNALS = (
+    signal.SIGINT,
+    signal.SIGTERM,
+    signal.SIGHUP,
+    signal.SIGQUIT,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LockRequest:
+    group: str
+    slots: int
+    command: Sequence[str]
+    environment: Mapping[str, str]
+    wait: bool
+    """Whether to wait while other members hold all slots."""
+    wait_timeout_ms: int | None
+    join_timeout_ms: int
+    stop_timeout_ms: int
+    endpoints: Sequence[str]
+    tls: Tls | None
+    token: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Exited:
+    """The command has ended, or a signal has ended the wait. `code` is as a shell reports it."""
+
+    code: int
+
+
+@dataclass(frozen=True, slots=True)
+class NotAcquired:
+    """The command was not started."""
+
+    holders: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Lost:
+    """The command was stopped before it had finished."""
+
+    reason: str
+
+
+Outcome = Exited | NotAcquired | Lost
+
+
+class LockedCommand:
+    """Joins the group as a new member, runs the command when it gets a slot, and leaves."""
+
+    def __init__(self, request: LockRequest) -> None:
+        """Call in a running event loop, in the main thread."""
+        # A witness would report this process's death while the command is still running.
+        os.environ.pop(WITNESS_VARIABLE, None)
+        suffix = f"{os.getpid()}-{SystemRandomSource().token(4).hex()}"
+        host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())
+        self._request = request
+        self._clock = SystemClock()
+        self._guardian = OwnGuardian(f"coord-lock-{suffix}", request.environment)
+        self._processes = GuardianClient(self._clock, self._guardian.connect)
+        self._supervisor = Supervisor(Rules(always=False, stop_timeout_ms=request.stop_timeout_ms))
+        self._member = aio.Member(
+            request.group,
+            f"lock-{host}-{suffix}",
+            endpoints=request.endpoints,
+            tls=request.tls,
+            token=request.token,
+            capacity=1,
+            open_timeout_ms=request.join_timeout_ms,
+            on_promote=self._on_promote,
+            on_demote=self._on_demote,
+            clock=self._clock,
+        )
+        self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._program: GuardedProcess | None = None
+        self._grant: Grant | None = None
+        """The grant that the command was started under."""
+        self._kill_at_ms: int | None = None
+        self._expired = False
+        """A kill deadline has passed, so the guardian may have killed the command."""
+        self._demotion = ""
+        """Why the grant was revoked."""
+        self._stopping = False
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def run(self) -> Outcome:
+        """Returns when no process of the command is left. Raises CoordError if it cannot join."""
+        loop = asyncio.get_running_loop()
+        for number in FORWARDED_SIGNALS:
+            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # nohup
+                loop.add_signal_handler(number, self._on_signal, number)
+        if self._request.wait_timeout_ms is not None:
+            loop.call_later(self._request.wait_timeout_ms / 1000, self._give_up)
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(self._guardian.close)
+            stack.callback(self._processes.close)
+            joining = asyncio.create_task(self._join(stack))
+            self._outcome.add_done_callback(lambda _: joining.cancel())
+            await asyncio.wait({joining})
+            if not joining.cancelled():
+                joining.result()
+            return await asyncio.shield(self._outcome)
+
+    async def _join(self, stack: AsyncExitStack) -> None:
+        await self._processes.open()
+        await stack.enter_async_context(self._member)
+        self._member.set_update_callback(self._on_update)
+        self._apply(self._supervisor.joined(self._now()))
+        self._on_update()
+
+    # ---- events ----
+
+    def _on_signal(self, number: int) -> None:
+        if self._program is None:
+            self._finish(Exited(128 + number))
+        else:
+            self._processes.send_signal(self._program, number)
+
+    def _on_promote(self, granted: records.Grant) -> None:
+        if self._program is None:
+            self._apply(self._supervisor.promoted(self._now(), Grant(granted.slot, granted.term)))
+            self._on_update()
+
+    async def _on_demote(self, granted: records.Grant) -> None:
+        """The slot moves when this returns."""
+        grant = Grant(granted.slot, granted.term)
+        if grant == self._grant:
+            self._demotion = granted.why
+        self._apply(self._supervisor.demoted(self._now(), grant))
+        if grant == self._grant:
+            await asyncio.shield(self._outcome)
+
+    def _on_update(self) -> None:
+        now, member = self._now(), self._member
+        self._apply(
+            self._supervisor.renewed(now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms)
+        )
+        if not self._request.wait and len(self._holders()) >= self._request.slots:
+            self._give_up()
+
+    def _on_exit(self, ended: asyncio.Future[str]) -> None:
+        self._check_deadline()
+        code = shell_exit_code(ended.result())
+        if self._stopping or (self._expired and code == 128 + signal.SIGKILL):
+            self._finish(Lost(self._demotion or "no heartbeat was acknowledged in time"))
+        else:
+            self._finish(Lost(ended.result()) if code is None else Exited(code))
+
+    def _give_up(self) -> None:
+        if self._program is None:
+            self._finish(NotAcquired(self._holders()))
+
+    # ---- the supervisor's actions ----
+
+    def _apply(self, actions: list[Action]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._outcome.done():
+            return
+        loop, supervisor = asyncio.get_running_loop(), self._supervisor
+        for action in actions:
+            match action:
+                case SetKillDeadline(at_ms):
+                    self._check_deadline()
+                    self._kill_at_ms = at_ms
+                    self._processes.set_kill_deadline(
+                        at_ms, supervisor.margin_ms, supervisor.grace_ms
+                    )
+                case Start(grant):
+                    assert grant is not None
+                    self._start(grant)
+                case Stop():
+                    # The command may have finished while this process was paused.
+                    loop.call_later(READ_S, self._stop)
+        now = self._now()
+        if (wake_at := supervisor.wake_at(now)) is not None:
+            self._timer = loop.call_later(
+                (wake_at - now) / 1000, lambda: self._apply(supervisor.tick(self._now()))
+            )
+
+    def _start(self, grant: Grant) -> None:
+        """Runs at most once, because the supervisor is never told of the exit."""
+        request, member = self._request, self._member.member
+        context = RoleContext(
+            group=request.group,
+            member=member,
+            role="primary",
+            slot=grant.slot,
+            term=grant.term,
+            primary=member,
+        )
+        self._grant = grant
+        self._program = self._processes.run(
+            request.command,
+            {**context.environment(), ENDPOINTS_VARIABLE: ",".join(request.endpoints)},
+            main=True,
+            stop=(signal.SIGTERM, request.stop_timeout_ms),
+            tree=True,
+        )
+        self._program.ended.add_done_callback(self._on_exit)
+
+    def _stop(self) -> None:
+        if self._program is not None and not self._program.ended.done():
+            self._stopping = True
+            self._processes.stop(self._program)
+
+    # ---- helpers ----
+
+    def _check_deadline(self) -> None:
+        if self._program is not None and self._kill_at_ms is not None:
+            # The guardian's copy of the deadline may be slightly earlier.
+            self._expired |= self._now() >= self._kill_at_ms - self._supervisor.margin_ms
+
+    def _holders(self) -> list[str]:
+        owners = (self._member.primary(slot) for slot in range(self._request.slots))
+        return [owner.member for owner in owners if owner and owner.member != self._member.member]
+
+    def _finish(self, outcome: Outcome) -> None:
+        if not self._outcome.done():
+            self._outcome.set_result(outcome)
+
+    def _now(self) -> int:
+        return self._clock.member_ms()

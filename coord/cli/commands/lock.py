@@ -1,0 +1,155 @@
+"""`coordctl lock`: run a command once under a group's lease."""
+
+import asyncio
+import json
+import os
+import shlex
+import shutil
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import closing
+from typing import NoReturn
+
+import click
+
+from coord.api.v1 import admin_pb2, discovery_pb2
+from coord.cli import INHERITED_ENVIRONMENT
+from coord.cli.commands.completion import GROUP
+from coord.cli.options import Command, Settings, parse_timeout
+from coord.cli.output.errors import print_error
+from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
+from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
+from coord.errors import CoordError, NotFound
+
+NOT_ACQUIRED, LOST = 75, 76
+NOT_EXECUTABLE, NOT_FOUND = 126, 127
+"""As in a shell."""
+COMMAND_BYTES_MAX = 160 << 10
+"""The command must fit into the buffer of the guardian's socket."""
+
+
+@click.command(cls=Command)
+@click.argument("group", shell_complete=GROUP)
+@click.argument("command", nargs=-1, metavar="-- COMMAND...")
+@click.option("--no-wait", is_flag=True, help="Exit with 75 if another member holds the lease.")
+@click.option(
+    "--stop-timeout",
+    type=parse_timeout,
+    default="5s",
+    show_default=True,
+    metavar="DURATION",
+    help="Time from SIGTERM to SIGKILL when the lease is lost; less if the lease ends sooner.",
+)
+@click.pass_obj
+def lock(
+    settings: Settings, group: str, command: tuple[str, ...], no_wait: bool, stop_timeout: int
+) -> None:
+    """Run a command once while holding a group's lease.
+
+    Waits for the lease (at most --timeout, if given), runs COMMAND, and releases the lease when it
+    has ended. Processes that it leaves behind are killed first. In a group with N slots, up to N
+    commands run at a time. Linux only.
+
+    The command and all its descendants are dead before the lease ends, even if coordctl is killed
+    or frozen, or no node is reachable. The command is never restarted.
+
+    It inherits stdin, stdout and stderr, but no controlling terminal. It gets the fencing token in
+    COORD_TERM, and the agent's other variables. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and
+    SIGUSR2 are forwarded to it.
+
+    \b
+    Exit codes: that of the command, or 128+N if signal N ended it. Otherwise:
+      75        not started: the lease was not free (--no-wait, --timeout)
+      76        the lease was lost, and the command was stopped
+      126, 127  not started: the command is not executable, or was not found
+      1 to 4    not started: as for other commands; 3 if there is no such group
+
+    \b
+    Examples:
+      coordctl lock migrations -- ./migrate --all
+      coordctl lock reports --no-wait -- ./send-report    # in the crontab of several hosts
+    """
+    if sys.platform != "linux":
+        raise click.UsageError("coordctl lock needs Linux to stop the command in time.")
+    from coord.agent.lock import Exited, LockedCommand, LockRequest, Lost, NotAcquired, Outcome
+
+    check_command(command, settings.args)
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    slots, holders = read_group(settings, group)
+    if len(holders) >= slots:
+        if no_wait:
+            exit_not_acquired(group, holders)
+        if sys.stderr and sys.stderr.isatty():
+            click.echo(f"Waiting for '{group}', which is held by {holders[0]}.", err=True)
+    endpoints, config = resolve_endpoints(settings)
+    tls, token = resolve_credentials(settings, config)
+    timeout_ms = settings.timeout or DEFAULT_TIMEOUT_MS
+    request = LockRequest(
+        group=group,
+        slots=slots,
+        command=command,
+        environment=INHERITED_ENVIRONMENT,
+        wait=not no_wait,
+        wait_timeout_ms=timeout_ms if no_wait or "timeout" in settings.explicit else None,
+        join_timeout_ms=timeout_ms,
+        stop_timeout_ms=stop_timeout,
+        endpoints=endpoints,
+        tls=tls,
+        token=token or None,
+    )
+
+    async def run() -> Outcome:
+        return await LockedCommand(request).run()
+
+    match asyncio.run(run()):
+        case Exited(code):
+            click.get_current_context().exit(code)
+        case NotAcquired(others):
+            exit_not_acquired(group, others)
+        case Lost(reason):
+            message = f"lost the lease of '{group}', and the command was stopped: {reason}"
+            exit_with(LOST, message, f"coordctl history {shlex.quote(group)}")
+
+
+def check_command(command: tuple[str, ...], args: tuple[str, ...]) -> None:
+    """Exit unless the command can be run as it was typed."""
+    # Without "--", an option of the command may have been taken for one of coordctl.
+    if not command or args[-len(command) :] != command:
+        raise click.UsageError("put the command last, after '--': coordctl lock GROUP -- COMMAND")
+    if len(json.dumps(command)) > COMMAND_BYTES_MAX:
+        raise click.UsageError(
+            f"the command is longer than {COMMAND_BYTES_MAX >> 10} KiB: put it into a script."
+        )
+    program = command[0]
+    if shutil.which(program):
+        return
+    if os.sep in program and os.path.exists(program):
+        exit_with(NOT_EXECUTABLE, f"{program} is not an executable file: check its permissions")
+    exit_with(NOT_FOUND, f"command not found: {program!r}; check its path, and PATH")
+
+
+def read_group(settings: Settings, group: str) -> tuple[int, list[str]]:
+    """Return the number of slots, and the owner of each held slot as confirmed by a quorum."""
+    request = discovery_pb2.ListMembersRequest(group=group)
+    with closing(create_client(settings)) as cluster:
+        try:
+            members = cluster.call(request, discovery_pb2.ListMembersResponse).members
+            found = cluster.call(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse)
+        except NotFound:
+            create = f"coordctl group create {shlex.quote(group)}"
+            raise NotFound(f"there is no group '{group}'", next=create) from None
+    return len(found.group.slots), [member.id for member in members for _ in member.slots]
+
+
+def exit_not_acquired(group: str, holders: Sequence[str]) -> NoReturn:
+    if holders:
+        exit_with(NOT_ACQUIRED, f"'{group}' is held by {holders[0]}; the command was not started")
+    message = f"the lease of '{group}' was not granted in time; the command was not started"
+    exit_with(NOT_ACQUIRED, message, f"coordctl explain {shlex.quote(group)}")
+
+
+def exit_with(code: int, message: str, hint: str = "") -> NoReturn:
+    context = click.get_current_context()
+    print_error(CoordError(message, next=hint), context)
+    context.exit(code)
