@@ -2,6 +2,8 @@
 
 import asyncio
 import inspect
+import queue
+import threading
 
 import grpc.aio
 import pytest
@@ -12,6 +14,7 @@ from coord.errors import InvalidArgument, Unavailable
 from coord.testing import controls
 
 CONTROLS = {"promote", "demote", "expire_lease", "warn_at_risk"}
+TIMEOUT_S = 30
 
 
 def public_names(value):
@@ -103,6 +106,25 @@ async def test_work_runs_while_the_member_is_primary():
             await end()
             assert running == []
         await runner
+
+
+def test_sync_work_runs_while_the_member_is_primary():
+    events = queue.Queue()
+
+    def work(grant, stop):
+        events.put(grant.term)
+        events.put(stop.wait(TIMEOUT_S))
+
+    with coord.testing.SyncMember("jobs", "a") as member:
+        runner = threading.Thread(target=member.run_while_primary, args=(work,), daemon=True)
+        runner.start()
+        for term in (1, 2):
+            member.promote()
+            assert events.get(timeout=TIMEOUT_S) == term
+            member.demote()
+            assert events.get_nowait() is True
+    runner.join(TIMEOUT_S)
+    assert not runner.is_alive()
 
 
 async def test_a_failed_promotion_steps_down():
