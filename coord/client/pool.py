@@ -107,7 +107,10 @@ class NodeChannels:
     def keep_open(self, channel: grpc.aio.Channel, stream: grpc.aio.Call) -> None:
         """Keeps `channel` open until `stream` ends, even if it is replaced meanwhile."""
         self._streams[stream] = channel
-        stream.add_done_callback(lambda _: self._streams.pop(stream, None))
+        stream.add_done_callback(lambda _: self._forget(stream))
+
+    def _forget(self, stream: grpc.aio.Call) -> None:
+        del self._streams[stream]
 
     def note_response(self, endpoint: str, header: types_pb2.ResponseHeader) -> None:
         """Learns the nodes from a response. Raises Unavailable if it is from another cluster."""
