@@ -1,6 +1,7 @@
 """The SDK against real servers in this process, whose node lists the tests control."""
 
 import asyncio
+import hashlib
 import socket
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import replace
@@ -9,6 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 import coord
+from coord.agent.witness.registry import MonitoredMember
+from coord.agent.witness.reporter import Reporter
 from coord.api.v1 import discovery_pb2
 from coord.client import discovery, pool
 from coord.core.nodes import Node, Roster
@@ -190,3 +193,18 @@ async def test_a_failed_lookup_is_reported_as_dns():
                 await client.primary("g")
     finally:
         server.close()
+
+
+async def test_a_witness_reports_through_a_learned_node(start):
+    first, second = await start("n1"), await start("n2")
+    await announce(first, second)
+    await second.connect().join("g", "a", witness=hashlib.sha256(b"secret").hexdigest())
+    reporter = Reporter([first.address], tls=None, token="")
+    try:
+        reporter.warm_up()
+        await eventually(lambda: second.address in reporter._nodes.endpoints)
+        await first.server.stop()
+        reporter.report(MonitoredMember(group="g", member="a", secret=b"secret".hex()))
+        await eventually(lambda: not second.node.state.sessions)
+    finally:
+        await reporter.close()

@@ -164,7 +164,7 @@ async def test_the_agent_reports_uncommitted_heirs_as_unknown(monkeypatch):
     async with running() as cluster:
         cluster.partition()
         identity = SimpleNamespace(
-            group="g", endpoints=[cluster.leader.endpoint], tls=None, token=""
+            group="g", endpoints=[cluster.leader.endpoint], tls=None, token="", discover=False
         )
         client = sync_state.SyncState(identity, SystemClock())
         with pytest.raises(OutcomeUnknown):

@@ -1,10 +1,15 @@
-"""The message queue of one watcher."""
+"""The message queue of one watcher, and what a broadcast puts into it."""
+
+import asyncio
 
 import pytest
 
+from coord.api.v1.discovery_pb2 import WatchResponse
 from coord.core.ids import GroupName
 from coord.errors import TooMuch
-from coord.server.watch import WAITING_MAX, Watcher
+from coord.server.rpc.cache import GroupCache
+from coord.server.rpc.headers import Headers
+from coord.server.watch import WAITING_MAX, WAKE_BATCH, Watcher, WatchHub
 
 
 async def test_a_watcher_that_falls_behind_must_reconnect() -> None:
@@ -23,3 +28,17 @@ async def test_a_watcher_gets_no_change_that_its_first_message_covered() -> None
     watcher.push(7, b"known")
     watcher.push(8, b"new")
     assert await watcher.next() == b"new"
+
+
+async def test_a_message_covers_all_changes_up_to_its_index(one_node) -> None:
+    node = one_node()
+    hub = WatchHub(node, Headers(node), GroupCache())
+    for _ in range(WAKE_BATCH):
+        hub.add(GroupName("first"), 0)
+    watcher, _ = hub.add(GroupName(""), 0)
+    node.create("first")
+    index = node.state.applied
+    await asyncio.sleep(0)  # The broadcast pauses after its first batch.
+    node.create("second")
+    message = WatchResponse.FromString(await watcher.next())
+    assert ([group.name for group in message.groups], message.index) == (["first"], index)
