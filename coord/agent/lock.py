@@ -20,7 +20,7 @@ from coord.agent.process.linux import shell_exit_code
 from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor import Rules, Supervisor
 from coord.client import aio, records
-from coord.client.channel import ENDPOINTS_VARIABLE, Tls
+from coord.client.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.system import SystemClock, SystemRandomSource
 
@@ -47,7 +47,8 @@ class LockRequest:
     stop_timeout_ms: int
     endpoints: Sequence[str]
     tls: Tls | None
-    token: str | None
+    token: Token | None
+    discover: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,10 +95,12 @@ class LockedCommand:
             endpoints=request.endpoints,
             tls=request.tls,
             token=request.token,
+            discover=request.discover,
             capacity=1,
             open_timeout_ms=request.join_timeout_ms,
             on_promote=self._on_promote,
             on_demote=self._on_demote,
+            end_stuck_callbacks=False,  # The guardian bounds the wait in `_on_demote`.
             clock=self._clock,
         )
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()

@@ -41,9 +41,17 @@ COMMAND_BYTES_MAX = 160 << 10
     metavar="DURATION",
     help="Time from SIGTERM to SIGKILL when the lease is lost; less if the lease ends sooner.",
 )
+@click.option(
+    "--no-discover", is_flag=True, help="Use only the given endpoints, as behind a proxy."
+)
 @click.pass_obj
 def lock(
-    settings: Settings, group: str, command: tuple[str, ...], no_wait: bool, stop_timeout: int
+    settings: Settings,
+    group: str,
+    command: tuple[str, ...],
+    no_wait: bool,
+    stop_timeout: int,
+    no_discover: bool,
 ) -> None:
     """Run a command once while holding a group's lease.
 
@@ -84,6 +92,8 @@ def lock(
             click.echo(f"Waiting for '{group}', which is held by {holders[0]}.", err=True)
     endpoints, config = resolve_endpoints(settings)
     tls, token = resolve_credentials(settings, config)
+    # The file may be renewed while the command runs.
+    token_file = config.client.token_file if config and not settings.token else None
     timeout_ms = settings.timeout or DEFAULT_TIMEOUT_MS
     request = LockRequest(
         group=group,
@@ -96,7 +106,8 @@ def lock(
         stop_timeout_ms=stop_timeout,
         endpoints=endpoints,
         tls=tls,
-        token=token or None,
+        token=token_file or token or None,
+        discover=not no_discover,
     )
 
     async def run() -> Outcome:
