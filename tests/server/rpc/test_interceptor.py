@@ -12,9 +12,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 
 def info_of(error: grpc.aio.AioRpcError) -> error_details_pb2.ErrorInfo:
     """The machine-readable part of an error."""
-    status = status_pb2.Status.FromString(
-        dict(error.trailing_metadata())["grpc-status-details-bin"]
-    )
+    status = status_pb2.Status.FromString(error.trailing_metadata()["grpc-status-details-bin"])
     assert status.code == error.code().value[0]
     info = error_details_pb2.ErrorInfo()
     assert status.details[0].Unpack(info)
