@@ -61,7 +61,8 @@ def switchover(
       coordctl switchover payments --at "2027-01-09 02:00"
     """
     if at is not None:
-        operation = types_pb2.Appointment(group=group, act="switchover", to=to, slot=slot, at=at)
+        operation = types_pb2.Appointment(group=group, act="switchover", to=to, slot=slot)
+        operation.at.FromDatetime(at)
         operation.reason = reason
         schedule(settings, operation, change)
         return
