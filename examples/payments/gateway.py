@@ -92,9 +92,8 @@ class PaymentHandler(BaseHTTPRequestHandler):
 
 def print_event(event: str, grant: coord.Grant) -> None:
     """Print a role change, with the time on the monotonic clock."""
-    print(
-        json.dumps({"event": event, "term": grant.term, "at_ns": time.monotonic_ns()}), flush=True
-    )
+    term = {"term": grant.term, "term_text": str(grant.term)}
+    print(json.dumps({"event": event, **term, "at_ns": time.monotonic_ns()}), flush=True)
 
 
 def write_claims(path: Path, get_term: Callable[[], int | None]) -> None:
