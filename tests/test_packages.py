@@ -47,7 +47,7 @@ def test_the_wheel_works_without_the_source(dist: Path, tmp_path: Path) -> None:
     assert set(PROGRAMS) == set(found)
     for program, entry in found.items():
         module, _, function = entry.partition(":")
-        script = f"import coord, {module}; print(coord.__file__); {module}.{function}()"
+        script = f"import coord, {module}; print(coord.__file__, flush=True); {module}.{function}()"
         output = run(
             *(sys.executable, "-c", script, "--help"),
             cwd=tmp_path,

@@ -11,7 +11,7 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.ids import TERM_COUNTER_BITS
 from coord.daemon.local import LocalCluster, Place
 from tests.agent.conftest import eventually
-from tests.cluster.test_restore import as_new_cluster
+from tests.cluster.test_restore import reconfigure_as_new_cluster
 from tests.releases.test_clients import COORDCTL, succeeds
 from tests.releases.test_upgrade import coordctl, feature_level, run_from
 
@@ -31,7 +31,7 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
         before = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
         await cluster.kill("n1")
 
-        as_new_cluster(cluster, 1)
+        reconfigure_as_new_cluster(cluster, 1)
         await coordctl(cluster, "backup", "restore", backup, f"--config={cluster.config}", "--yes")
         cluster.nodes["n1"].place = Place()
         await cluster.start("n1")
