@@ -23,14 +23,16 @@ class PromotionBackoff:
         self._unhealthy_until_ms: dict[int, int] = {}
         """By slot."""
 
-    def failed(self, now: int, slot: int, reason: str) -> int:
+    def failed(self, now: int, slot: int, reason: str, *, unhealthy: bool = True) -> int:
         """Returns the time until the next attempt. Failures during a wait do not extend it, because
-        many slots may fail together."""
+        many slots may fail together. Unless `unhealthy`, the member's health is not affected."""
         if now >= self._until_ms:
             repeated = now < self._reset_at_ms
             self._wait_ms = min(2 * self._wait_ms, MAX_MS) if repeated else FIRST_MS
             self._until_ms = now + self._wait_ms
-        self._reset_at_ms = self._unhealthy_until_ms[slot] = now + REMEMBERED_MS
+        self._reset_at_ms = now + REMEMBERED_MS
+        if unhealthy:
+            self._unhealthy_until_ms[slot] = self._reset_at_ms
         self._reason = reason
         return self._until_ms - now
 
@@ -48,7 +50,8 @@ class PromotionBackoff:
         """
         if now >= self._reset_at_ms or heartbeat.health == HEALTH["failed"]:
             return
-        if now >= max(self._unhealthy_until_ms.values()) or (owned and self._wait_ms == FIRST_MS):
+        until_ms = max(self._unhealthy_until_ms.values(), default=0)
+        if now >= until_ms or (owned and self._wait_ms == FIRST_MS):
             return
         heartbeat.health = HEALTH["failed" if now < self._until_ms and not owned else "degraded"]
         heartbeat.detail = self._reason

@@ -5,6 +5,7 @@ rules of `callbacks.py` for code that does not stop apply to the function too.
 """
 
 import asyncio
+import atexit
 import inspect
 import os
 import sys
@@ -13,6 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import NoReturn, TypeAlias
+from weakref import WeakSet
 
 from coord.client.calls import check_callback, current_call
 from coord.errors import InvalidArgument
@@ -82,9 +84,20 @@ CallQueue: TypeAlias = SimpleQueue[BlockingCall | None]
 """Ends with None. Holds at most one call per slot, because each waits for the previous one."""
 
 
+EXIT_WAIT_S = 60.0
+_stopped_threads: WeakSet[threading.Thread] = WeakSet()
+
+
+@atexit.register
+def _wait_for_callbacks() -> None:
+    """`close()` does not wait for ever, but an on_demote that is cut off may leave work running."""
+    for thread in list(_stopped_threads):
+        thread.join(EXIT_WAIT_S)
+
+
 class CallbackThread:
-    """Runs functions in order in one thread, which does not keep the process alive. Its methods
-    are called in the event loop."""
+    """Runs functions in order in one thread, which delays the process's exit only after `stop`. Its
+    methods are called in the event loop."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -93,7 +106,10 @@ class CallbackThread:
     async def call(self, function: Callable[..., object], *args: object) -> None:
         if self._queue is None:
             queue: CallQueue = SimpleQueue()
-            threading.Thread(target=_serve, args=(queue,), name=self._name, daemon=True).start()
+            self._thread = threading.Thread(
+                target=_serve, args=(queue,), name=self._name, daemon=True
+            )
+            self._thread.start()
             self._queue = queue
         call = BlockingCall(function, *args)
         self._queue.put(call)
@@ -102,6 +118,7 @@ class CallbackThread:
     def stop(self) -> None:
         """Ends the thread after the queued calls. The next call starts another."""
         if self._queue is not None:
+            _stopped_threads.add(self._thread)
             self._queue.put(None)
             self._queue = None
 

@@ -76,6 +76,7 @@ class Callbacks:
         self._at_risk: dict[int, Call] = {}
         self._notifying: dict[str, Callable[[], None] | None] = {}
         """The notifications that are running, each with the next one of its name."""
+        self._demotions_ended = 0
         self._closed = False
 
     @property
@@ -211,6 +212,7 @@ class Callbacks:
         if activity.timer is not None:
             activity.timer.cancel()
         del self._activities[activity.grant.slot]
+        self._demotions_ended += 1
         self._on_stopped(activity.grant)
 
     # Code that does not stop. Each step starts the next timer, so a paused process skips none.
@@ -226,15 +228,18 @@ class Callbacks:
         )
         if self._end_stuck:
             # An earlier cancellation would release the slot sooner than the lease does.
-            self._after(activity, self._lease_ms(), partial(self._cancel_overdue, activity, []))
+            self._after(activity, self._lease_ms(), partial(self._cancel_overdue, activity, [], 0))
 
-    def _cancel_overdue(self, activity: _Activity, cancelled: list[Call]) -> None:
-        _exit_if_running(cancelled)
+    def _cancel_overdue(self, activity: _Activity, cancelled: list[Call], ended: int) -> None:
+        # While other demotions end, this one may only be waiting for the thread that they share.
+        if ended == self._demotions_ended:
+            _exit_if_running(cancelled)
         calls = list(activity.running)
         for call in calls:
             log.error("%s is still running and is cancelled", call.name)
             call.cancel(again=True)
-        self._after(activity, CANCEL_TIMEOUT_MS, partial(self._cancel_overdue, activity, calls))
+        check = partial(self._cancel_overdue, activity, calls, self._demotions_ended)
+        self._after(activity, CANCEL_TIMEOUT_MS, check)
 
 
 def _exit_if_running(calls: list[Call]) -> None:

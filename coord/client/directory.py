@@ -14,6 +14,8 @@ from coord.core.nodes import NODES_MAX
 _HOST_AND_PORT = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+):[0-9]{1,5}")
 _NOT_HOSTS = ("0.0.0.0:", "[::]:", "unix:", "unix-abstract:")
 """Wildcards, and names that gRPC would take for a scheme."""
+_LOOPBACK = ("127.", "localhost:", "[::1]:")
+"""For a client on another host these would be some other program, which must not get its token."""
 
 
 class NodeDirectory:
@@ -74,10 +76,14 @@ class NodeDirectory:
         changed = received.epoch >= self._latest.epoch and received != self._latest
         if changed:
             self._latest.CopyFrom(received)
+            local = any(
+                one.removeprefix("dns:///").startswith(_LOOPBACK) for one in self._configured
+            )
+            ignored = _NOT_HOSTS if local else (*_NOT_HOSTS, *_LOOPBACK)
             self._listed = {
                 node.name: node.api
                 for node in received.nodes[:NODES_MAX]
-                if _HOST_AND_PORT.fullmatch(node.api) and not node.api.startswith(_NOT_HOSTS)
+                if _HOST_AND_PORT.fullmatch(node.api) and not node.api.startswith(ignored)
             }
             self._connected &= set(self._listed.values())
             for address in self._configured.intersection(self._listed.values()):

@@ -225,7 +225,9 @@ class SessionDriver:
     async def step_down(self, slot: int) -> None:
         if self.callbacks.is_starting(slot):
             # Without a wait, code that always steps down would be promoted in a tight loop.
-            self.fail_slot(slot, "its callback or work stepped down")
+            # Bad health would also cost the member its other slots.
+            only_slot = len(self.ownership.terms()) == 1
+            self.fail_slot(slot, "its callback or work stepped down", unhealthy=only_slot)
         else:
             self._run_actions(self._tracker.step_down(self._now(), slot))
         if self.callbacks.caller is None:
@@ -233,11 +235,11 @@ class SessionDriver:
         else:
             await asyncio.sleep(0)  # The demotion may wait for the caller, and cancels it here.
 
-    def fail_slot(self, slot: int, reason: str) -> None:
+    def fail_slot(self, slot: int, reason: str, *, unhealthy: bool = True) -> None:
         """Steps down so that another member can try, and waits before accepting the slot again."""
         if self.closed or self.ownership.term(slot) is None:
             return
-        wait_ms = self._backoff.failed(self._now(), slot, reason)
+        wait_ms = self._backoff.failed(self._now(), slot, reason, unhealthy=unhealthy)
         self._log(
             logging.WARNING,
             "%s: %s; slot %d is not accepted again for %d ms",

@@ -7,7 +7,7 @@ clock directly, so if the thread is stuck, the deadline passes and the member st
 import asyncio
 import contextvars
 import threading
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from pathlib import Path
 from queue import SimpleQueue
 from types import TracebackType
@@ -72,8 +72,8 @@ class Member(SyncMemberAliases):
 
     The callbacks are plain functions and may block. `on_promote` and `on_demote` run one at a time
     in one thread, so `on_demote` waits for a running `on_promote`; `is_primary` turns false at
-    once. `on_at_risk` has its own thread, so that it cannot delay `on_demote`. `sys.exit()` in a
-    callback ends the process at once.
+    once. `on_at_risk` has its own thread, so that it cannot delay `on_demote`; the release waits
+    for both. `sys.exit()` in a callback ends the process at once.
     """
 
     def __init__(
@@ -88,11 +88,20 @@ class Member(SyncMemberAliases):
     ) -> None:
         self._callback_thread = CallbackThread(f"coord-{member}-callbacks")
         self._at_risk_thread = CallbackThread(f"coord-{member}-at-risk")
+        demote = _in_thread(self._callback_thread, "on_demote", on_demote)
+
+        async def demote_and_wait_for_at_risk(grant: Grant) -> None:
+            try:
+                if demote is not None:
+                    await demote(grant)
+            finally:
+                await self._at_risk_thread.call(lambda: None)
+
         self._member = aio.Member(
             group,
             member,
             on_promote=_in_thread(self._callback_thread, "on_promote", on_promote),
-            on_demote=_in_thread(self._callback_thread, "on_demote", on_demote),
+            on_demote=demote if on_at_risk is None else demote_and_wait_for_at_risk,
             on_at_risk=_in_thread(self._at_risk_thread, "on_at_risk", on_at_risk),
             **options,
         )
@@ -336,7 +345,7 @@ class Client:
 
 def _in_thread(
     thread: CallbackThread, name: str, callback: Callable[[Grant], object] | None
-) -> Callable[[Grant], object] | None:
+) -> Callable[[Grant], Awaitable[None]] | None:
     if callback is None:
         return None
     check_blocking(name, callback, "grant")

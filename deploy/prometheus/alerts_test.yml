@@ -38,7 +38,7 @@ tests:
               description: "No lease can be granted or renewed, so primaries step down. Start the missing nodes or repair the network between them."
       - {eval_time: 110s, alertname: CoordNoMajority, exp_alerts: *lost}
 
-  - name: a failover that took longer than its objective is told for an hour
+  - name: a failover that took longer than its objective alerts for an hour
     interval: 1m
     input_series:
       - {series: 'coord_objective_seconds{job="coord", instance="n1", group="payments"}', values: "5x200"}

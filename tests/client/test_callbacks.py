@@ -1,6 +1,7 @@
 """A member goes on, or its process ends, whatever its callbacks do."""
 
 import asyncio
+import contextlib
 import sys
 from functools import partial
 from itertools import pairwise
@@ -8,6 +9,7 @@ from itertools import pairwise
 import pytest
 
 import coord
+from coord.client import callbacks
 from coord.client.records import HEALTH
 from coord.errors import InvalidArgument, Unavailable
 from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
@@ -337,3 +339,39 @@ async def test_a_client_can_be_started_and_closed():
         assert await client.primary("payments") is None
         await client.close()
         await client.close()
+
+
+async def test_demotions_that_queue_behind_each_other_do_not_end_the_process(monkeypatch):
+    """As in coord.sync, the callbacks run one at a time and cannot be cancelled."""
+    monkeypatch.setattr(callbacks, "CANCEL_TIMEOUT_MS", 200)
+    exits, stopped, turn = [], [], asyncio.Lock()
+    monkeypatch.setattr(callbacks, "end_process", exits.append)
+
+    async def stop_slowly():
+        async with turn:
+            await asyncio.sleep(0.02)
+
+    async def on_demote(grant):
+        stopping = asyncio.create_task(stop_slowly())
+        while not stopping.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait([stopping])
+
+    runner = callbacks.Callbacks(
+        None,
+        on_demote,
+        None,
+        lease_ms=lambda: 1,
+        end_stuck=True,
+        on_ready=lambda: None,
+        on_failed=lambda *_: None,
+        on_stopped=stopped.append,
+    )
+    grants = [coord.Grant(group="payments", slot=slot, term=1) for slot in range(30)]
+    for grant in grants:
+        runner.promote(grant)
+        runner.demote(grant, 1)
+    async with asyncio.timeout(TIMEOUT_S):
+        while len(stopped) < len(grants):  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    assert not exits

@@ -82,3 +82,9 @@ def test_a_snapshot_applies_only_to_the_same_configuration(configured, expected)
     directory = NodeDirectory([configured])
     directory.restore(json.loads(saved))
     assert directory.reachable == expected
+
+
+def test_loopback_addresses_of_a_remote_cluster_are_ignored():
+    response = header("127.0.0.1:2", "localhost:3")
+    assert list(learned("proxy:1", response)[1]) == ["proxy:1"]
+    assert "127.0.0.1:2" in learned("127.0.0.1:1", response)[1]

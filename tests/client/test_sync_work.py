@@ -2,6 +2,8 @@
 
 import asyncio
 import queue
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -225,3 +227,42 @@ def test_the_process_ends(threaded_cluster, tmp_path, statement, status, message
     with Programs(tmp_path, threaded_cluster.endpoints) as programs:
         assert message in programs.script(source).finish(status)
     assert bool(threaded_cluster.count("close") + threaded_cluster.count("released")) == released
+
+
+def test_the_release_waits_for_a_running_on_at_risk(threaded_cluster, join, threads):
+    threaded_cluster.lease_ms = 3000
+    at_risk, demoted, may_return = threading.Event(), threading.Event(), threading.Event()
+
+    def stop_the_work(_):
+        at_risk.set()
+        may_return.wait(TIMEOUT_S)
+
+    member = join(on_at_risk=stop_the_work, on_demote=lambda _: demoted.set())
+    member.until_primary()
+    threaded_cluster.leaderless = True
+    assert at_risk.wait(TIMEOUT_S)
+    threaded_cluster.leaderless = False
+    stepping_down = threads.submit(member.step_down)
+    try:
+        assert demoted.wait(TIMEOUT_S)
+        beats = threaded_cluster.count("beats")
+        wait_for(lambda: threaded_cluster.count("beats") > beats + 1)
+        assert threaded_cluster.count("released") == 0
+    finally:
+        may_return.set()
+    stepping_down.result(TIMEOUT_S)
+
+
+def test_a_slow_on_demote_finishes_before_the_process_exits(threaded_cluster):
+    source = """
+import sys, time
+from coord.client import driver
+from coord.sync import Member
+
+driver.STOP_TIMEOUT_MS = 100
+with Member("payments", "a", endpoints=sys.argv[1:],
+            on_demote=lambda _: (time.sleep(2), print("stopped"))) as member:
+    member.until_primary()
+"""
+    command = [sys.executable, "-c", source, *threaded_cluster.endpoints]
+    assert subprocess.check_output(command, text=True, timeout=TIMEOUT_S) == "stopped\n"
