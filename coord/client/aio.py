@@ -329,7 +329,7 @@ class Member(MemberAliases):
         await self.close()
 
     async def _join(self) -> None:
-        self._open_request.incarnation = f"{socket.gethostname()} pid {os.getpid()}"
+        self._open_request.incarnation = self._describe_process()
         if self._witness:
             self._open_request.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
@@ -368,6 +368,9 @@ class Member(MemberAliases):
         finally:
             await driver.close()
             fork.note_closed(self)
+
+    def _describe_process(self) -> str:
+        return f"{socket.gethostname()} pid {os.getpid()}"
 
     def _require_driver(self) -> SessionDriver:
         if self._driver is None:

@@ -25,7 +25,7 @@ from click.testing import CliRunner
 
 from coord.cli.main import cli
 from coord.daemon.local import LocalCluster
-from tests.fencing.test_postgres import server as postgres  # noqa: F401
+from tests.fencing.conftest import server as postgres  # noqa: F401
 from tests.fencing.test_redis import client as redis_client  # noqa: F401
 from tests.requirements import unavailable
 

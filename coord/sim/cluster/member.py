@@ -212,7 +212,8 @@ class SimMember:
             **options,
         )
         client.pool_factory = lambda: SimNodes(self, self._nodes)
-        client._open_request.incarnation = f"{self.host} life {self._generation}"
+        incarnation = f"{self.host} life {self._generation}"
+        client._describe_process = lambda: incarnation  # type: ignore[method-assign]
         self._member, self.tracker = client, options["tracker"]
         self._send_report()
         return client

@@ -249,9 +249,9 @@ async def test_a_killed_guardian_takes_the_program_with_it_and_is_replaced(
         program = processes.run(("sh", "-c", f"echo > {marker}; exec sleep 1000"), {}, main=True)
         pid = await program.pid
         await until(marker.exists)
-        processes.set_kill_deadline(0)
         assert parent.guardian is not None
-        parent.guardian.kill()
+        parent.guardian.kill()  # First, or it might act on the deadline before it dies.
+        processes.set_kill_deadline(0)
         parent.guardian.wait(60)  # Otherwise `connect` might reuse the dying guardian.
         assert await program.ended == "its guardian was killed"
         await until(lambda: not is_alive(pid))

@@ -50,7 +50,9 @@ class Group:
     def tracker(self, member):
         """As after a reboot."""
         endpoints = [f"127.0.0.1:{self.env.server.port}"]
-        identity = SimpleNamespace(group="g", id=member, endpoints=endpoints, tls=None, token="")
+        identity = SimpleNamespace(
+            group="g", id=member, endpoints=endpoints, tls=None, token="", discover=False
+        )
         settings = SimpleNamespace(
             synchronous_mode=SynchronousMode.STRICT, data=self.directory / "absent"
         )
