@@ -214,6 +214,17 @@ def check_leadership(testbed):
     testbed.runner.run(testbed.cluster.ready())
 
 
+def check_locks(testbed):
+    for line in testbed.take("^coordctl lock "):
+        words = shlex.split(line, comments=True)
+        group, program = words[2], Path(words[words.index("--") + 1])
+        program.write_text('#!/bin/sh\necho "ran in term $COORD_TERM"\n')
+        program.chmod(0o755)
+        run(f"coordctl group create {group}")
+        assert re.search(r"ran in term \d", run(f"exec {line}"))  # In a process of its own.
+        run(f"coordctl group delete {group}")
+
+
 def check_crashes(testbed, lines):
     for line in lines:
         testbed.reset()
@@ -239,6 +250,7 @@ def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):  # noq
     check_fences(testbed, postgres, redis_client.get_connection_kwargs()["path"])
     check_watches(testbed)
     check_leadership(testbed)
+    check_locks(testbed)
     crashes = testbed.take("--now|drill run.*crash")
     removals = testbed.take("member remove") + testbed.take("group delete")
     creations, nodes = testbed.take("group create"), testbed.take("node (add|remove|replace)")
