@@ -31,7 +31,7 @@ from coord.node.replica import Replica
 from coord.node.state_check import StateDiverged
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.auth import Authorizer
-from coord.server.rpc.library_limits import warn_about_missing_limits
+from coord.server.rpc.grpcio_limits import warn_about_missing_limits
 from coord.server.serve import Server, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes

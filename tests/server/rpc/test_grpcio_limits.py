@@ -1,6 +1,6 @@
 """grpcio enforces exactly the limits that coord expects of its version.
 
-Run these tests with an old grpcio to check the versions in `library_limits.FIRST_VERSION`.
+Run these tests with an old grpcio to check the versions in `grpcio_limits.FIRST_VERSION`.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ import grpc
 import h2.connection
 import h2.events
 
-from coord.server.rpc import library_limits, transport
+from coord.server.rpc import grpcio_limits, transport
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
 
 TIMEOUT_S = 20
@@ -21,7 +21,7 @@ EXHAUSTED = str(grpc.StatusCode.RESOURCE_EXHAUSTED.value[0]).encode()
 
 
 def expected(limit):
-    return limit not in library_limits.missing_limits()
+    return limit not in grpcio_limits.missing_limits()
 
 
 @asynccontextmanager
@@ -77,7 +77,7 @@ def overflows(channel, wait_s):
 async def test_an_oversized_message_is_refused_by_its_declared_length():
     async with listening() as port:
         status = await status_of(port, struct.pack(">BI", 0, MEMBER_REQUEST_BYTES_MAX + 1))
-    assert (status == EXHAUSTED) == expected(library_limits.EARLY_SIZE_CHECK)
+    assert (status == EXHAUSTED) == expected(grpcio_limits.EARLY_SIZE_CHECK)
 
 
 async def test_decompression_stops_at_the_size_limit():
@@ -86,7 +86,7 @@ async def test_decompression_stops_at_the_size_limit():
     async with listening() as port:
         body = struct.pack(">BI", 1, len(message)) + message
         status = await status_of(port, body, ("grpc-encoding", "gzip"))
-    assert (status == EXHAUSTED) == expected(library_limits.BOUNDED_DECOMPRESSION)
+    assert (status == EXHAUSTED) == expected(grpcio_limits.BOUNDED_DECOMPRESSION)
 
 
 async def test_waiting_calls_are_bounded_and_heartbeats_have_their_own_queue(monkeypatch):
@@ -95,13 +95,13 @@ async def test_waiting_calls_are_bounded_and_heartbeats_have_their_own_queue(mon
     monkeypatch.setitem(transport.OPTIONS, "grpc.server_max_unrequested_time_in_server", 60)
     async with listening() as port:
         with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
-            bounded = expected(library_limits.BOUNDED_QUEUES)
+            bounded = expected(grpcio_limits.BOUNDED_QUEUES)
             assert overflows(channel, TIMEOUT_S if bounded else 1) == bounded
             heartbeats = [channel.unary_unary("/test/Heartbeat").future(b"") for _ in range(3)]
             if bounded:
                 assert overflows(channel, TIMEOUT_S)  # By now the heartbeats have arrived.
             served = [await asyncio.to_thread(call.exception) is None for call in heartbeats]
-    assert all(served) == (expected(library_limits.OWN_QUEUES) or not bounded)
+    assert all(served) == (expected(grpcio_limits.OWN_QUEUES) or not bounded)
 
 
 async def test_connections_above_the_limit_are_closed():
@@ -117,10 +117,10 @@ async def test_connections_above_the_limit_are_closed():
 
 
 def test_an_old_grpcio_causes_a_warning_with_the_version_to_install(caplog):
-    library_limits.warn_about_missing_limits("1.100.0rc1")
+    grpcio_limits.warn_about_missing_limits("1.100.0rc1")
     assert not caplog.records
-    library_limits.warn_about_missing_limits("1.70.0")
+    grpcio_limits.warn_about_missing_limits("1.70.0")
     [record] = caplog.records
     wanted = record.message.partition("grpcio>=")[2].rstrip("'")
-    assert library_limits.missing_limits(wanted) == []
-    assert library_limits.OWN_QUEUES in record.not_enforced
+    assert grpcio_limits.missing_limits(wanted) == []
+    assert grpcio_limits.OWN_QUEUES in record.not_enforced
