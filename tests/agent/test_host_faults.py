@@ -148,3 +148,47 @@ async def test_hooks_that_print_finish_while_the_log_is_blocked(agent_group, unt
             assert done.read_text().split() == ["primary", "standby"]
         finally:
             os.close(pipe)
+
+
+FAIL_ON_SIGNAL = """
+import asyncio, errno, gc, signal
+from coord.agent.process.guardian_client import GuardianClient
+
+def fail_read(error):
+    client = next(found for found in gc.get_objects() if isinstance(found, GuardianClient))
+    client._writer.transport._fatal_error(error)
+
+async def allocate():
+    raise MemoryError
+
+def fail_task():
+    global referenced
+    referenced = asyncio.create_task(allocate())
+
+signal.signal(signal.SIGUSR1, lambda *_: asyncio.get_running_loop().call_soon(lambda: %s))
+"""
+
+
+@pytest.mark.parametrize(
+    "failure",
+    ["fail_read(MemoryError())", "fail_read(OSError(errno.ENOBUFS, 'full'))", "fail_task()"],
+)
+async def test_an_agent_that_cannot_go_on_is_replaced_and_its_program_keeps_running(
+    agent_group, until, tmp_path, monkeypatch, failure
+):
+    async def replaced():
+        state = await agent.status()
+        return state if state.get("role") == "primary" and state["agent"] != before["agent"] else {}
+
+    (tmp_path / "sitecustomize.py").write_text(FAIL_ON_SIGNAL % failure)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    async with agent_group("60s") as agents:
+        agent = await agents.agent("a", PRIMARY_ONLY)
+        try:
+            before = await agent.until(role="primary")
+            os.kill(before["agent"], signal.SIGUSR1)
+            async with asyncio.timeout(15):
+                after = await until(replaced)
+            assert (after["pid"], after["term"]) == (before["pid"], before["term"])
+        finally:
+            agent.process.kill()
