@@ -98,7 +98,10 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
 async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:
     from coord.agent.process.parent_client import ParentClient
     from coord.agent.runtime import run_agent
+    from coord.limits.fatal_errors import exit_on_fatal_errors
 
+    # The parent starts a replacement, which takes over the running programs.
+    exit_on_fatal_errors(lambda error: log.critical("the agent exits: %r", error), EXIT_FAILURE)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

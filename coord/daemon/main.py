@@ -23,6 +23,7 @@ from coord.daemon.local import LocalCluster
 from coord.daemon.logs import configure_logging
 from coord.daemon.wiring import coord_version, start_node
 from coord.errors import ConfigError, CoordError
+from coord.limits.fatal_errors import exit_on_fatal_errors
 from coord.logqueue import stderr
 from coord.system import ServiceManager, start_thread_pool
 
@@ -107,24 +108,10 @@ def main(
 async def _serve_and_exit(path: Path, name: str, first_start: bool, joins: bool) -> int:
     """Exits the process directly. asyncio's shutdown starts a thread to join the others, which can
     hang forever on a node that has run out of memory."""
-    asyncio.get_running_loop().set_exception_handler(_exit_if_out_of_memory)
+    exit_on_fatal_errors(_report_failure, EXIT_FAILURE)
     code = await _serve(path, name, first_start, joins)
     logging.shutdown()
     os._exit(code)
-
-
-def _exit_if_out_of_memory(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """The task that failed may be the one that accepts connections. A node that ran on without it
-    would look alive to its service manager and never be restarted."""
-    error = context.get("exception")
-    if not isinstance(error, MemoryError):
-        loop.default_exception_handler(context)
-        return
-    try:
-        _report_failure(error)
-        logging.shutdown()
-    finally:
-        os._exit(EXIT_FAILURE)
 
 
 async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:

@@ -9,7 +9,8 @@ import asyncio, signal
 async def allocate():
     raise MemoryError
 
-signal.signal(signal.SIGUSR1, lambda *_: asyncio.get_running_loop().create_task(allocate()))
+tasks = []
+signal.signal(signal.SIGUSR1, lambda *_: tasks.append(asyncio.create_task(allocate())))
 """
 
 

@@ -17,6 +17,7 @@ from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.procfs import kill_tree
+from coord.limits.fatal_errors import mark_essential
 from coord.ports import Clock
 from coord.system import steady_ns
 
@@ -87,6 +88,7 @@ class GuardianClient:
         """Connects. Returns the previous agent's state, if there is a session to take over."""
         reader, stored = await self._open()
         self._listening = asyncio.create_task(self._listen(reader))
+        mark_essential(self._listening)
         if stored["bequest"] is None:
             return None
         main = None

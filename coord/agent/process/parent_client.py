@@ -1,6 +1,7 @@
 """The agent's client for the parent. `parent.py` describes the protocol."""
 
 import asyncio
+import errno
 import gc
 import json
 import os
@@ -114,6 +115,10 @@ class ParentClient:
                 self.exited_members.put_nowait(member)
             case {"refused": _}:
                 self.refused += 1
+            case {"guard": name} if name in self._guardians and not files:
+                # The kernel drops a descriptor that does not fit under the receiver's limit.
+                error = OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+                self._guardians.pop(name).set_exception(error)
             case {"guard": name} if name in self._guardians:
                 self._guardians.pop(name).set_result(socket.socket(fileno=files[0]))
 

@@ -21,6 +21,7 @@ from coord.cli.output.errors import print_error
 from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
 from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
 from coord.errors import CoordError, NotFound
+from coord.limits.fatal_errors import exit_on_fatal_errors
 
 NOT_ACQUIRED, LOST = 75, 76
 NOT_EXECUTABLE, NOT_FOUND = 126, 127
@@ -111,6 +112,8 @@ def lock(
     )
 
     async def run() -> Outcome:
+        # The guardian stops the command when this process is gone.
+        exit_on_fatal_errors(lambda error: click.echo(f"coordctl: {error!r}", err=True), LOST)
         return await LockedCommand(request).run()
 
     match asyncio.run(run()):
