@@ -15,7 +15,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, compare_state: bool = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "quorum", "violations", "epoch", "timing")
+    __slots__ = ("header", "cluster_name", "nodes", "groups", "warnings", "quorum", "violations", "epoch", "timing", "condition")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class GetStatusResponse(_message.Message):
     VIOLATIONS_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     TIMING_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     cluster_name: str
     nodes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Node]
@@ -34,7 +35,8 @@ class GetStatusResponse(_message.Message):
     violations: _containers.RepeatedScalarFieldContainer[str]
     epoch: int
     timing: Timing
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., quorum: bool = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ...) -> None: ...
+    condition: str
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., cluster_name: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[_types_pb2.Node, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[_types_pb2.Group, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., quorum: bool = ..., violations: _Optional[_Iterable[str]] = ..., epoch: _Optional[int] = ..., timing: _Optional[_Union[Timing, _Mapping]] = ..., condition: _Optional[str] = ...) -> None: ...
 
 class Timing(_message.Message):
     __slots__ = ("round_trip", "sync", "ack", "stall", "elections", "drift_ppm", "broken")

@@ -84,20 +84,36 @@ SYNC_MODE_ASYNC: SyncMode
 SYNC_MODE_SYNC: SyncMode
 
 class ResponseHeader(_message.Message):
-    __slots__ = ("cluster_id", "node", "applied_index", "raft_term", "leader", "node_list")
+    __slots__ = ("cluster_id", "node", "applied_index", "raft_term", "leader", "node_list", "staleness")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     NODE_LIST_FIELD_NUMBER: _ClassVar[int]
+    STALENESS_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: str
     applied_index: int
     raft_term: int
     leader: str
     node_list: NodeList
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., applied_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., leader: _Optional[str] = ..., node_list: _Optional[_Union[NodeList, _Mapping]] = ...) -> None: ...
+    staleness: Staleness
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., applied_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., leader: _Optional[str] = ..., node_list: _Optional[_Union[NodeList, _Mapping]] = ..., staleness: _Optional[_Union[Staleness, _Mapping]] = ...) -> None: ...
+
+class Staleness(_message.Message):
+    __slots__ = ("cause", "message", "age", "entries_behind", "waiting_for")
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    AGE_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_BEHIND_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    cause: str
+    message: str
+    age: _duration_pb2.Duration
+    entries_behind: int
+    waiting_for: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cause: _Optional[str] = ..., message: _Optional[str] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., entries_behind: _Optional[int] = ..., waiting_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class NodeList(_message.Message):
     __slots__ = ("epoch", "nodes")
@@ -269,7 +285,7 @@ class Pause(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., actor: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays")
+    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -280,6 +296,8 @@ class Group(_message.Message):
     DELETING_FIELD_NUMBER: _ClassVar[int]
     APPOINTMENTS_FIELD_NUMBER: _ClassVar[int]
     DELAYS_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -290,7 +308,9 @@ class Group(_message.Message):
     deleting: bool
     appointments: _containers.RepeatedCompositeFieldContainer[Appointment]
     delays: DelayRecord
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ...) -> None: ...
+    condition: str
+    summary: str
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ...) -> None: ...
 
 class Appointment(_message.Message):
     __slots__ = ("id", "group", "act", "kind", "slot", "to", "reason", "actor", "at", "every", "within", "blocked", "begun", "outcome")
@@ -393,7 +413,7 @@ class Transition(_message.Message):
     def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cause: _Optional[str] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., decide: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acknowledged: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., total: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
 
 class Node(_message.Message):
-    __slots__ = ("name", "role", "api", "http", "zone", "version", "applied_index", "lag", "silent_for", "journal_bytes", "free_bytes", "sync", "stalls", "worst_stall", "streams", "rss_bytes", "uptime", "digest", "feature_level", "state_digest", "state_index")
+    __slots__ = ("name", "role", "api", "http", "zone", "version", "applied_index", "lag", "silent_for", "journal_bytes", "free_bytes", "sync", "stalls", "worst_stall", "streams", "rss_bytes", "uptime", "digest", "feature_level", "state_digest", "state_index", "waiting_for")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     API_FIELD_NUMBER: _ClassVar[int]
@@ -415,6 +435,7 @@ class Node(_message.Message):
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     STATE_INDEX_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     name: str
     role: str
     api: str
@@ -436,4 +457,5 @@ class Node(_message.Message):
     feature_level: int
     state_digest: str
     state_index: int
-    def __init__(self, name: _Optional[str] = ..., role: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., lag: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., stalls: _Optional[int] = ..., worst_stall: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., uptime: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., digest: _Optional[str] = ..., feature_level: _Optional[int] = ..., state_digest: _Optional[str] = ..., state_index: _Optional[int] = ...) -> None: ...
+    waiting_for: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., role: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., lag: _Optional[int] = ..., silent_for: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., stalls: _Optional[int] = ..., worst_stall: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., uptime: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., digest: _Optional[str] = ..., feature_level: _Optional[int] = ..., state_digest: _Optional[str] = ..., state_index: _Optional[int] = ..., waiting_for: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -338,7 +338,7 @@ class Drill(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., kind: _Optional[str] = ..., duration_ms: _Optional[int] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit")
+    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit", "waiting_for")
     NODE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -363,6 +363,7 @@ class NodeReport(_message.Message):
     CHECKPOINTS_FIELD_NUMBER: _ClassVar[int]
     DIVERGENCES_FIELD_NUMBER: _ClassVar[int]
     UNFIT_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     node: str
     version: str
     applied_index: int
@@ -387,7 +388,8 @@ class NodeReport(_message.Message):
     checkpoints: _containers.RepeatedCompositeFieldContainer[Checkpoint]
     divergences: _containers.RepeatedCompositeFieldContainer[Divergence]
     unfit: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ...) -> None: ...
+    waiting_for: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ..., waiting_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Checkpoint(_message.Message):
     __slots__ = ("index", "digest")
