@@ -124,7 +124,7 @@ def test_install_guide_sets_up_three_machines(shell: GuideShell) -> None:
 
 
 def test_security_guide_creates_certificates_and_tokens(shell: GuideShell) -> None:
-    output = shell.run_guide("security.md", until="## The audit log")
+    output = shell.run_guide("security.md", until="## Rotate the CA")
     assert "[[access]]" in output
 
 

@@ -11,7 +11,9 @@ Any other CA works too, as long as it issues certificates with the nodes' names 
 
 import ipaddress
 import os
+import tempfile
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final, Literal
@@ -31,6 +33,8 @@ from coord.system import SystemClock
 AUTHORITY: Final = "ca"
 """Base name of the CA's files. ca.crt is public. ca.key is secret: it can issue node
 certificates."""
+PREVIOUS: Final = "previous"
+"""The subdirectory that keeps the files of replaced CAs."""
 COMMON_NAME_MAX: Final = 64
 BACKDATE: Final = timedelta(hours=1)
 """Certificates are valid from this long before they are issued, to allow for clock skew."""
@@ -39,8 +43,87 @@ BACKDATE: Final = timedelta(hours=1)
 def create_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> Path:
     """Creates ca.crt and ca.key and returns the path of ca.crt. Raises ConfigError if they
     exist."""
+    return _write(folder, AUTHORITY, *_new_authority(f"{name} authority", days))[0]
+
+
+def rotate_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> Path:
+    """Creates a CA that signs from now on, adds it to ca.crt and returns that path. The old CA
+    stays in ca.crt until `retire_authority`, and its files are kept in `PREVIOUS`.
+
+    Raises ConfigError if there is no CA, or if the last rotation is not finished.
+    """
+    old, old_key = _load_authority(folder)
+    trusted = _load_bundle(folder)
+    if _replaced_authorities(folder):
+        raise ConfigError(
+            f"the last rotation in {folder} is not finished: renew and install all certificates, "
+            f"then run `coordctl certs retire`"
+        )
+    archived = f"{old.serial_number:x}"
+    if not (folder / PREVIOUS / f"{archived}.crt").exists():
+        _write(folder / PREVIOUS, archived, old, old_key)
+    # Some TLS libraries cannot tell two CAs with the same subject apart.
+    new, key = _new_authority(f"{name[:34]} authority {_now():%F %T}", days)
+    # In this order, ca.key always belongs to a certificate in ca.crt.
+    bundle = _write_bundle(folder, [new, *trusted])
+    _replace(folder / f"{AUTHORITY}.key", _key_pem(key), 0o600)
+    return bundle
+
+
+def retire_authority(folder: Path) -> Path:
+    """Removes the CA that `rotate_authority` replaced from ca.crt, and returns that path. Raises
+    ConfigError if there is none, or if it issued a certificate that is still in `folder`."""
+    replaced = _replaced_authorities(folder)
+    if not replaced:
+        raise ConfigError(f"{folder} has no old CA to retire; `coordctl certs rotate` comes first")
+    pending = [
+        name
+        for name, certificate in _issued(folder).items()
+        if any(_is_signed_by(certificate, authority) for authority in replaced)
+    ]
+    if pending:
+        raise ConfigError(
+            f"the certificates of {', '.join(pending)} are still from the old CA: run `coordctl "
+            f"certs renew --all` and install them, or delete the files of those no longer in use"
+        )
+    return _write_bundle(folder, [ca for ca in _load_bundle(folder) if ca not in replaced])
+
+
+def issued_names(folder: Path) -> list[str]:
+    """The names of the certificates in `folder` that its current or an earlier CA issued."""
+    authorities = [_load_authority(folder)[0], *_previous_authorities(folder)]
+    return [
+        name
+        for name, certificate in _issued(folder).items()
+        if any(_is_signed_by(certificate, authority) for authority in authorities)
+    ]
+
+
+def _issued(folder: Path) -> dict[str, x509.Certificate]:
+    """The node and client certificates in `folder`, by name."""
+    found = {}
+    for file in sorted(folder.glob("*.crt")):
+        with suppress(OSError, ValueError):
+            certificate = x509.load_pem_x509_certificate(file.read_bytes())
+            if certificate.subject != certificate.issuer:
+                found[file.stem] = certificate
+    return found
+
+
+def _previous_authorities(folder: Path) -> list[x509.Certificate]:
+    files = (folder / PREVIOUS).glob("*.crt")
+    return [x509.load_pem_x509_certificate(file.read_bytes()) for file in files]
+
+
+def _replaced_authorities(folder: Path) -> list[x509.Certificate]:
+    """The CAs that no longer sign but are still in ca.crt."""
+    current, previous = _load_authority(folder)[0], _previous_authorities(folder)
+    return [ca for ca in _load_bundle(folder) if ca in previous and ca != current]
+
+
+def _new_authority(name: str, days: int) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     key = ec.generate_private_key(ec.SECP256R1())
-    subject = _subject(f"{name} authority")
+    subject = _subject(name)
     usage = _usage(signs=False, certifies=True)
     certificate = (
         _builder(subject, subject, key.public_key(), days)
@@ -48,7 +131,7 @@ def create_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> 
         .add_extension(usage, critical=True)
         .sign(key, hashes.SHA256())
     )
-    return _write(folder, AUTHORITY, certificate, key)[0]
+    return certificate, key
 
 
 def issue(
@@ -197,7 +280,7 @@ def _purposes(certificate: x509.Certificate) -> set[x509.ObjectIdentifier]:
 
 def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     try:
-        certificate = x509.load_pem_x509_certificate((folder / f"{AUTHORITY}.crt").read_bytes())
+        bundle = _load_bundle(folder)
         key = serialization.load_pem_private_key(
             (folder / f"{AUTHORITY}.key").read_bytes(), password=None
         )
@@ -210,7 +293,44 @@ def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePri
         raise ConfigError(
             f"the authority in {folder} was not created by coord; use its own tool to issue"
         )
-    return certificate, key
+    matching = [ca for ca in bundle if ca.public_key() == key.public_key()]
+    if not matching:
+        raise ConfigError(f"ca.key in {folder} belongs to no certificate in ca.crt; restore either")
+    return max(matching, key=lambda ca: ca.not_valid_after_utc), key
+
+
+def _load_bundle(folder: Path) -> list[x509.Certificate]:
+    return x509.load_pem_x509_certificates((folder / f"{AUTHORITY}.crt").read_bytes())
+
+
+def _write_bundle(folder: Path, authorities: Iterable[x509.Certificate]) -> Path:
+    path = folder / f"{AUTHORITY}.crt"
+    _replace(
+        path, b"".join(ca.public_bytes(serialization.Encoding.PEM) for ca in authorities), 0o644
+    )
+    return path
+
+
+def _replace(path: Path, data: bytes, mode: int) -> None:
+    """Readers see the old or the new content, also after a crash."""
+    try:
+        descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fchmod(descriptor, mode)
+            os.fsync(descriptor)
+        Path(temporary).replace(path)
+    except OSError as error:
+        raise ConfigError(f"cannot write {path}: {error.strerror}") from None
+
+
+def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.NoEncryption(),
+    )
 
 
 def _builder(
@@ -233,11 +353,7 @@ def _write(
     folder: Path, name: str, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey
 ) -> tuple[Path, Path]:
     paths = folder / f"{name}.crt", folder / f"{name}.key"
-    secret = key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
-    )
+    secret = _key_pem(key)
     public = certificate.public_bytes(serialization.Encoding.PEM)
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)

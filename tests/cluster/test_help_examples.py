@@ -165,6 +165,8 @@ def check_files(testbed):
             run("coordctl certs init")
         if "renew" in line:
             run("coordctl certs issue n1 --host 127.0.0.1")
+        if "retire" in line:
+            run("coordctl certs rotate")
         run(line)
     Path(".config/fish/completions").mkdir(parents=True)
 

@@ -105,13 +105,16 @@ def issue(
 
 
 @certs.command()
-@click.argument("name")
+@click.argument("name", required=False)
 @directory_option
+@click.option("--all", "renew_all", is_flag=True, help="Renew every certificate in the directory.")
 @click.option(
     "--days", default=825, show_default=True, type=click.IntRange(1), help="Validity in days."
 )
 @click.pass_obj
-def renew(settings: Settings, name: str, directory: Path, days: int) -> None:
+def renew(
+    settings: Settings, name: str | None, directory: Path, renew_all: bool, days: int
+) -> None:
     """Reissue NAME.crt and NAME.key with the same identity and hosts.
 
     Nodes load replaced files within 30 seconds, without a restart.
@@ -120,13 +123,70 @@ def renew(settings: Settings, name: str, directory: Path, days: int) -> None:
     Example:
       coordctl certs renew n1
     """
+    from coord.config.certs import issued_names
     from coord.config.certs import renew as renew_certificate
 
-    cert, key = renew_certificate(directory, name, days=days)
+    if renew_all == (name is not None):
+        raise click.UsageError("specify either the NAME of a certificate or --all")
+    names = issued_names(directory) if name is None else [name]
+    renewed = [renew_certificate(directory, each, days=days) for each in names]
     if settings.as_json:
-        settings.show_json({"cert": str(cert), "key": str(key)})
+        files = [{"cert": str(cert), "key": str(key)} for cert, key in renewed]
+        settings.show_json({"renewed": files} if renew_all else files[0])
         return
-    click.echo(f"Renewed {cert} and {key} for {days} days. Copy them over the old files.")
+    for cert, key in renewed:
+        click.echo(f"Renewed {cert} and {key} for {days} days. Copy them over the old files.")
+    if not renewed:
+        click.echo(f"{directory} has no certificates to renew.")
+
+
+@certs.command()
+@directory_option
+@click.option("--name", default="coord", show_default=True, help="Name of the new CA.")
+@click.option(
+    "--days", default=3650, show_default=True, type=click.IntRange(1), help="Validity in days."
+)
+@click.pass_obj
+def rotate(settings: Settings, directory: Path, name: str, days: int) -> None:
+    """Start replacing the CA: create a new one and add it to ca.crt.
+
+    The new CA signs from now on. The old one stays trusted until `coordctl certs retire`.
+
+    \b
+    Example:
+      coordctl certs rotate
+    """
+    from coord.config.certs import rotate_authority
+
+    ca = rotate_authority(directory, name=name, days=days)
+    if settings.as_json:
+        settings.show_json({"ca": str(ca)})
+        return
+    click.echo(f"{ca} now holds the new and the old CA. Install it on every node and client.")
+    click.echo(f"Only then: coordctl certs renew --all{_directory_flag(directory)}")
+
+
+@certs.command()
+@directory_option
+@click.pass_obj
+def retire(settings: Settings, directory: Path) -> None:
+    """Finish replacing the CA: remove the old one from ca.crt.
+
+    It refuses while the directory has a certificate of the old CA.
+
+    \b
+    Example:
+      coordctl certs renew --all
+      coordctl certs retire
+    """
+    from coord.config.certs import retire_authority
+
+    ca = retire_authority(directory)
+    if settings.as_json:
+        settings.show_json({"ca": str(ca)})
+        return
+    click.echo(f"Removed the old CA from {ca}.")
+    click.echo("Once every node and client has its new certificate, install it on all of them.")
 
 
 def _configured_hosts(file: Path, name: str) -> tuple[str, ...]:
