@@ -5,6 +5,7 @@
     storage     the journal, the snapshot and the identity file
     transport   the TCP connections between nodes
     bootstrap   creates a data directory from a backup
+    stored_log  reads a log without running Raft, for a backup
 
 A majority elects a leader, only the leader appends entries, and an entry is committed once a
 majority has it on disk. All of coord's guarantees rest on committed entries.

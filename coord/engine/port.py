@@ -28,11 +28,20 @@ class RaftRole(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A committed log entry. `command` is empty for the engine's own no-ops."""
+    """A log entry. `command` is empty for the engine's own no-ops."""
 
     index: LogIndex
     raft_term: int
     command: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class LogTail:
+    """The end of a node's log. Its entries may or may not be committed."""
+
+    entries: Sequence[Entry]
+    last_raft_term: int
+    """Of the log's last entry, even if `entries` is empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +169,10 @@ class Engine(Protocol):
         ...
 
     def status(self) -> EngineStatus: ...
+
+    def log_tail(self, after: LogIndex) -> LogTail:
+        """The entries after this index that are still in the log."""
+        ...
 
     def transfer_leadership(self, to: NodeName | None = None) -> bool:
         """Transfers leadership to a peer (any, if `to` is None). Proposals are dropped during the

@@ -7,6 +7,7 @@
     pending       resends requests and read barriers until they are answered
     waiters       delivers applied events to member streams and waiting calls
     forwarding    forwards API calls to the leader
+    replay        computes the state at the end of a log, for a backup without a majority
 
 The path of a member's heartbeat:
 

@@ -18,7 +18,7 @@ from coord.core.nodes import Roster
 from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, State
-from coord.engine.port import Engine, EngineStatus, RaftRole, StateSnapshot
+from coord.engine.port import Engine, EngineStatus, LogTail, RaftRole, StateSnapshot
 from coord.errors import CoordError, Unavailable
 from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
@@ -320,6 +320,9 @@ class Coordinator:
 
     def status(self) -> EngineStatus:
         return self._engine.status() if self._started else NOT_STARTED
+
+    def log_tail(self) -> LogTail:
+        return self._engine.log_tail(self.state.applied)
 
     def header(self) -> Header:
         leadership = self._engine.leadership()

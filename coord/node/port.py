@@ -16,7 +16,7 @@ from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, Session, State
-from coord.engine.port import EngineStatus
+from coord.engine.port import EngineStatus, LogTail
 from coord.store.v1 import peer_pb2
 
 
@@ -99,6 +99,10 @@ class Coordinator(Protocol):
     def header(self) -> Header: ...
 
     def status(self) -> EngineStatus: ...
+
+    def log_tail(self) -> LogTail:
+        """The entries of this node's log that `state` does not include."""
+        ...
 
     @property
     def leading(self) -> bool:

@@ -16,6 +16,7 @@ from coord.config.schema import Config
 from coord.limits.descriptors import API_MAX
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
+from coord.server.admin.backup import Backups
 from coord.server.admin.drills import Drills
 from coord.server.admin.membership import Membership
 from coord.server.admin.operations import Operations
@@ -130,7 +131,11 @@ async def start_server(
     operations = Operations(coordinator, headers, queries, submitter, drills, clock=clock)
     membership = Membership(coordinator, headers, submitter)
     schedules = Schedules(coordinator, headers, submitter, scheduler, clock)
-    dispatcher = Dispatcher(coordinator, [queries, operations, schedules, membership], admission)
+    dispatcher = Dispatcher(
+        coordinator,
+        [queries, Backups(coordinator, headers), operations, schedules, membership],
+        admission,
+    )
     discovery = DiscoveryService(coordinator, headers, dispatcher, groups)
     reflection_service = reflection.aio.ReflectionServicer(
         (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)

@@ -4,9 +4,9 @@ from pathlib import Path
 
 from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import LogIndex
-from coord.engine.raft.syncobj import COMMAND
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import SnapshotStore
+from coord.engine.stored_log import COMMAND
 from coord.sim.env.disk import MemoryDisk
 from coord.wire.commands import decode_command
 from coord.wire.states import decode_state, encode_state

@@ -547,15 +547,29 @@ class ListAuditResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[AuditEntry, _Mapping]]] = ...) -> None: ...
 
 class BackupRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("stale",)
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    stale: bool
+    def __init__(self, stale: bool = ...) -> None: ...
 
 class BackupResponse(_message.Message):
-    __slots__ = ("header", "state", "sha256")
+    __slots__ = ("header", "state", "sha256", "stale")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     SHA256_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
     header: _types_pb2.ResponseHeader
     state: bytes
     sha256: str
-    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., state: _Optional[bytes] = ..., sha256: _Optional[str] = ...) -> None: ...
+    stale: StaleBackup
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., state: _Optional[bytes] = ..., sha256: _Optional[str] = ..., stale: _Optional[_Union[StaleBackup, _Mapping]] = ...) -> None: ...
+
+class StaleBackup(_message.Message):
+    __slots__ = ("cluster_id", "last_index", "last_raft_term")
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LAST_RAFT_TERM_FIELD_NUMBER: _ClassVar[int]
+    cluster_id: str
+    last_index: int
+    last_raft_term: int
+    def __init__(self, cluster_id: _Optional[str] = ..., last_index: _Optional[int] = ..., last_raft_term: _Optional[int] = ...) -> None: ...

@@ -342,7 +342,7 @@ class AdminServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Backup(self, request, context):
-        """A consistent copy of the state, for `coordctl backup`.
+        """A copy of the state, for `coordctl backup`. It is consistent unless `stale` is requested.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -23,6 +23,7 @@ from coord.client.channel import error_of, metadata_for
 from coord.errors import (
     CoordError,
     OutcomeUnknown,
+    Rejected,
     TooMuch,
     Unavailable,
     cause_text,
@@ -158,6 +159,38 @@ class ClusterClient:
                 accept,
             )
         )
+
+    def call_each(
+        self, request: Message, response_type: type[Response]
+    ) -> tuple[list[Response], dict[str, Exception]]:
+        """Send a read once to every node. Return the responses, and the other endpoints' errors.
+
+        Raises CoordError if no node responds.
+        """
+        pending = PendingRequest(request)
+        responses: list[Response] = []
+
+        async def ask(endpoint: str, channel: grpc.aio.Channel) -> None:
+            try:
+                responses.append(
+                    await self._call_node(channel, pending, response_type, self.timeout_s())
+                )
+            except CoordError as error:
+                pending.record_failure(endpoint, error)
+
+        async def ask_all() -> None:
+            async with asyncio.TaskGroup() as calls:
+                async for endpoint, channel in self.channels.connect_all():
+                    if isinstance(channel, Unreachable):
+                        pending.errors[endpoint] = channel
+                    else:
+                        calls.create_task(ask(endpoint, channel))
+
+        self.run(ask_all())
+        if not responses:
+            rejections = (error for error in pending.errors.values() if isinstance(error, Rejected))
+            raise next(rejections, None) or pending.final_error()
+        return responses, pending.errors
 
     async def _call_with_retries(
         self,

@@ -11,7 +11,7 @@ from math import inf
 
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine.port import EngineStatus, Leadership, Ready, StateSnapshot
+from coord.engine.port import EngineStatus, Leadership, LogTail, Ready, StateSnapshot
 from coord.engine.raft.core import RaftCore
 from coord.engine.raft.membership import Membership
 from coord.engine.raft.replication import Replicator
@@ -20,6 +20,7 @@ from coord.engine.raft.validation import LogEntry, entry_at, reconcile
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.stored_log import tail_of
 from coord.errors import BrokenInvariant, TooMuch
 from coord.ports import Clock, Disk
 from coord.store.v1 import peer_pb2
@@ -257,6 +258,9 @@ class Stepper(ABC):
 
     def status(self) -> EngineStatus:
         return self._replicator.status()
+
+    def log_tail(self, after: LogIndex) -> LogTail:
+        return tail_of(self._journal, after)
 
     def transfer_leadership(self, to: NodeName | None = None) -> bool:
         return self._replicator.transfer_leadership(to)

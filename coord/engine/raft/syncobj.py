@@ -25,6 +25,7 @@ from coord.engine.raft.validation import LogEntry, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
+from coord.engine.stored_log import COMMAND, command_of
 from coord.errors import BrokenInvariant
 from coord.ports import Clock, Disk, RandomSource
 
@@ -40,9 +41,6 @@ BATCH_ENTRIES = 1024
 """Also limits an append, because small entries cost time by number and not by size."""
 COMMITTED_PER_STEP = 2048
 """Applying this many takes about 40 ms. Later steps return the rest, with heartbeats between."""
-
-COMMAND = b"\x00"
-"""The library's type byte at the start of an entry that holds a command."""
 
 
 _library_clock: Callable[[], float] = library.monotonicTime
@@ -347,8 +345,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
                     f"entry {self.__raftLastApplied + 1} is committed but missing from the log"
                 )
             for stored, index, raft_term in entries:
-                command = stored[1:] if stored[:1] == COMMAND else b""
-                self.committed.append(Entry(LogIndex(index), raft_term, command))
+                self.committed.append(Entry(LogIndex(index), raft_term, command_of(stored)))
                 self.__raftLastApplied = index
         return bool(self.__raftCommitIndex != self._sent_commit)
 

@@ -247,11 +247,12 @@ class Journal:
         been acknowledged is missing or damaged."""
         try:
             self._disk.lock()
-            self._read()
+            self._repair(self.load())
         except OSError as error:
             raise StorageError(f"the journal cannot be read: {error}. {REMEDY}") from error
 
-    def _read(self) -> None:
+    def load(self) -> list[Segment]:
+        """Replays the journal without locking or writing, and returns the obsolete segments."""
         names = [name for name in self._disk.names() if name.startswith(PREFIX)]
         segments = [Segment(int(name.removeprefix(PREFIX))) for name in names]
         contents = {segment.number: self._disk.read(segment.name) for segment in segments}
@@ -274,13 +275,16 @@ class Journal:
         if self._first != NO_INDEX and self._next - self._first != len(self._entries):
             raise missing(segments[0].number - 1)
         self._durable = self._state()
+        return obsolete
+
+    def _repair(self, obsolete: list[Segment]) -> None:
         for segment in obsolete:
             self._disk.remove(segment.name)
-        if not segments:
+        if not self._segments:
             self._begin_segment(None, b"")
         elif self._fsync:
             # A killed process may have left its last write in the page cache only.
-            self._disk.sync(segments[-1].name)
+            self._disk.sync(self._segments[-1].name)
             self._disk.sync_names()
 
     def _replay(self, contents: Contents, segment: Segment, successor: Segment | None) -> None:

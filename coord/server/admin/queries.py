@@ -1,14 +1,13 @@
-"""The read-only rpcs for operators: status, groups, members, history, audit log and backup."""
+"""The read-only rpcs for operators: status, groups, members, history and audit log."""
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
 
 import asyncio
-import hashlib
 import heapq
 from collections import defaultdict
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.ids import NO_SESSION, GroupName, Handle
@@ -36,7 +35,6 @@ from coord.wire.api import (
 )
 from coord.wire.replication import encode_replication
 from coord.wire.schedule import appointments_to_proto
-from coord.wire.states import encode_state
 
 DEFAULT_LIMIT: Final = 100
 """Entries returned if the request sets no limit."""
@@ -61,7 +59,6 @@ class Queries:
         self._clock = clock
         self._group_cache = groups
         self._timing_monitor = timing_monitor
-        self._backup_lock = asyncio.Lock()
         self._checked_s = -CHECK_INTERVAL_S
         self._violations: list[str] = []
 
@@ -171,7 +168,7 @@ class Queries:
             worst_delay=duration_to_proto(explanation.worst_delay_ms),
         )
 
-    # ---- history and backup ----
+    # ---- history ----
 
     async def ListTransitions(
         self, request: admin_pb2.ListTransitionsRequest, call: Call
@@ -207,29 +204,6 @@ class Queries:
             find_group(state, request.group)
         drills = recorded_drills(state, request.group)
         return admin_pb2.ListDrillsResponse(header=self._headers.now(), drills=drills)
-
-    async def Backup(
-        self, request: admin_pb2.BackupRequest, call: Call
-    ) -> admin_pb2.BackupResponse:
-        await self._coordinator.read_barrier()
-        # In a thread, because a large state takes longer to encode than a heartbeat may wait. One
-        # at a time, because each holds a copy of the state and competes for the GIL.
-        async with self._backup_lock:
-            encoding = asyncio.to_thread(encode_state, self._coordinator.state.copy())
-            state = await _to_completion(encoding)
-        return admin_pb2.BackupResponse(
-            header=self._headers.now(), state=state, sha256=hashlib.sha256(state).hexdigest()
-        )
-
-
-async def _to_completion(work: Coroutine[Any, Any, bytes]) -> bytes:
-    """Delays a cancellation until `work` has ended, since its thread cannot be stopped."""
-    task = asyncio.create_task(work)
-    try:
-        return await asyncio.shield(task)
-    finally:
-        if not task.done():
-            await asyncio.wait([task])
 
 
 def find_group(state: State, name: str) -> Group:
