@@ -1,12 +1,27 @@
-"""Tolerate a reader that closes the pipe early, such as `| head -1` or `| grep -q`.
+"""Adapt stdout and stderr to their reader.
 
-A broken pipe is not a failure of the command, which runs to completion and exits with its normal
-code. Otherwise a script under `set -o pipefail` would take a successful switchover for a failure.
+On a terminal, every line is wrapped to its width, including those that click prints.
+
+A reader may close its pipe early, as `| head -1` and `| grep -q` do. That is not a failure of the
+command, which runs to completion and exits with its normal code. Otherwise a script under
+`set -o pipefail` would take a successful switchover for a failure.
 """
 
 import io
 import sys
 from typing import Any, TextIO
+
+import click
+
+from coord.terminal import fit, terminal_width
+
+
+class _Terminal(io.TextIOWrapper):
+    def write(self, text: str, /) -> int:
+        # click writes bytes to find out whether a stream is binary, and expects a TypeError.
+        width = terminal_width(self) if isinstance(text, str) else None
+        super().write(fit(text, width) if width else text)
+        return len(text)
 
 
 class _Pipe(io.FileIO):
@@ -20,8 +35,8 @@ class _Pipe(io.FileIO):
             return len(data)
 
 
-def ignore_broken_pipes() -> None:
-    """Discard writes to stdout and stderr once their reader is gone. Other errors still raise."""
+def adapt_streams() -> None:
+    """Wrap lines on a terminal, and discard writes once the reader is gone. Other errors raise."""
     # A stream is None if the process was started without it.
     sys.stdout = sys.stdout and _wrap_stream(sys.stdout)
     sys.stderr = sys.stderr and _wrap_stream(sys.stderr)
@@ -29,7 +44,16 @@ def ignore_broken_pipes() -> None:
 
 def _wrap_stream(stream: TextIO) -> TextIO:
     pipe = io.BufferedWriter(_Pipe(stream.fileno(), "w", closefd=False))
-    return io.TextIOWrapper(pipe, stream.encoding, stream.errors, line_buffering=True)
+    kind = _Terminal if stream.isatty() else io.TextIOWrapper
+    return kind(pipe, stream.encoding, stream.errors, line_buffering=True)
+
+
+def echo_verbatim(text: str) -> None:
+    """Print text whose line breaks have a meaning, such as JSON or TOML. It is never wrapped."""
+    if isinstance(sys.stdout, _Terminal):
+        io.TextIOWrapper.write(sys.stdout, text + "\n")
+    else:
+        click.echo(text)
 
 
 def is_stdout_broken() -> bool:

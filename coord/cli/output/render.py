@@ -1,23 +1,26 @@
-"""Terminal formatting: aligned tables, values with units, at most `WIDTH` columns.
+"""Text formatting: aligned tables, and values with units.
 
-Colour never carries information that the text lacks. click strips it when the output is not a
-terminal.
+On a terminal, tables and text fit its width. In a pipe or a file the layout is fixed, at `WIDTH`
+columns, because scripts read it. Colour never carries information that the text lacks. click strips
+it when the output is not a terminal.
 """
 
+import sys
 import textwrap
 from collections.abc import Iterable, Iterator, MutableMapping, Sequence
 from datetime import UTC, datetime
-from typing import NamedTuple
 
-import click
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from coord.cli.output.cells import DETAIL_INDENT, GAP
+from coord.cli.output.cells import Cell as Cell
+from coord.cli.output.cells import colorize as colorize
+from coord.terminal import fit, terminal_width
 from coord.wire.fields import is_repeated
 
 WIDTH = 100
-GAP = "  "
 MIN_LAST_COLUMN = 24
 """Minimum width of a wrapped last column, even if the line then exceeds WIDTH."""
 
@@ -26,33 +29,41 @@ WARN = "yellow"
 GOOD = "green"
 
 
-class Cell(NamedTuple):
-    """A styled table cell. Unstyled cells can be plain strings."""
-
-    text: str
-    colour: str = ""
-    bold: bool = False
-
-
-def colorize(text: str, colour: str = "", *, bold: bool = False) -> str:
-    return click.style(text, fg=colour or None, bold=bold or None) if colour or bold else text
-
-
 def table(headers: Sequence[str], rows: Iterable[Sequence[str | Cell]]) -> Iterator[str]:
     """Yield the lines of an aligned table. A header starting with ">" right-aligns its column.
 
     The last column may contain long text, which is wrapped within the column.
     """
-    cells = [[cell if isinstance(cell, Cell) else Cell(cell) for cell in row] for row in rows]
+    return records(headers, ((row, "") for row in rows))
+
+
+def records(
+    headers: Sequence[str], rows: Iterable[tuple[Sequence[str | Cell], str]]
+) -> Iterator[str]:
+    """Yield a table with a line of detail below each row."""
+    styled = [
+        ([cell if isinstance(cell, Cell) else Cell(cell) for cell in row], detail)
+        for row, detail in rows
+    ]
+    if width := terminal_width(sys.stdout):
+        from coord.cli.output.terminal_table import render_table
+
+        return render_table(headers, styled, width)
+    return _render_fixed_table(headers, styled)
+
+
+def _render_fixed_table(
+    headers: Sequence[str], rows: Sequence[tuple[Sequence[Cell], str]]
+) -> Iterator[str]:
     right = [header.startswith(">") for header in headers]
     headers = [header.removeprefix(">") for header in headers]
     widths = [
-        max(len(text) for text in (header, *(row[i].text for row in cells)))
+        max(len(text) for text in (header, *(row[i].text for row, _ in rows)))
         for i, header in enumerate(headers)
     ]
     before = sum(widths[:-1]) + len(GAP) * (len(headers) - 1)
     widths[-1] = min(widths[-1], max(MIN_LAST_COLUMN, WIDTH - before))
-    for row in [[Cell(header, bold=True) for header in headers], *cells]:
+    for row, detail in [([Cell(header, bold=True) for header in headers], ""), *rows]:
         *first, last = row
         pieces = textwrap.wrap(last.text, widths[-1]) or [""]
         for piece in pieces:
@@ -62,19 +73,8 @@ def table(headers: Sequence[str], rows: Iterable[Sequence[str | Cell]]) -> Itera
                 for cell, width, to_right in zip(line, widths, right, strict=True)
             ).rstrip()
             first = [Cell("")] * len(first)
-
-
-def records(
-    headers: Sequence[str], rows: Iterable[tuple[Sequence[str | Cell], str]]
-) -> Iterator[str]:
-    """Yield a table with a line of detail below each row. The cells must be short."""
-    rows = [*rows]
-    header, *lines = table(headers, [row for row, _ in rows])
-    yield header
-    for line, (_, detail) in zip(lines, rows, strict=True):
-        yield line
         if detail:
-            yield wrap(f"    {detail}", indent="    ")
+            yield wrap(DETAIL_INDENT + detail, indent=DETAIL_INDENT)
 
 
 def _pad(cell: Cell, width: int, *, to_right: bool) -> str:
@@ -84,8 +84,10 @@ def _pad(cell: Cell, width: int, *, to_right: bool) -> str:
     return padding + text if to_right else text + padding
 
 
-def wrap(text: str, *, indent: str = "") -> str:
-    """Wrap text to WIDTH, prefixing every line but the first with `indent`."""
+def wrap(text: str, *, indent: str = "", err: bool = False) -> str:
+    """Wrap text for stdout (`err`: stderr), prefixing every line but the first with `indent`."""
+    if width := terminal_width(sys.stderr if err else sys.stdout):
+        return fit(text, min(width, WIDTH), indent=indent)
     return "\n".join(textwrap.wrap(text, WIDTH, subsequent_indent=indent)) or text
 
 
