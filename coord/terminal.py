@@ -18,7 +18,7 @@ DEFAULT_WIDTH = 80
 CONTINUATION = " \\"
 
 _STYLE = r"(?:\x1b\[[0-9;]*m)*"
-_ARGUMENT = r"""(?:'[^']*'|"[^"]*"|\S)+"""
+_ARGUMENT = r"""(?:'[^']*'|"[^"]*"|\S)++"""
 _PROGRAM = re.compile(r"(?:sudo )?(?:coordctl|coordd|coord-agent|systemctl|journalctl) (?!\[)")
 _COMMAND = (
     rf"(?!(?<=Usage: ))\S*?{_PROGRAM.pattern}"

@@ -19,7 +19,9 @@ from coord.cli.output.cells import DETAIL_INDENT, GAP, Cell, colorize
 from coord.terminal import display_width, fit, narrowest_width
 
 MIN_TEXT_WIDTH = 16
-"""Cells up to this width never wrap, and longer text gets at least this width."""
+"""Cells up to this width do not wrap, and longer text gets at least this width."""
+LAST_COLUMN_LINES = 3
+"""The last column may be narrower than that, if its text then takes about this many lines."""
 
 
 def render_table(
@@ -49,7 +51,8 @@ def _choose_widths(
     for header, texts in zip(headers, columns, strict=True):
         widest = max(map(display_width, texts), default=0)
         full.append(max(widest, display_width(header)))
-        least.append(max(min(widest, MIN_TEXT_WIDTH), *map(narrowest_width, (header, *texts))))
+        wanted = widest // LAST_COLUMN_LINES if texts is columns[-1] else widest
+        least.append(max(min(wanted, MIN_TEXT_WIDTH), *map(narrowest_width, (header, *texts))))
     if _total(least) <= width:
         # The columns that need the least to stay on one line get it first.
         for i in sorted(range(len(full)), key=lambda i: full[i] - least[i]):
