@@ -29,7 +29,9 @@ _TIME = r"\S*\d{4}-\d\d-\d\d \d\d:\d\d\S*(?: [A-Z]{3,5}\b\S*)?"
 _UNIT = r"(?:ms|s|min|h|d|B|[KMGT]iB)\b"
 _QUANTITY = rf"\S*\d {_UNIT}(?: \d+ {_UNIT})?\S*"
 _PHRASE = re.compile(rf"( *)({_COMMAND}|{_TIME}|{_QUANTITY}|\S+)")
-_HANGING = re.compile(rf" *(?:{_STYLE}(?:error:|Error:|warning:|next:|!!?|--|[\d:.]{{12}}){_STYLE} +)?")
+_HANGING = re.compile(
+    rf" *(?:{_STYLE}(?:error:|Error:|warning:|next:|!!?|--|[\d:.]{{12}}){_STYLE} +)?"
+)
 
 
 def terminal_width(stream: IO[Any] | None) -> int | None:

@@ -25,7 +25,7 @@ from coord.cli.commands.token import token
 from coord.cli.commands.verify import verify
 from coord.cli.commands.watch import watch
 from coord.cli.options import RootCommand
-from coord.cli.output.pipes import ignore_broken_pipes
+from coord.cli.output.pipes import adapt_streams
 
 SECTIONS = {
     "Inspect": (status, watch, history, explain, role, verify, audit),
@@ -54,5 +54,5 @@ def cli() -> None:
 
 
 def main() -> None:
-    ignore_broken_pipes()
+    adapt_streams()
     cli(prog_name="coordctl")

@@ -19,6 +19,7 @@ from click.core import ParameterSource
 from google.protobuf.message import Message
 
 from coord.cli.output.errors import exit_code, print_error
+from coord.cli.output.pipes import echo_verbatim
 from coord.cli.output.render import WIDTH, sanitize
 from coord.config.tables import duration_ms
 from coord.errors import CoordError, InvalidArgument
@@ -73,7 +74,7 @@ class Settings:
             click.echo(line)
 
     def show_json(self, data: dict[str, Any]) -> None:
-        click.echo(json.dumps(data, indent=2))
+        echo_verbatim(json.dumps(data, indent=2))
 
 
 @dataclass(frozen=True)
@@ -263,7 +264,7 @@ class RootCommand(CommandGroup):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         ctx.ensure_object(Settings).args = tuple(args)
         # https://no-color.org: any non-empty value disables colour.
-        if os.environ.get("NO_COLOR"):
+        if os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb":
             ctx.color = False
         return super().parse_args(ctx, args)
 

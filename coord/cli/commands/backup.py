@@ -274,5 +274,5 @@ def confirm_restore(state: State) -> None:
         f"All nodes of cluster '{name}' must be stopped and never started again, or it would "
         f"keep granting primaries of its own. Changes made after the backup are lost."
     )
-    click.echo(colorize(wrap(warning), WARN), err=True)
+    click.echo(colorize(wrap(warning, err=True), WARN), err=True)
     confirm_or_exit(f"Is cluster '{name}' permanently stopped?")

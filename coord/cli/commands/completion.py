@@ -7,6 +7,7 @@ from click.shell_completion import CompletionItem, get_completion_class
 
 from coord.api.v1 import admin_pb2
 from coord.cli.options import Command, Settings
+from coord.cli.output.pipes import echo_verbatim
 from coord.errors import CoordError
 
 TIMEOUT_MS = 1_000
@@ -29,7 +30,7 @@ def completion(shell: str) -> None:
     completion_class = get_completion_class(shell)
     root = click.get_current_context().find_root().command
     if completion_class is not None:
-        click.echo(completion_class(root, {}, "coordctl", "_COORDCTL_COMPLETE").source())
+        echo_verbatim(completion_class(root, {}, "coordctl", "_COORDCTL_COMPLETE").source())
 
 
 def _make_completer(

@@ -7,6 +7,7 @@ import click
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import Command, Settings
+from coord.cli.output.pipes import echo_verbatim
 from coord.cli.rpc.endpoints import connect
 
 # Exit codes of an OCF resource agent's `monitor` action.
@@ -61,7 +62,7 @@ def role(settings: Settings, group: str, member: str | None, libpq: bool) -> Non
     if settings.as_json:
         settings.show_json(result)
     else:
-        click.echo(text)
+        echo_verbatim(text)
     click.get_current_context().exit(code)
 
 

@@ -154,7 +154,7 @@ def confirm_failover(
         assertion = (
             "You assert that the old primary is DEAD. If it is alive, two primaries may overlap."
         )
-        click.echo(colorize(wrap(assertion), BAD, bold=True), err=True)
+        click.echo(colorize(wrap(assertion, err=True), BAD, bold=True), err=True)
     confirm_or_exit(f"Make {request.to} primary of {request.group}?")
 
 

@@ -3,6 +3,7 @@
 import click
 
 from coord.cli.options import Command, Settings
+from coord.cli.output.pipes import echo_verbatim
 from coord.config.access import TOKEN_BYTES, Role, token_digest
 from coord.core.ids import NAME, NAME_RULE
 from coord.system import SystemRandomSource
@@ -46,7 +47,7 @@ def token(settings: Settings, name: str, role: str, groups: tuple[str, ...]) -> 
     quoted = ", ".join(f'"{group}"' for group in groups)
     click.echo(f"Token for {name} (shown only once): {secret}")
     click.echo("Add this to cluster.toml on every node, and reload them (SIGHUP):\n")
-    click.echo(f'[[access]]\nname = "{name}"\nrole = "{role}"')
+    echo_verbatim(f'[[access]]\nname = "{name}"\nrole = "{role}"')
     if groups:
-        click.echo(f"groups = [{quoted}]")
-    click.echo(f'token = "{digest}"')
+        echo_verbatim(f"groups = [{quoted}]")
+    echo_verbatim(f'token = "{digest}"')

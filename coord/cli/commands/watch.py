@@ -12,7 +12,7 @@ from coord.api.v1 import discovery_pb2
 from coord.cli.commands.completion import GROUP
 from coord.cli.options import Command, Settings
 from coord.cli.output.changes import ChangeFormatter
-from coord.cli.output.pipes import is_stdout_broken
+from coord.cli.output.pipes import echo_verbatim, is_stdout_broken
 from coord.cli.output.render import WARN, colorize, sanitize
 from coord.cli.rpc.channels import Unreachable
 from coord.cli.rpc.client import ClusterClient, PendingRequest, method_for, to_coord_error
@@ -46,7 +46,7 @@ def watch(settings: Settings, group: str) -> None:
         async with aclosing(stream_changes(cluster, group, on_connection_change)) as stream:
             async for change in stream:
                 if settings.as_json:
-                    click.echo(json.dumps(to_json_dict(change)))
+                    echo_verbatim(json.dumps(to_json_dict(change)))
                 else:
                     sanitize(change)
                     for line in formatter.format(change):

@@ -29,6 +29,7 @@ from coord.errors import (
     cause_text,
     settles_request,
 )
+from coord.terminal import terminal_width
 
 Response = TypeVar("Response", bound=Message)
 Result = TypeVar("Result")
@@ -317,15 +318,19 @@ def method_for(request: Message) -> str:
 @asynccontextmanager
 async def show_progress(text: str) -> AsyncIterator[None]:
     """Show `text` and the elapsed time on stderr, if that is a terminal."""
-    if not text or not sys.stderr.isatty():
+    width = terminal_width(sys.stderr)
+    if not text or not width:
         yield
         return
+    # A line that the terminal wraps cannot be overwritten.
+    line_width = width - 1
 
     async def tick() -> None:
         loop = asyncio.get_running_loop()
         since = loop.time()
         while True:
-            click.echo(f"\r{text} ... {loop.time() - since:.1f} s", nl=False, err=True)
+            elapsed = f" ... {loop.time() - since:.1f} s"
+            click.echo(f"\r{text[: line_width - len(elapsed)]}{elapsed}", nl=False, err=True)
             await asyncio.sleep(PROGRESS_INTERVAL_S)
 
     ticker = asyncio.create_task(tick())
@@ -333,4 +338,5 @@ async def show_progress(text: str) -> AsyncIterator[None]:
         yield
     finally:
         ticker.cancel()
-        click.echo("\r\x1b[K", nl=False, err=True)
+        # Spaces, because click removes escape sequences when colour is off.
+        click.echo(f"\r{' ' * line_width}\r", nl=False, err=True)
