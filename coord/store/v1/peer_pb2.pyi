@@ -164,7 +164,7 @@ class SnapshotChunk(_message.Message):
     def __init__(self, last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., previous_index: _Optional[int] = ..., previous_term: _Optional[int] = ..., last_command: _Optional[bytes] = ..., offset: _Optional[int] = ..., total_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., sequence: _Optional[int] = ..., nodes: _Optional[bytes] = ..., acked_index: _Optional[int] = ...) -> None: ...
 
 class Talk(_message.Message):
-    __slots__ = ("beats", "forward", "declined", "strangers", "ask_held", "held", "call", "answered", "node_report", "drill")
+    __slots__ = ("beats", "forward", "declined", "strangers", "ask_held", "held", "call", "answered", "node_report", "drill", "waiting")
     BEATS_FIELD_NUMBER: _ClassVar[int]
     FORWARD_FIELD_NUMBER: _ClassVar[int]
     DECLINED_FIELD_NUMBER: _ClassVar[int]
@@ -175,6 +175,7 @@ class Talk(_message.Message):
     ANSWERED_FIELD_NUMBER: _ClassVar[int]
     NODE_REPORT_FIELD_NUMBER: _ClassVar[int]
     DRILL_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
     beats: Beats
     forward: Forward
     declined: Declined
@@ -185,7 +186,8 @@ class Talk(_message.Message):
     answered: Answered
     node_report: NodeReport
     drill: Drill
-    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ...) -> None: ...
+    waiting: NodeReport
+    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ...) -> None: ...
 
 class Report(_message.Message):
     __slots__ = ("health", "detail", "progress", "sequence", "replication")
