@@ -8,12 +8,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.compat import add_aliases
+from coord.config.addresses import PORTS, is_loopback, join_address, parse_listen, split_address
 from coord.config.load_access import read_access_rules, read_client
 from coord.config.locations import locate
 from coord.config.schema import (
     Cluster,
     Config,
     Latencies,
+    Listen,
     NodeConfig,
     Security,
     Storage,
@@ -170,9 +172,25 @@ def _read_node(table: Table) -> NodeConfig:
         dns=table.address("dns") if "dns" in table else "",
         zone=table.text("zone"),
         region=table.text("region"),
+        listen=Listen(
+            host=_read_listen(table, "listen"),
+            **{port: _read_listen(table, f"listen_{port}") for port in PORTS},
+        ),
     )
+    if conflict := result.listen_conflict():
+        table.error(*conflict)
     table.finish()
     return result
+
+
+def _read_listen(table: Table, key: str) -> str:
+    if text := table.text(key):
+        try:
+            parse_listen(text, allow_port=key != "listen")
+        except ValueError as error:
+            table.error(key, str(error))
+            return ""
+    return text
 
 
 def _read_timing(table: Table) -> Timing:
@@ -227,20 +245,23 @@ def _read_security(table: Table, directory: Path, nodes: list[NodeConfig]) -> Se
             "create them with `coordctl certs init`, or set insecure = true if all nodes are on "
             "this machine",
         )
-    remote = [
-        address for node in nodes for address in _addresses(node) if not _is_loopback(address)
-    ]
+    # DNS is left out: it is read-only, and has no authentication with certificates either.
+    ports = [(node, port) for node in nodes for port in node.ports if port != "dns"]
+    listening = [node.listen_address(port) for node, port in ports]
+    remote = [join_address(host, number) for host, number in listening if not is_loopback(host)]
+    advertised = [split_address(getattr(node, port))[0] for node, port in ports]
     if insecure is True and remote:
         table.error(
             "insecure",
             f"is for loopback only, but anyone who reaches {remote[0]} could move primaries",
             f'use certificates, or on a private network set insecure = "{INSECURE_ANYWHERE}"',
         )
-    elif insecure and remote:
+    elif insecure and (remote or not all(map(is_loopback, advertised))):
         table.warn("insecure", "anyone who reaches a node can read everything and move primaries")
     paths = {key: directory / file if file else None for key, file in files.items()}
     result = Security(
         insecure=bool(insecure),
+        loopback_only=insecure is True,
         ca=paths["ca"],
         cert=paths["cert"],
         key=paths["key"],
@@ -278,10 +299,10 @@ def _check_nodes(top: Table, nodes: list[tuple[Table, NodeConfig]]) -> None:
     _check_names([(table, node.name) for table, node in nodes])
     used_by: dict[str, str] = {}
     for table, node in nodes:
-        addresses = (*_addresses(node), node.dns)
-        for key, address in zip(("peer", "api", "http", "dns"), addresses, strict=True):
+        for key in node.ports:
+            address = getattr(node, key)
             normalized = address.replace("localhost:", "127.0.0.1:")
-            if address and normalized in used_by:
+            if normalized in used_by:
                 table.error(key, f"{address} is already used by {used_by[normalized]}")
             used_by.setdefault(normalized, f"{table.name}.{key}")
     if not nodes:
@@ -306,15 +327,6 @@ def _check_names(entries: list[tuple[Table, str]]) -> None:
         if name and name in seen:
             table.error("name", f"duplicate name '{name}'")
         seen.add(name)
-
-
-def _addresses(node: NodeConfig) -> tuple[str, str, str]:
-    return node.peer, node.api, node.http
-
-
-def _is_loopback(address: str) -> bool:
-    host = address.rpartition(":")[0].strip("[]")
-    return host in ("", "localhost", "::1") or re.fullmatch(r"127(\.\d+){3}", host) is not None
 
 
 add_aliases(globals())

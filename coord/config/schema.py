@@ -4,13 +4,16 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 from hashlib import sha256
+from itertools import combinations
 from pathlib import Path
 
 from coord.compat import accept_old_keywords, add_aliases
 from coord.config.access import Access
+from coord.config.addresses import PORTS, parse_listen, split_address
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import GroupSpec, Settings
 from coord.errors import ConfigError, Finding
+from coord.limits.sockets import ALL_INTERFACES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,8 +30,26 @@ class Cluster:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Listen:
+    """Where a node listens, if not on its advertised addresses. Only that node uses these values.
+
+    Empty: not set. The value of a single port is "host" or "host:port", and has precedence.
+    """
+
+    host: str = ""
+    """For all ports. "*": all interfaces."""
+    peer: str = ""
+    api: str = ""
+    http: str = ""
+    dns: str = ""
+
+    def applies_to(self, port: str) -> bool:
+        return bool(getattr(self, port) or self.host)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """One node. Addresses are host:port and must be reachable from other hosts."""
+    """One node. Its addresses are the advertised ones: the host:port that others connect to."""
 
     name: NodeName
     peer: str
@@ -41,6 +62,39 @@ class NodeConfig:
     """DNS, for clients that find the primary by name. Empty: not served."""
     zone: str = ""
     region: str = ""
+    listen: Listen = Listen()
+
+    @property
+    def ports(self) -> tuple[str, ...]:
+        """The keys of the ports that this node serves."""
+        return tuple(port for port in PORTS if getattr(self, port))
+
+    def listen_address(self, port: str) -> tuple[str, int]:
+        """The host and the port number on which one of `ports` listens."""
+        host, number = split_address(getattr(self, port))
+        if not self.listen.applies_to(port):
+            return host, number
+        host, own_number = parse_listen(getattr(self.listen, port) or self.listen.host)
+        return host, own_number or number
+
+    def listen_conflict(self) -> tuple[str, str] | None:
+        """The key and the description of a listen setting that cannot work, if there is one."""
+        if self.listen.dns and not self.dns:
+            return "listen_dns", "has no effect, because the node has no `dns` address; add one"
+        for first, second in combinations(self.ports, 2):
+            if not (self.listen.applies_to(first) or self.listen.applies_to(second)):
+                continue  # The advertised addresses of all nodes are compared with each other.
+            (host, number), (other_host, other_number) = map(self.listen_address, (first, second))
+            if number == other_number and (
+                host == other_host or ALL_INTERFACES in (host, other_host)
+            ):
+                own = [f"listen_{port}" for port in (second, first) if getattr(self.listen, port)]
+                return (
+                    own[0] if own else "listen",
+                    f"makes both {first} and {second} listen on port {number}; give them "
+                    f"different numbers with listen_{first} or listen_{second}",
+                )
+        return None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,6 +168,8 @@ class Security:
     """Authentication for the dashboard, metrics and /v1. Load balancer probes are always open."""
     access: tuple[Access, ...] = ()
     """Access rules for gRPC. Ignored if `insecure`, which allows every call."""
+    loopback_only: bool = False
+    """`insecure = true`, as opposed to "really": the node refuses to listen on other addresses."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

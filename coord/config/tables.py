@@ -210,7 +210,7 @@ class Table:
             if host in _WILDCARD_HOSTS:
                 raise _InvalidValue(
                     f"other hosts cannot connect to {host}",
-                    "use the address at which they reach this node",
+                    'use the address at which they reach this node, and add listen = "*"',
                 )
             return text
 

@@ -11,13 +11,16 @@ import shutil
 import signal
 import sys
 import tempfile
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 
+from coord.config.addresses import PORTS, parse_listen
 from coord.config.load import load
+from coord.config.schema import Config
 from coord.daemon.gc_tuning import tune_gc
 from coord.daemon.local import LocalCluster
 from coord.daemon.logs import configure_logging
@@ -30,6 +33,7 @@ from coord.system import ServiceManager, start_thread_pool
 log = logging.getLogger("coord.daemon")
 
 EXIT_BAD_CONFIG, EXIT_FAILURE = 2, 1
+"""After the first, a restart would not help, and the systemd unit does not try one."""
 THREADS = 8
 """For blocking calls. Each peer's name lookup takes one, for a long time if DNS is down."""
 
@@ -42,6 +46,39 @@ def run(main: Coroutine[Any, Any, int]) -> int:
         return asyncio.run(main)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(main)
+
+
+def _check_listen(_: click.Context, option: click.Parameter, value: str | None) -> str | None:
+    if value:
+        try:
+            parse_listen(value, allow_port=option.name != "listen")
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+    return value
+
+
+def _listen_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Adds --listen, and --listen-PORT for each port."""
+    options = [("listen", "HOST", "The host that all ports listen on; '*' for all interfaces.")]
+    options += [
+        (f"listen_{port}", "HOST[:PORT]", f"Where the {port} port listens.") for port in PORTS
+    ]
+    for key, metavar, text in reversed(options):
+        command = click.option(
+            f"--{key.replace('_', '-')}",
+            metavar=metavar,
+            envvar=f"COORD_{key.upper()}",
+            show_envvar=True,
+            callback=_check_listen,
+            help=f"{text} Overrides the node's `{key}`.",
+        )(command)
+    return command
+
+
+def _with_listen(config: Config, name: str, overrides: dict[str, str]) -> Config:
+    own = config.node(name)
+    changed = replace(own, listen=replace(own.listen, **overrides))
+    return replace(config, nodes=tuple(changed if node is own else node for node in config.nodes))
 
 
 @click.group(invoke_without_command=True)
@@ -62,6 +99,7 @@ def run(main: Coroutine[Any, Any, int]) -> int:
     help="Join a running cluster instead of bootstrapping one. Optional: a new node detects this "
     "once it has been added with `coordctl node add`.",
 )
+@_listen_options
 @click.option(
     "--log-format",
     type=click.Choice(["text", "json"]),
@@ -86,6 +124,8 @@ def main(
     joins: bool,
     log_format: str,
     log_level: str,
+    listen: str | None,
+    **port_options: str | None,
 ) -> None:
     """Run one node of a coord cluster.
 
@@ -94,6 +134,9 @@ def main(
     coordd dev                                run a test cluster on this machine
 
     SIGTERM stops the node gracefully. SIGHUP reloads certificates and access rules.
+
+    The exit code is 2 if a restart would not help, such as for an invalid configuration or a
+    removed node, and 1 for other failures.
     """
     configure_logging(as_json=log_format == "json", level=log_level)
     if context.invoked_subcommand is not None:
@@ -102,53 +145,65 @@ def main(
         raise click.UsageError(
             "--config and --node are required: --config cluster.toml --node n1 (or try: coordd dev)"
         )
-    sys.exit(run(_serve_and_exit(config, node, first_start, joins)))
+    given = {"host": listen} | {port: port_options[f"listen_{port}"] for port in PORTS}
+    overrides = {key: value for key, value in given.items() if value}
+    sys.exit(run(_serve_and_exit(config, node, first_start, joins, overrides)))
 
 
-async def _serve_and_exit(path: Path, name: str, first_start: bool, joins: bool) -> int:
+async def _serve_and_exit(
+    path: Path, name: str, first_start: bool, joins: bool, listen: dict[str, str]
+) -> int:
     """Exits the process directly. asyncio's shutdown starts a thread to join the others, which can
     hang forever on a node that has run out of memory."""
     exit_on_fatal_errors(_report_failure, EXIT_FAILURE)
-    code = await _serve(path, name, first_start, joins)
+    code = await _serve(path, name, first_start, joins, listen)
     logging.shutdown()
     os._exit(code)
 
 
-async def _serve(path: Path, name: str, first_start: bool, joins: bool) -> int:
+async def _serve(
+    path: Path, name: str, first_start: bool, joins: bool, listen: dict[str, str]
+) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    reload_requested = asyncio.Event()
+    loop.add_signal_handler(signal.SIGHUP, reload_requested.set)
+    stopping = loop.create_task(stop.wait())
     try:
         loop.set_default_executor(start_thread_pool(THREADS, "coordd"))
         stderr.capture()
-        config = load(path)
+        config = _with_listen(load(path), name, listen)
         for warning in config.warnings:
             log.warning("configuration", extra={"line": warning.line, "finding": warning.message})
-        node = await start_node(
-            config, name, first_start=first_start, joins=joins, load_config=lambda: load(path)
+        starting = loop.create_task(
+            start_node(
+                config, name, first_start=first_start, joins=joins, load_config=lambda: load(path)
+            )
         )
+        await asyncio.wait({stopping, starting}, return_when=asyncio.FIRST_COMPLETED)
+        if starting.cancel():  # It may be waiting for an address.
+            await asyncio.wait({starting})
+            log.info("stopped", extra={"node": name})
+            return 0
+        node = starting.result()
     except CoordError as error:
         click.echo(f"coordd: {error.message}", err=True)
         return EXIT_BAD_CONFIG if isinstance(error, ConfigError) else EXIT_FAILURE
     tune_gc()
-    node_config = config.node(name)
-    log.info(
-        "listening",
-        extra={
-            "node": name,
-            "api": node_config.api,
-            "http": node_config.http,
-            "peer": node_config.peer,
-        },
-    )
+    bound = {port: str(binding) for port, binding in node.bindings.items()}
+    advertised = {f"advertised_{port}": getattr(config.node(name), port) for port in bound}
+    differing = {key: value for key, value in advertised.items() if value not in bound.values()}
+    log.info("listening", extra={"node": name, **bound, **differing})
     manager = ServiceManager()
     async with node:
         loop.add_signal_handler(signal.SIGHUP, node.reload)
+        if reload_requested.is_set():
+            node.reload()
         # Report readiness before joining Raft, which may have to wait for the other nodes.
         manager.notify(READY="1", STATUS=f"node {name} of cluster {config.cluster.name}")
         pinging = loop.create_task(_ping_watchdog(manager))
-        stopping = loop.create_task(stop.wait())
         await asyncio.wait({stopping, node.failure}, return_when=asyncio.FIRST_COMPLETED)
         if node.failure.done():
             stopping.cancel()

@@ -1,4 +1,4 @@
-"""Keeps a node whose state diverged from starting again with the same data directory."""
+"""Keeps a node that diverged or was removed from starting again with the same data directory."""
 
 import logging
 
@@ -8,20 +8,22 @@ from coord.ports import Disk
 log = logging.getLogger("coord.daemon")
 
 MARKER = "diverged"
+REMOVED_MARKER = "removed"
 
 
-def quarantine(disk: Disk, reason: str) -> None:
+def quarantine(disk: Disk, reason: str, marker: str = MARKER) -> None:
     try:
-        disk.append(MARKER, reason.encode())
-        disk.sync(MARKER)
+        disk.append(marker, reason.encode())
+        disk.sync(marker)
         disk.sync_names()
     except OSError as error:
-        # If the node restarts with the same state, the next checkpoint stops it again.
-        log.error("the data directory could not be marked as diverged", extra={"why": str(error)})
+        # If the node restarts, the next checkpoint or its first peer stops it again.
+        log.error(f"the data directory could not be marked as {marker}", extra={"why": str(error)})
 
 
 def check_quarantine(disk: Disk) -> None:
     """Raises ConfigError, after which the systemd unit does not restart the node."""
-    if MARKER in disk.names():
-        reason = disk.read(MARKER).decode(errors="replace")
-        raise ConfigError(f"the data directory has the marker file '{MARKER}': {reason}")
+    for marker in (MARKER, REMOVED_MARKER):
+        if marker in disk.names():
+            reason = disk.read(marker).decode(errors="replace")
+            raise ConfigError(f"the data directory has the marker file '{marker}': {reason}")

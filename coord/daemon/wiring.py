@@ -2,8 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
@@ -17,14 +17,16 @@ from coord.core.state import Group, Slot
 from coord.daemon.credentials import Credentials
 from coord.daemon.gc_tuning import gc_disabled
 from coord.daemon.join_guard import JoinGuard
+from coord.daemon.listen import Binding, choose_bindings
 from coord.daemon.peers import Peers
-from coord.daemon.quarantine import check_quarantine, quarantine
+from coord.daemon.quarantine import REMOVED_MARKER, check_quarantine, quarantine
+from coord.daemon.startup import check_certificates_ready, retry_while_unavailable
 from coord.daemon.telemetry import start_tracing
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.engine.storage.identity import open_identity
+from coord.engine.storage.identity import Identity, open_identity
 from coord.engine.transport.peers import PeerLinks
-from coord.errors import StorageError
+from coord.errors import ConfigError, StorageError, Unavailable
 from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
@@ -57,6 +59,8 @@ class Node:
     coordinator: Coordinator
     server: Server
     http: HttpServer
+    bindings: dict[str, Binding]
+    """Where each port listens, by its key."""
     failure: asyncio.Task[None]
     reload: Callable[[], None]
     """Reloads the certificates and access rules."""
@@ -85,29 +89,50 @@ async def start_node(
     """Starts a node and returns once its ports are open, possibly before it has joined Raft.
 
     `first_start` and `joins`: see `JoinGuard`. `load_config` rereads the configuration for
-    `Node.reload`. Raises ConfigError or StorageError for problems that an operator must fix.
+    `Node.reload`. Raises ConfigError or StorageError for problems that an operator must fix, and
+    Unavailable if an address or a certificate has not become usable in time.
     """
     node_config = config.node(name)
     clock, rng = SystemClock(), SystemRandomSource()
     authorizer = _create_authorizer(config, clock)
+    await retry_while_unavailable(lambda: check_certificates_ready(config, name))
     credentials = Credentials(config, name, authorizer, load_config)
     async with AsyncExitStack() as stack:
         disk = SystemDisk(config.data_dir(name))
         stack.callback(disk.close)
         check_quarantine(disk)
-        identity = open_identity(
-            disk, rng, cluster_id=config.cluster.id, node=node_config.name, create=True
-        )
+        identity = _open_identity(config, node_config.name, disk, rng)
+        bindings = await retry_while_unavailable(lambda: choose_bindings(config, node_config))
         others = [node.name for node in config.nodes if node.name != name]
         guard = JoinGuard(disk, others, first_start=first_start, joins=joins)
         peers = Peers(config, node_config.name, guard, authorizer, identity.incarnation)
         links = _DeferredLinks()
         coordinator, replica, engine = _create_coordinator(config, clock, rng, disk, links, peers)
         removed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        await _connect_peers(config, coordinator, rng, links, peers, credentials, stack, removed)
-        server, http = await _open_ports(
-            config, coordinator, clock, rng, authorizer, credentials, stack
-        )
+
+        def on_removed(reason: str) -> None:
+            if not removed.done():
+                advice = (
+                    f"{reason}. Disable its service: it does not start with this directory again"
+                )
+                quarantine(disk, advice, REMOVED_MARKER)
+                removed.set_exception(ConfigError(f"node {name} cannot continue: {advice}"))
+
+        with _late_bind_errors():
+            await _connect_peers(
+                config,
+                bindings["peer"],
+                coordinator,
+                rng,
+                links,
+                peers,
+                credentials,
+                stack,
+                on_removed,
+            )
+            server, http = await _open_ports(
+                config, bindings, coordinator, clock, rng, authorizer, credentials, stack
+            )
         links.acks = server.acks
         watching = asyncio.get_running_loop().create_task(credentials.watch())
         stack.callback(watching.cancel)
@@ -142,14 +167,38 @@ async def start_node(
             coordinator,
             server,
             http,
+            bindings,
             running,
             credentials.reload,
             stack.pop_all(),
         )
 
 
+def _open_identity(
+    config: Config, name: NodeName, disk: SystemDisk, rng: SystemRandomSource
+) -> Identity:
+    try:
+        return open_identity(disk, rng, cluster_id=config.cluster.id, node=name, create=True)
+    except StorageError as error:
+        if "expected" in error.facts:  # Another node's directory; a restart would not help.
+            raise ConfigError(error.message) from error
+        raise
+
+
+@contextmanager
+def _late_bind_errors() -> Iterator[None]:
+    """The addresses could be bound a moment ago, so a failure now is not a configuration error."""
+    try:
+        yield
+    except ConfigError as error:
+        if isinstance(error.__cause__, OSError | RuntimeError):  # gRPC raises the second.
+            raise Unavailable(error.message) from error
+        raise
+
+
 async def _open_ports(
     config: Config,
+    bindings: dict[str, Binding],
     coordinator: Coordinator,
     clock: SystemClock,
     rng: SystemRandomSource,
@@ -165,7 +214,8 @@ async def _open_ports(
     tracing = start_tracing(coordinator, stack)
     server = await start_server(
         coordinator,
-        address=node_config.api,
+        address=bindings["api"].address,
+        ips=bindings["api"].ips,
         clock=clock,
         rng=rng,
         credentials=credentials.api_credentials(),
@@ -178,7 +228,8 @@ async def _open_ports(
     stack.push_async_callback(server.stop)
     http = await start_http(
         coordinator,
-        address=node_config.http,
+        address=bindings["http"].address,
+        ips=bindings["http"].ips,
         call=server.dispatcher.serve_http,
         tls=credentials.http_context,
         authenticate=authorizer.authenticate_page
@@ -197,11 +248,13 @@ async def _open_ports(
     stack.push_async_callback(http.close)
     server.discovery.on_stale_term = http.metrics.count_stale_term
     server.acks.on_ack = http.metrics.observe_ack
-    if node_config.dns:
+    if binding := bindings.get("dns"):
         # Imported only if DNS is configured.
         from coord.web.dns import start_dns
 
-        dns = await start_dns(coordinator, node_config.dns, connections_max=limits.dns)
+        dns = await start_dns(
+            coordinator, binding.address, connections_max=limits.dns, ips=binding.ips
+        )
         stack.callback(dns.close)
     return server, http
 
@@ -317,29 +370,26 @@ def _create_reporter(
 
 async def _connect_peers(
     config: Config,
+    binding: Binding,
     coordinator: Coordinator,
     rng: SystemRandomSource,
     links: _DeferredLinks,
     peers: Peers,
     credentials: Credentials,
     stack: AsyncExitStack,
-    removed: asyncio.Future[None],
+    on_removed: Callable[[str], None],
 ) -> None:
-    """Starts the peer transport. `removed` fails if a peer reports that this node was removed."""
+    """Starts the peer transport. Calls `on_removed` if a peer reports this node's removal."""
     name = coordinator.name
 
     def connected(peer: NodeName) -> None:
         peers.peer_connected(peer)
         coordinator.connected(peer)
 
-    def on_removed(reason: str) -> None:
-        if not removed.done():
-            removed.set_exception(StorageError(f"node {name} cannot continue: {reason}"))
-
     links.transport = peers.links = PeerLinks(
         name=name,
         addresses={node.name: node.peer for node in config.nodes},
-        listen=config.node(name).peer,
+        listen=binding.address,
         hello=peers.hello,
         rng=rng,
         on_message=coordinator.receive,
@@ -350,5 +400,5 @@ async def _connect_peers(
         tls=credentials.peer_contexts(),
     )
     credentials.on_peer_contexts = links.transport.reload_tls
-    await links.transport.start()
+    await links.transport.start(binding.ips)
     stack.push_async_callback(links.transport.close)

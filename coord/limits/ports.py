@@ -4,12 +4,12 @@ import asyncio
 import errno
 import socket
 import ssl
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from coord.limits.listener import Connection, Listener
 from coord.limits.scheduler import LoopShare
+from coord.limits.sockets import bind_all, bound_ip, resolve
 from coord.ports import Clock
 
 BACKLOG: Final = 256
@@ -25,9 +25,11 @@ They allow about 500 new connections per second, or 150 with TLS."""
 class BoundedPort:
     """Listens on every address of a host. Create it with `open_port`."""
 
-    def __init__(self, listeners: list[Listener]) -> None:
+    def __init__(self, listeners: list[Listener], ips: list[str]) -> None:
         self._listeners = listeners
         self.number = listeners[0].port
+        self.ips = ips
+        """The addresses that were bound."""
 
     def stop_accepting(self) -> None:
         for listener in self._listeners:
@@ -41,20 +43,24 @@ class BoundedPort:
 
 
 async def open_port(
-    host: str | None,
+    host: str,
     port: int,
     factory: Callable[[Connection], asyncio.Protocol],
     *,
     clock: Clock,
     limit: int,
     tls: ssl.SSLContext | None = None,
+    ips: Sequence[str] = (),
 ) -> BoundedPort:
-    """`host`: None for all interfaces. Its addresses divide `limit` equally. Raises OSError."""
+    """Binds `ips`, or else the addresses of `host` ("*": all interfaces). They divide `limit`
+    equally. Raises OSError."""
     cost_s = TLS_CONNECTION_COST_S if tls else CONNECTION_COST_S
     share = LoopShare(clock, ACCEPT_SHARE)
-    sockets = [_PacedSocket(sock, share, cost_s) for sock in await _bind(host, port)]
+    bound = bind_all(ips or await resolve(host), port, socket.SOCK_STREAM, BACKLOG)
+    sockets = [_PacedSocket(sock, share, cost_s) for sock in bound]
     each = max(1, limit // len(sockets))
-    return BoundedPort([Listener(sock, factory, limit=each, tls=tls) for sock in sockets])
+    listeners = [Listener(sock, factory, limit=each, tls=tls) for sock in sockets]
+    return BoundedPort(listeners, [bound_ip(sock) for sock in sockets])
 
 
 class _PacedSocket(socket.socket):
@@ -74,26 +80,3 @@ class _PacedSocket(socket.socket):
             raise OSError(errno.EBUSY, "too many new connections")
         self._share.charge(None, self._cost_s)
         return accepted
-
-
-async def _bind(host: str | None, port: int) -> list[socket.socket]:
-    """Skips addresses that this machine lacks (often IPv6), provided that one remains."""
-    found = await asyncio.get_running_loop().getaddrinfo(
-        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-    )
-    sockets: list[socket.socket] = []
-    missing = OSError(errno.EADDRNOTAVAIL, "the host has no address")
-    with ExitStack() as opened:
-        for family, _, _, _, address in dict.fromkeys(found):
-            try:
-                sock = socket.create_server(address, family=family, backlog=BACKLOG)
-            except OSError as error:
-                if error.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
-                    raise
-                missing = error
-            else:
-                sockets.append(opened.enter_context(sock))
-        if not sockets:
-            raise missing
-        opened.pop_all()
-    return sockets

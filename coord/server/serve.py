@@ -1,7 +1,7 @@
 """Starts and stops the gRPC server of one node."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -96,6 +96,7 @@ async def start_server(
     authorizer: Authorizer | None = None,
     config: Config | None = None,
     wrapper: Wrapper | None = None,
+    ips: Sequence[str] = (),
 ) -> Server:
     """Serves `coordinator` at `address` (host:port; with port 0 the kernel chooses).
 
@@ -105,6 +106,7 @@ async def start_server(
     `authorizer`: None allows every call.
     `config`: the timing settings to check against measurements; None disables that check.
     `wrapper`: applied to every handler of coord's own services, for tracing.
+    `ips`: bound instead of the addresses of the host.
 
     Raises ConfigError if the address cannot be bound.
     """
@@ -149,7 +151,7 @@ async def start_server(
         ),
         **_handlers(interceptor, reflection_pb2.DESCRIPTOR, partial(getattr, reflection_service)),
     }
-    server, port = create_server(services, address, credentials, connections_max)
+    server, port = create_server(services, address, credentials, connections_max, ips)
     await server.start()
     background = (
         asyncio.create_task(scheduler.run()),

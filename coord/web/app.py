@@ -1,6 +1,7 @@
 """The HTTP server: opens the port and assembles routes and middleware."""
 
 import ssl
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -74,6 +75,7 @@ async def start_http(
     sessions: OperatorSessions | None = None,
     authorize: Authorize | None = None,
     connections_max: int = HTTP_MAX,
+    ips: Sequence[str] = (),
 ) -> HttpServer:
     """Serve the node's HTTP endpoints on `address` ("host:port"; port 0 picks a free one).
 
@@ -83,7 +85,8 @@ async def start_http(
     to that caller. `sessions` lets operators sign in and make changes; None makes the port read-
     only.
 
-    Raises ConfigError if the port cannot be opened.
+    `ips` are bound instead of the addresses of the host. Raises ConfigError if the port cannot be
+    opened.
     """
     host, port = _parse_address(address)
     clock, call = SystemClock(), partial(call_in_task, call)
@@ -113,7 +116,9 @@ async def start_http(
     assert runner.server is not None
     factory = admission.guards.factory(runner.server)
     try:
-        server = await open_port(host, port, factory, clock=clock, limit=connections_max, tls=tls)
+        server = await open_port(
+            host, port, factory, clock=clock, limit=connections_max, tls=tls, ips=ips
+        )
     except OSError as error:
         events.close()
         metrics.close()

@@ -3,7 +3,9 @@
 import asyncio
 import logging
 import socket
-from contextlib import ExitStack, suppress
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from coord.errors import ConfigError
@@ -12,6 +14,7 @@ from coord.limits.listener import Connection
 from coord.limits.logs import RateLimitedLog
 from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare
+from coord.limits.sockets import bind_all, resolve
 from coord.node.port import Coordinator
 from coord.system import SystemClock
 from coord.web.dns_records import QUERY_BYTES_MAX, DnsResponder
@@ -24,6 +27,9 @@ IDLE_S: Final = 5.0
 """Time limit for one query and response over TCP; resolvers do not keep connections open."""
 UNREAD_BYTES_MAX: Final = 16_384
 """Limit for pipelined queries on one connection. Exceeding it aborts the connection."""
+IP_PKTINFO: Final = 8
+"""From linux/in.h. Python has it from 3.12."""
+PKTINFO_BYTES: Final = 64
 
 
 class _StreamProtocol(asyncio.StreamReaderProtocol):
@@ -53,17 +59,22 @@ class DnsServer:
         self._log = RateLimitedLog(log)
         self._tasks: set[asyncio.Task[None]] = set()
         self._connections: set[Connection] = set()
-        self._udp: socket.socket | None = None
+        self._udp: list[socket.socket] = []
         self._tcp: BoundedPort | None = None
 
-    async def open(self, host: str, port: int, connections_max: int = DNS_MAX) -> None:
+    async def open(
+        self, host: str, port: int, connections_max: int = DNS_MAX, ips: Sequence[str] = ()
+    ) -> None:
+        ips = ips or await resolve(host)
         self._tcp = await open_port(
-            host, port, self._create_protocol, clock=self._clock, limit=connections_max
+            host, port, self._create_protocol, clock=self._clock, limit=connections_max, ips=ips
         )
-        self._udp = await _bind_udp(host, port)
+        self._udp = bind_all(ips, port, socket.SOCK_DGRAM)
         self.tcp_port = self._tcp.number
-        self.udp_port = self._udp.getsockname()[1]
-        self._track(asyncio.create_task(self._serve_udp(self._udp)))
+        self.udp_port = self._udp[0].getsockname()[1]
+        for number, sock in enumerate(self._udp):
+            _request_destinations(sock)
+            self._track(asyncio.create_task(self._serve_udp(sock, f"udp{number}")))
 
     def close(self) -> None:
         for task in self._tasks:
@@ -72,10 +83,10 @@ class DnsServer:
             connection.abort()
         if self._tcp is not None:
             self._tcp.stop_accepting()
-        if self._udp is not None:
-            asyncio.get_running_loop().remove_reader(self._udp.fileno())
-            self._udp.close()
-            self._udp = None
+        for sock in self._udp:
+            asyncio.get_running_loop().remove_reader(sock.fileno())
+            sock.close()
+        self._udp = []
 
     def _track(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
@@ -88,8 +99,8 @@ class DnsServer:
             self._log.exception("unexpected exception while answering a DNS query")
             return None
 
-    async def _serve_udp(self, sock: socket.socket) -> None:
-        await self._share.run("udp", self._answer_datagrams(sock), wait_s=None)
+    async def _serve_udp(self, sock: socket.socket, client: str) -> None:
+        await self._share.run(client, self._answer_datagrams(sock), wait_s=None)
 
     async def _answer_datagrams(self, sock: socket.socket) -> None:
         """Reads only while the share has time, so the kernel drops a flood at no cost to the event
@@ -97,12 +108,12 @@ class DnsServer:
         while True:
             with suppress(OSError):  # Includes a full send buffer: the answer is dropped.
                 try:
-                    packet, address = sock.recvfrom(QUERY_BYTES_MAX + 1)
+                    packet, received, _, address = sock.recvmsg(QUERY_BYTES_MAX + 1, PKTINFO_BYTES)
                 except BlockingIOError:
                     await _wait_until_readable(sock)
                     continue
                 if answer := self._answer(packet):
-                    sock.sendto(answer, address)
+                    sock.sendmsg([answer], [_source(*item) for item in received], 0, address)
             await asyncio.sleep(0)
 
     def _create_protocol(self, connection: Connection) -> asyncio.Protocol:
@@ -148,22 +159,23 @@ class DnsServer:
         return True
 
 
-async def _bind_udp(host: str, port: int) -> socket.socket:
-    """Binds the first of the host's addresses that works. Raises OSError."""
-    failure = OSError(f"{host} has no address")
-    addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-    for family, kind, _, _, address in addresses:
-        try:
-            with ExitStack() as opened:
-                sock = opened.enter_context(socket.socket(family, kind))
-                sock.setblocking(False)
-                sock.bind(address)
-                opened.pop_all()
-        except OSError as error:
-            failure = error
-        else:
-            return sock
-    raise failure
+def _request_destinations(sock: socket.socket) -> None:
+    """Resolvers ignore an answer from another address than the one they asked. On all interfaces,
+    the kernel would choose the source address by the route."""
+    if sys.platform != "linux":
+        return
+    if sock.family == socket.AF_INET6:
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+    else:
+        sock.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
+
+
+def _source(level: int, kind: int, pktinfo: bytes) -> tuple[int, int, bytes]:
+    """Makes a query's destination the answer's source. The interface index, which is last in
+    in6_pktinfo and first in in_pktinfo, is cleared so that routing chooses the interface."""
+    if level == socket.IPPROTO_IPV6:
+        return level, kind, pktinfo[:-4] + bytes(4)
+    return level, kind, bytes(4) + pktinfo[4:]
 
 
 async def _wait_until_readable(sock: socket.socket) -> None:
@@ -179,16 +191,21 @@ async def _wait_until_readable(sock: socket.socket) -> None:
 
 
 async def start_dns(
-    coordinator: Coordinator, address: str, *, connections_max: int = DNS_MAX
+    coordinator: Coordinator,
+    address: str,
+    *,
+    connections_max: int = DNS_MAX,
+    ips: Sequence[str] = (),
 ) -> DnsServer:
     """Serve DNS on `address` ("host:port"; port 0 picks free ones).
 
-    Raises ConfigError if a port cannot be opened.
+    `ips` are bound instead of the addresses of the host. Raises ConfigError if a port cannot be
+    opened.
     """
     host, _, port = address.rpartition(":")
     server = DnsServer(DnsResponder(coordinator))
     try:
-        await server.open(host.strip("[]"), int(port), connections_max)
+        await server.open(host.strip("[]"), int(port), connections_max, ips)
     except OSError as error:
         server.close()
         raise ConfigError(

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from coord.agent.health.http_routes import document, passes
 from coord.agent.member import ManagedMember
+from coord.config.addresses import is_loopback, join_address
 from coord.errors import InvalidArgument, NotFound
 from coord.limits.http import HttpGuards
 from coord.limits.ports import BoundedPort, open_port
@@ -26,6 +27,19 @@ BIND_RETRY_S: Final = 1.0
 RESUME_S: Final = 1.0
 """How long a request waits for an agent that has just replaced another."""
 METHODS: Final = ("GET", "HEAD", "OPTIONS")
+
+
+def _log_addresses(host: str, listener: BoundedPort) -> None:
+    bound = ", ".join(join_address(ip, listener.number) for ip in listener.ips)
+    log.info("listening for health checks on %s", bound)
+    if not is_loopback(host) and all(map(is_loopback, listener.ips)):
+        log.warning(
+            "%s resolves to %s on this machine, so load balancers on other machines cannot "
+            'connect; set [http] listen to an IP address, or to "*:%d"',
+            host,
+            ", ".join(listener.ips),
+            listener.number,
+        )
 
 
 class HttpServer:
@@ -52,13 +66,13 @@ class HttpServer:
         while True:
             try:
                 listener = await open_port(
-                    None if host == "*" else host,
+                    host,
                     port,
                     self._guards.factory(self._http),
                     clock=self._clock,
                     limit=CONNECTIONS_MAX,
                 )
-            except (OSError, UnicodeError) as error:
+            except OSError as error:
                 state = f"cannot listen on {host}:{port}: {error}"
                 if state != self.state:
                     self.state = state
@@ -66,6 +80,7 @@ class HttpServer:
                 await asyncio.sleep(BIND_RETRY_S)
             else:
                 self.state = f"{host}:{port}"
+                _log_addresses(host, listener)
                 return listener
 
     async def _handle(self, request: web.BaseRequest) -> web.Response:

@@ -16,13 +16,15 @@ import asyncio
 import logging
 import socket
 import ssl
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 
 from google.protobuf.message import DecodeError
 
+from coord.config.addresses import join_address, split_address
 from coord.core.ids import NodeName
 from coord.engine.transport.connection import Link
 from coord.errors import ConfigError
+from coord.limits import sockets
 from coord.limits.listener import Connection, Listener
 from coord.limits.logs import RateLimitedLog
 from coord.ports import RandomSource
@@ -103,7 +105,7 @@ class PeerLinks:
         self._tasks: set[asyncio.Task[None]] = set()
         self._warnings: dict[NodeName | None, set[str]] = {}
         self._limited_log = RateLimitedLog(log)
-        self._listener: Listener | None = None
+        self._listeners: list[Listener] = []
 
     @property
     def connected(self) -> Mapping[NodeName, Link]:
@@ -118,15 +120,16 @@ class PeerLinks:
     def reload_tls(self, tls: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
         """Uses these contexts for new connections. Existing links stay."""
         self._tls = tls
-        if self._listener is not None:
-            self._listener.tls = tls[0]
+        for listener in self._listeners:
+            listener.tls = tls[0]
 
-    async def start(self) -> None:
-        """Listens and starts dialing. Raises ConfigError if the address cannot be bound."""
+    async def start(self, ips: Sequence[str] = ()) -> None:
+        """Listens and starts dialing. `ips` are bound instead of the addresses of `listen`'s host.
+        Raises ConfigError if the address cannot be bound."""
         host, port = split_address(self.address)
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
-            sock = socket.create_server((host, port), family=family, backlog=BACKLOG)
+            ips = ips or await sockets.resolve(host)
+            bound = sockets.bind_all(ips, port, socket.SOCK_STREAM, BACKLOG)
         except OSError as error:
             unknown = isinstance(error, socket.gaierror)
             remedy = "Is the host name correct?" if unknown else "Is the node already running?"
@@ -135,15 +138,18 @@ class PeerLinks:
                 f"{error.strerror}. {remedy} Otherwise give it another `peer` address",
                 address=self.address,
             ) from error
-        bound = sock.getsockname()
-        self.address = f"[{bound[0]}]:{bound[1]}" if ":" in bound[0] else f"{bound[0]}:{bound[1]}"
-        self._listener = Listener(
-            sock,
-            self._accept,
-            limit=INBOUND_MAX,
-            tls=self._tls[0] if self._tls else None,
-            handshake_timeout_s=HELLO_TIMEOUT_S,
-        )
+        self.address = join_address(*bound[0].getsockname()[:2])
+        self._listeners = [
+            Listener(
+                sock,
+                self._accept,
+                # Each further listener needs two descriptors of its own.
+                limit=max(1, (INBOUND_MAX + 2) // len(bound) - 2),
+                tls=self._tls[0] if self._tls else None,
+                handshake_timeout_s=HELLO_TIMEOUT_S,
+            )
+            for sock in bound
+        ]
         self._spawn(self._keep_alive())
         self._start_dialers()
 
@@ -178,8 +184,8 @@ class PeerLinks:
         self._links.clear()
         for link in links:
             link.abort()
-        if self._listener is not None:
-            await self._listener.close()
+        for listener in self._listeners:
+            await listener.close()
         await asyncio.sleep(0)  # Transports close their sockets in the next iteration.
 
     # ---- dialing and accepting ----
@@ -393,12 +399,6 @@ class PeerLinks:
 
 def _refusal(reason: str, *, removed: bool) -> peer_pb2.Envelope:
     return peer_pb2.Envelope(refusal=peer_pb2.Refusal(reason=reason, removed=removed))
-
-
-def split_address(address: str) -> tuple[str, int]:
-    """ValueError if it is not host:port."""
-    host, _, port = address.rpartition(":")
-    return host.strip("[]"), int(port)
 
 
 async def _connect(address: str) -> socket.socket:

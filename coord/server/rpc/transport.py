@@ -1,14 +1,16 @@
 """Creates the grpc.aio server: its options, its TLS credentials and its port."""
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 import grpc
 import grpc.aio
 
+from coord.config.addresses import join_address, split_address
 from coord.config.tls import Identity
 from coord.errors import ConfigError
+from coord.limits.sockets import ALL_INTERFACES, wildcard
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
 
 # In quotes: this class takes parameters in its type stubs only.
@@ -65,6 +67,7 @@ def create_server(
     address: str,
     credentials: grpc.ServerCredentials | None,
     connections_max: int,
+    ips: Sequence[str] = (),
 ) -> tuple[grpc.aio.Server, int]:
     """Returns the server, not started, and its port. Raises ConfigError if it cannot bind."""
     logging.getLogger("grpc._cython.cygrpc").addFilter(_is_not_a_disconnect)
@@ -74,16 +77,21 @@ def create_server(
         urgent = {method: methods[method] for method in methods.keys() & OWN_QUEUE}
         server.add_registered_method_handlers(name, urgent)
         server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, methods)])
+    hosts = [wildcard() if ip == ALL_INTERFACES else ip for ip in ips]
+    targets = [join_address(host, split_address(address)[1]) for host in hosts]
     try:
-        if credentials is None:
-            return server, server.add_insecure_port(address)
-        return server, server.add_secure_port(address, credentials)
+        for target in targets or [address]:
+            if credentials is None:
+                port = server.add_insecure_port(target)
+            else:
+                port = server.add_secure_port(target, credentials)
     except RuntimeError as error:
         raise ConfigError(
             f"cannot listen for clients on {address}: the port is in use (by another node?) or the "
             f"address is not this machine's; check with: ss -ltnp",
             address=address,
         ) from error
+    return server, port
 
 
 def server_credentials(

@@ -1,0 +1,65 @@
+"""Parses and classifies the addresses that a node listens on."""
+
+import ipaddress
+import re
+from typing import Final
+
+from coord.limits.sockets import ALL_INTERFACES
+
+PORTS: Final = ("peer", "api", "http", "dns")
+"""A node's ports. Each is the key of an advertised address in [[node]]."""
+
+_HOST_NAME: Final = re.compile(r"(?![\d.]+$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
+_BRACKETED: Final = re.compile(r"\[([^\]]*:[^\]]*)\](?::(.*))?")
+
+
+def split_address(address: str) -> tuple[str, int]:
+    """Raises ValueError if it is not host:port."""
+    host, _, port = address.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
+def join_address(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def parse_listen(text: str, *, allow_port: bool = True) -> tuple[str, int | None]:
+    """Parses "host" or "host:port". Raises ValueError with a message for the user.
+
+    0.0.0.0 and :: both give ALL_INTERFACES, because gRPC binds both families for either.
+    """
+    port: str | None
+    if bracketed := _BRACKETED.fullmatch(text):
+        host, port = bracketed.groups()
+    elif text.count(":") == 1:
+        host, port = text.split(":")
+    else:
+        host, port = text, None
+    ip = parse_ip(host)
+    if ip is None and host != ALL_INTERFACES and not _HOST_NAME.fullmatch(host):
+        examples = '"*" (all interfaces) or "10.0.0.1"' + (', or "*:7001"' if allow_port else "")
+        raise ValueError(f"{text[:60]!r} has no valid host; write for example {examples}")
+    if port is not None and not allow_port:
+        raise ValueError(
+            "applies to all ports and takes only a host; to change a port number, use "
+            "listen_peer, listen_api, listen_http or listen_dns"
+        )
+    if port is not None and not (re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) < 65_536):
+        raise ValueError(f"{port[:60]!r} is not a port: use 1 to 65535")
+    is_wildcard = ip is not None and ip.is_unspecified
+    return ALL_INTERFACES if is_wildcard else host, None if port is None else int(port)
+
+
+def parse_ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    """None for a host name. An IPv4-mapped address gives the IPv4 address."""
+    try:
+        ip = ipaddress.ip_address(host)
+    except ValueError:
+        return None
+    return getattr(ip, "ipv4_mapped", None) or ip
+
+
+def is_loopback(host: str) -> bool:
+    """Judges the text and resolves no name."""
+    ip = parse_ip(host)
+    return host == "localhost" if ip is None else ip.is_loopback
