@@ -1,0 +1,1 @@
+"""Parsers for the times and time windows that people type. Ambiguous input is an error."""
