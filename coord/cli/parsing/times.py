@@ -2,7 +2,7 @@
 
 import re
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 
 import click
 
@@ -24,7 +24,7 @@ def parse_future_time(text: str) -> datetime:
     now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000).astimezone()
     try:
         at = parse_time(text, now)
-        if at < now or (at == now and not text.startswith("+")):
+        if at.astimezone(UTC) < now:
             raise click.BadParameter(f"{text!r} is in the past.")
     except (ValueError, OverflowError) as error:
         raise click.BadParameter(f"{text!r} is not a time: {error}. Examples: {EXAMPLES}.") from None

@@ -85,7 +85,7 @@ def _translate_hours(start: str, end: str) -> str:
     last = "24:00" if end in ("24:00", "24:00:00", "midnight") else _format_clock(end)
     # "9:00-5:00" may be a working day, and "2pm-4:00" an afternoon.
     may_be_pm = not end_meridiem and _may_be_12_hour(end) and last <= first
-    if may_be_pm and (start_meridiem or first < "13:00"):
+    if may_be_pm and (start_meridiem or (first < "13:00" and end[1] == ":")):
         raise unclear
     return f"{first}-{last}"
 
