@@ -32,7 +32,7 @@ _HOURS = re.compile(
     rf"(?:(?P<days>.+?)[,:]? )??(?:from )?(?P<start>{CLOCK}|\d\d?(?={_TO}\d\d?{MERIDIEM})){_TO}"
     rf"(?P<end>{CLOCK})(?P<zone>.*)"
 )
-_DATE = r"\d{4}[-/.]\d\d?[-/.]\d\d?|[\w ,.]+ \d{4}|\d\d?[-/.]\d\d?[-/.]\d+"
+_DATE = r"\d{4}[-/.]\d\d?[-/.]\d\d?|\w+\.? \w+[.,]? \d{4}|\d\d?[-/.]\d\d?[-/.]\d+"
 _DATES = re.compile(rf"({_DATE})(?:(?: ?/ ?|{_TO})({_DATE}))?")
 _SEPARATOR = re.compile(r"; ?|(?:(?<=:\d\d)|(?<=-\d\d)|(?<=[ap]m)|(?<=utc)), ?|, ?(?=\d{4}-)")
 
