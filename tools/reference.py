@@ -8,7 +8,7 @@ import click
 
 from coord.agent.cli import agent
 from coord.cli.main import cli
-from coord.config.tables import format_duration
+from coord.config.durations import format_duration
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.daemon.main import main as coordd
 from coord.web.metrics import list_metrics

@@ -21,9 +21,10 @@ from google.protobuf.message import Message
 from coord.cli.output.errors import exit_code, print_error
 from coord.cli.output.pipes import echo_verbatim
 from coord.cli.output.render import WIDTH, sanitize
-from coord.config.tables import duration_ms
+from coord.config.durations import InvalidDuration, parse_duration_ms
 from coord.errors import CoordError, InvalidArgument
 from coord.system import SystemRandomSource
+from coord.wire.api import DURATION_MAX_MS
 from coord.wire.json import to_json_dict
 
 Response = TypeVar("Response", bound=Message)
@@ -31,9 +32,15 @@ Response = TypeVar("Response", bound=Message)
 
 def parse_duration(text: str) -> int:
     """Parse a duration in the syntax of cluster.toml and return milliseconds."""
-    ms = duration_ms(text.replace(" ", ""))
-    if ms is None:
-        raise click.BadParameter(f"{text!r} is not a duration: use e.g. 1500ms, 3s or 1m30s.")
+    try:
+        # Spaces have no meaning in the short form, so "1 500ms" is 1500 ms.
+        ms = parse_duration_ms(
+            text.replace(" ", "") if re.fullmatch(r"[\d. dhms]+", text) else text
+        )
+    except InvalidDuration as error:
+        raise click.BadParameter(f"{text!r} {error}.") from None
+    if ms > DURATION_MAX_MS:
+        raise click.BadParameter(f"{text!r} is longer than 10,000 years.")
     return ms
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from coord.compat import add_aliases
 from coord.config.addresses import PORTS, is_loopback, join_address, parse_listen, split_address
+from coord.config.durations import format_duration
 from coord.config.load_access import read_access_rules, read_client
 from coord.config.locations import locate
 from coord.config.schema import (
@@ -22,7 +23,7 @@ from coord.config.schema import (
     Timing,
     WebAuth,
 )
-from coord.config.tables import Findings, Table, format_duration
+from coord.config.tables import Findings, Table
 from coord.config.timing import analyze_timing, describe_violation
 from coord.core.fsm.admin import validate_spec
 from coord.core.ids import GroupName, NodeName

@@ -10,6 +10,7 @@ from difflib import get_close_matches
 from enum import IntEnum
 from typing import Any, Final, TypeVar
 
+from coord.config.durations import InvalidDuration, format_duration, parse_duration_ms
 from coord.config.locations import Path, line_of
 from coord.core.ids import NAME, NAME_RULE
 from coord.core.spec import LONGEST_MS
@@ -24,11 +25,6 @@ COMMAND_MAX: Final = 4000
 INTEGER_MAX: Final = 2**63 - 1
 """The largest integer that the Raft log can store."""
 
-_DURATION: Final = re.compile(
-    r"(?:(?P<d>\d{1,9})d)?(?:(?P<h>\d{1,9})h)?(?:(?P<m>\d{1,9})m(?!s))?"
-    r"(?:(?P<s>\d{1,9}(?:\.\d{1,3})?)s)?(?:(?P<ms>\d{1,12})ms)?"
-)
-_UNITS_MS: Final = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 _RATIO: Final = re.compile(r"(\d{1,9}(?:\.\d{1,4})?) ?(%|ppm)")
 _HOST: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,252})|\[[0-9A-Fa-f:.%]+\]")
 _WILDCARD_HOSTS: Final = ("0.0.0.0", "[::]", "[::0]")
@@ -146,12 +142,11 @@ class Table:
         """A duration such as "1m30s", in ms."""
 
         def check(text: str) -> int:
-            ms = duration_ms(text)
-            if ms is None:
-                raise _InvalidValue(
-                    f"{_brief(text)} is not a duration",
-                    'write for example "1500ms", "3s" or "1m30s"',
-                )
+            try:
+                ms = parse_duration_ms(text)
+            except InvalidDuration as error:
+                cause, _, remedy = str(error).partition("; ")
+                raise _InvalidValue(f"{_brief(text)} {cause}", remedy) from None
             if not least_ms <= ms <= LONGEST_MS:
                 raise _InvalidValue(
                     f"must be between {format_duration(least_ms)} and ten years, not {text}"
@@ -267,23 +262,6 @@ class Table:
 
 class _InvalidValue(Exception):
     """Raised by a reader's check, with a message and optionally a suggestion."""
-
-
-def duration_ms(text: str) -> int | None:
-    """Parses a duration, so "1m30s" gives 90_000. Returns None if it is invalid."""
-    match = _DURATION.fullmatch(text)
-    if not text or match is None:
-        return None
-    return sum(
-        round(float(number) * _UNITS_MS[unit])
-        for unit, number in match.groupdict().items()
-        if number is not None
-    )
-
-
-def format_duration(ms: int) -> str:
-    """The inverse of `duration_ms`: 1500 -> "1.5s"."""
-    return f"{ms / 1000:g}s" if ms >= 1000 else f"{ms}ms"
 
 
 def _only_tables(values: list[Any]) -> list[dict[str, Any]]:

@@ -147,7 +147,11 @@ def test_windows_are_sent_as_every_node_parses_them(canonical, texts):
         assert canonical_windows([text]) == [canonical], text
 
 
-@given(st.lists(st.sampled_from(["Sat 02:00-04:00", "22:00-05:00", "2026-12-20/2027-01-05"]), min_size=1))
+@given(
+    st.lists(
+        st.sampled_from(["Sat 02:00-04:00", "22:00-05:00", "2026-12-20/2027-01-05"]), min_size=1
+    )
+)
 def test_printed_list_of_windows_reads_back(windows):
     assert canonical_windows([", ".join(windows)]) == windows
 

@@ -189,9 +189,9 @@ def test_a_wrong_cluster_is_refused(load_config: Loader, old: str, new: str, mes
 @pytest.mark.parametrize(
     ("more", "message"),
     [
-        ('[timing]\nlease_default = "3 s"', "'3 s' is not a duration; write for example"),
+        ('[timing]\nlease_default = "3"', "'3' has no unit; write for example"),
         ('[timing]\nlease_default = ""', "'' is not a duration"),
-        ('[timing]\nlease_default = "0.0001s"', "is not a duration"),
+        ('[timing]\nlease_default = "0.0001s"', "must be between 100ms and"),
         ('[timing]\nlease_default = "99999d"', "must be between 100ms and ten years"),
         (
             '[timing]\nlease_default = "2m"',

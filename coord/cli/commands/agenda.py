@@ -1,13 +1,12 @@
 """`coordctl agenda`: scheduled operations, which the API calls appointments."""
 
 from collections.abc import Iterable, Iterator
-from datetime import datetime, timedelta
 
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.completion import GROUP
-from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
+from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
 from coord.cli.output.render import (
     WARN,
     Cell,
@@ -18,28 +17,6 @@ from coord.cli.output.render import (
     timezone_name,
 )
 from coord.cli.rpc.endpoints import connect
-from coord.system import SystemClock
-
-
-def parse_future_time(text: str) -> datetime:
-    """Parse a future time: "02:00", "2026-12-24 02:00" (optionally with offset or Z), or "+2h"."""
-    now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000).astimezone()
-    if text.startswith("+"):
-        return now + timedelta(milliseconds=parse_duration(text[1:]))
-    try:
-        if len(text) <= 5:
-            clock = datetime.strptime(text, "%H:%M").time()
-            today = datetime.combine(now.date(), clock).astimezone()
-            return today if today > now else today + timedelta(days=1)
-        at = datetime.fromisoformat(text)
-    except ValueError:
-        raise click.BadParameter(
-            f"{text!r} is not a time: use 02:00, '2026-12-24 02:00' or +2h."
-        ) from None
-    at = at if at.tzinfo else at.astimezone()
-    if at <= now:
-        raise click.BadParameter(f"{text!r} is in the past.")
-    return at
 
 
 def schedule(settings: Settings, operation: types_pb2.Appointment, change: ChangeOptions) -> None:

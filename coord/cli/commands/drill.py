@@ -21,6 +21,7 @@ from coord.cli.output.render import (
     timezone_name,
     wrap,
 )
+from coord.cli.parsing.windows import canonical_windows
 from coord.cli.rpc.endpoints import connect
 
 KINDS = ["switchover", "crash", "freeze"]
@@ -147,7 +148,12 @@ def schedule_drill(
         raise click.UsageError("Specify a group, --list or --cancel ID.")
     else:
         operation = types_pb2.Appointment(
-            group=group, act="drill", kind=kind, reason=reason, within=within, blocked=blocked
+            group=group,
+            act="drill",
+            kind=kind,
+            reason=reason,
+            within=canonical_windows(within),
+            blocked=canonical_windows(blocked),
         )
         if every:
             operation.every.FromMilliseconds(every)

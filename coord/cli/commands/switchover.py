@@ -6,12 +6,13 @@ from datetime import datetime
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.cli.commands.agenda import parse_future_time, schedule
+from coord.cli.commands.agenda import schedule
 from coord.cli.commands.completion import GROUP, MEMBER
 from coord.cli.options import ChangeOptions, Command, Settings, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, WARN, colorize, wrap
 from coord.cli.output.transitions import format_delay, format_movement
+from coord.cli.parsing.times import parse_future_time
 from coord.cli.rpc.endpoints import connect
 
 SWITCHOVER_TIMEOUT_MS = 30_000
@@ -34,7 +35,10 @@ FAILOVER_TIMEOUT_MS = 90_000
 )
 @click.option("--reason", default="", help="Recorded in the history.")
 @click.option(
-    "--at", type=parse_future_time, metavar="TIME", help="Schedule it for later, e.g. 02:00 or +2h."
+    "--at",
+    type=parse_future_time,
+    metavar="TIME",
+    help="Schedule it for later, e.g. 02:00, 'Sat 2am' or +2h.",
 )
 @mutating
 @click.pass_obj

@@ -7,7 +7,14 @@ from datetime import UTC, date, datetime, time, timedelta
 import click
 
 from coord.cli.options import parse_duration
-from coord.cli.parsing.words import CLOCK, find_month, find_weekday, normalize, parse_clock, parse_date
+from coord.cli.parsing.words import (
+    CLOCK,
+    find_month,
+    find_weekday,
+    normalize,
+    parse_clock,
+    parse_date,
+)
 from coord.cli.parsing.zones import OFFSET, localize, wall_time
 from coord.system import SystemClock
 
@@ -27,7 +34,9 @@ def parse_future_time(text: str) -> datetime:
         if at.astimezone(UTC) < now:
             raise click.BadParameter(f"{text!r} is in the past.")
     except (ValueError, OverflowError) as error:
-        raise click.BadParameter(f"{text!r} is not a time: {error}. Examples: {EXAMPLES}.") from None
+        raise click.BadParameter(
+            f"{text!r} is not a time: {error}. Examples: {EXAMPLES}."
+        ) from None
     return at
 
 
