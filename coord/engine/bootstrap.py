@@ -20,6 +20,17 @@ ORIGIN = "origin"
 NO_COMMAND = b"\x01"
 """The entry at the snapshot's index: a no-op, in the library's encoding."""
 FIRST_TERM = 1
+REPLACED_PREFIX = "replaced-"
+"""Of the subdirectories that hold what a restore has moved aside."""
+
+
+def used_names(disk: Disk) -> list[str]:
+    """The directory's contents, without earlier data and what a file system keeps in its root."""
+    return [
+        name
+        for name in disk.names()
+        if name not in ("lost+found", ".snapshot", ".zfs") and not name.startswith(REPLACED_PREFIX)
+    ]
 
 
 def create_data_dir(
@@ -32,7 +43,7 @@ def create_data_dir(
     """
     try:
         disk.lock()
-        if disk.names():
+        if used_names(disk):
             raise StorageError(
                 f"the data directory of node {node} is not empty. Move its contents away if they "
                 "are no longer needed, or set storage.dir to a new directory"

@@ -1,39 +1,31 @@
 """`coordctl backup`: save, inspect and restore the replicated state.
 
-A backup file is one line of JSON (see it with `head -1`) followed by a serialized
-coord.store.v1.State. The header gives the state's length and SHA-256, so truncation is detected.
-
 `restore` contacts no node: it writes the data directories of a new cluster. The same backup,
 cluster ID and epoch produce the same state on every machine, and the nodes compare that state
 before they join.
 """
 
-import json
-import os
 import shlex
-from datetime import UTC, datetime
-from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
 import click
 
-from coord.api.v1 import admin_pb2
+from coord.cli.backup_file import format_time, read_backup, write_backup
+from coord.cli.backup_sources import from_any_node, from_data_directory, from_majority
 from coord.cli.options import CommandGroup, Settings
 from coord.cli.output.prompts import confirm_or_exit
-from coord.cli.output.render import WARN, colorize, format_ms, format_size, wrap
+from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
 from coord.cli.rpc.endpoints import connect
 from coord.config import Config, load
 from coord.core.fsm.restore import epoch_at, restore_state
-from coord.core.ids import LogIndex
+from coord.core.leases import expiry_wait_ms
 from coord.core.state import State
-from coord.errors import ConfigError, CoordError, StorageError
-from coord.system import SystemClock, SystemDisk, SystemRandomSource
-from coord.wire.states import decode_state, encode_state
+from coord.errors import ConfigError
+from coord.system import SystemClock
+from coord.wire.states import encode_state
 
-FORMAT = "coord backup 1"
-MAX_HEADER_BYTES = 4096
-"""Maximum length of the header line in bytes; a real one has about 300."""
+BACKUP_FILE = click.Path(path_type=Path, dir_okay=False, exists=True, readable=False)
 
 
 @click.group(cls=CommandGroup)
@@ -44,59 +36,71 @@ def backup() -> None:
 @backup.command()
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@click.option(
+    "--stale",
+    is_flag=True,
+    help="Need no majority: use the most advanced node. Recent changes may be missing.",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, readable=False),
+    metavar="DIR",
+    help="Read the data directory of a stopped node, such as /var/lib/coord/n1, without changing "
+    "it. Recent changes may be missing.",
+)
 @click.pass_obj
-def save(settings: Settings, file: Path, force: bool) -> None:
+def save(settings: Settings, file: Path, force: bool, stale: bool, data_dir: Path | None) -> None:
     """Save a consistent copy of the state of a running cluster.
+
+    If the cluster has lost its majority, use --stale or --data-dir.
 
     Protect the file like a password: it contains what is needed to impersonate members' sessions.
 
     \b
-    Example:
+    Examples:
       coordctl backup save coord-$(date +%F).backup
+      coordctl backup save --stale survivor.backup
     """
     if file.exists() and not force:
         raise click.UsageError(f"{file} exists: choose another name, or add --force.")
     if not file.absolute().parent.is_dir():
         raise click.UsageError(f"directory {file.parent} does not exist.")
-    response = connect(settings).call(admin_pb2.BackupRequest(), admin_pb2.BackupResponse)
-    if sha256(response.state).hexdigest() != response.sha256:
-        raise CoordError("the state was corrupted in transit; nothing was saved. Try again")
-    header = {
-        "format": FORMAT,
-        "cluster_id": response.header.cluster_id,
-        "applied_index": response.header.applied_index,
-        "taken_at": datetime.fromtimestamp(SystemClock().wall_ms() // 1000, UTC).isoformat(),
-        "bytes": len(response.state),
-        "sha256": response.sha256,
-    }
-    write_atomically(file, json.dumps(header).encode() + b"\n" + response.state)
+    if data_dir:
+        if file.absolute().parent.resolve().is_relative_to(data_dir.resolve()):
+            raise click.UsageError(f"{file} is inside the data directory: save it elsewhere.")
+        taken = from_data_directory(data_dir)
+    elif stale:
+        taken, skipped = from_any_node(connect(settings))
+        for reason in skipped:
+            warn(reason)
+    else:
+        taken = from_majority(connect(settings))
+    header = write_backup(file, taken)
+    warn_if_stale(header)
     if settings.as_json:
         settings.show_json({"file": str(file), **header})
     else:
         click.echo(
-            f"{file}: {format_size(len(response.state))}, "
-            f"state at log index {header['applied_index']}"
+            f"{file}: {format_size(len(taken.state))}, state at log index {taken.applied_index}"
         )
         click.echo(f"To inspect it: coordctl backup inspect {file}")
 
 
-def write_atomically(file: Path, content: bytes) -> None:
-    """Write the file atomically and durably, readable only by its owner."""
-    name, temporary = file.name, f".{file.name}.{os.getpid()}"
-    disk = SystemDisk(file.absolute().parent)
-    try:
-        disk.append(temporary, content)
-        disk.sync(temporary)
-        disk.rename(temporary, name)
-        disk.sync_names()
-    except OSError as error:
-        raise StorageError(f"{file} cannot be written: {error.strerror}") from error
-    finally:
-        disk.close()
+def warn(text: str) -> None:
+    click.echo(colorize(wrap(f"warning: {printable(text)}", indent="  "), WARN), err=True)
+
+
+def warn_if_stale(header: dict[str, Any]) -> None:
+    if header.get("stale"):
+        warn(
+            f"this backup may be stale: it comes from {header.get('source')}, and no majority "
+            "confirmed it. It lacks changes that only other nodes received, and may include "
+            "requests whose outcome was unknown."
+        )
 
 
 @backup.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
+@click.argument("file", type=BACKUP_FILE)
 @click.pass_obj
 def inspect(settings: Settings, file: Path) -> None:
     """Verify a backup and summarize its contents. Works offline.
@@ -105,51 +109,28 @@ def inspect(settings: Settings, file: Path) -> None:
     Example:
       coordctl backup inspect coord-2026-03-02.backup
     """
-    summary = summarize_backup(file)
+    header, state = read_backup(file)
+    summary = summarize_backup(header, state)
     if settings.as_json:
         settings.show_json({**summary, "highest_term_text": str(summary["highest_term"])})
         return
     width = max(map(len, summary))
     for name, value in summary.items():
         text = ", ".join(value) if isinstance(value, list) else value
+        if name == "stale":
+            text = "possibly" if value else "no"
         click.echo(f"{name.replace('_', ' '):{width}}  {text}")
+    warn_if_stale(header)
 
 
-def read_backup(file: Path) -> tuple[dict[str, Any], State]:
-    """Return the header and the state. Raises StorageError for an invalid or damaged file."""
-    try:
-        with file.open("rb") as reader:
-            line = reader.readline(MAX_HEADER_BYTES)
-            stored = reader.read()
-    except OSError as error:
-        raise StorageError(f"{file} cannot be read: {error.strerror}") from error
-    try:
-        header = json.loads(line)
-        kind, _ = header["format"], header["taken_at"]
-        length, digest = header["bytes"], header["sha256"]
-    except (ValueError, TypeError, KeyError):
-        kind = ""
-    if kind != FORMAT:
-        raise StorageError(f"{file} is not a coord backup (its first line is not a backup header)")
-    if len(stored) != length or sha256(stored).hexdigest() != digest:
-        raise StorageError(
-            f"{file} is damaged: wrong length or checksum ({len(stored)} of {length} bytes). "
-            f"Use another backup"
-        )
-    try:
-        return header, decode_state(stored)
-    except ValueError as error:
-        raise StorageError(
-            f"{file} is intact, but this version cannot read it ({error}): use the version that "
-            f"saved it, or a newer one"
-        ) from error
-
-
-def summarize_backup(file: Path) -> dict[str, Any]:
+def summarize_backup(header: dict[str, Any], state: State) -> dict[str, Any]:
     """Return the summary that `backup inspect` prints."""
-    header, state = read_backup(file)
+    newest = [records[-1].at_ms for records in (state.audit, *state.history.values()) if records]
     return {
         "taken_at": header["taken_at"],
+        "stale": bool(header.get("stale")),
+        **{key: header[key] for key in ("source", "last_raft_term") if key in header},
+        "last_change_at": format_time(max(newest)) if newest else "",
         "cluster_name": state.settings.cluster_name,
         "cluster_id": state.settings.cluster_id,
         "applied_index": state.applied,
@@ -165,7 +146,7 @@ def summarize_backup(file: Path) -> dict[str, Any]:
 
 
 @backup.command()
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True))
+@click.argument("file", type=BACKUP_FILE)
 @click.option(
     "--node",
     "names",
@@ -179,43 +160,74 @@ def summarize_backup(file: Path) -> dict[str, Any]:
     help="Restore epoch, as printed on the first machine. Default: the minutes since 2025, so "
     "that each restore has a higher one.",
 )
+@click.option(
+    "--move-aside",
+    is_flag=True,
+    help="If a data directory is not empty, move its contents into its subdirectory replaced-N.",
+)
 @click.option("--yes", is_flag=True, help="Confirm that the old cluster is permanently stopped.")
 @click.pass_obj
 def restore(
-    settings: Settings, file: Path, names: tuple[str, ...], epoch: int | None, yes: bool
+    settings: Settings,
+    file: Path,
+    names: tuple[str, ...],
+    epoch: int | None,
+    move_aside: bool,
+    yes: bool,
 ) -> None:
     """Create a NEW cluster from a backup after the old one has lost its quorum.
 
     --config is the new cluster's file, which needs a different [cluster] id. The new nodes must be
-    stopped and their data directories empty. After they start, no primary is granted until the old
-    cluster's longest lease has expired.
+    stopped. After they start, no primary is granted until the old cluster's longest lease has
+    expired. Run as root, it gives the files to the owner of the storage directory.
 
     \b
     Examples:
       coordctl backup restore last.backup --config new.toml              # all nodes on this machine
       coordctl backup restore last.backup --config new.toml --node n1    # on n1's machine
     """
+    # Imported here because it loads the engine, which no other command needs.
+    from coord.daemon.restore_target import check_target, write_target
+
     if settings.config is None:
         raise click.UsageError("specify the new cluster's configuration: --config new.toml")
     config = load(settings.config)
-    _, state = read_backup(file)
-    nodes = [config.node(name).name for name in names or [node.name for node in config.nodes]]
+    header, state = read_backup(file)
+    selected = dict.fromkeys(names or [node.name for node in config.nodes])
+    nodes = [config.node(name).name for name in selected]
     initial = build_initial_state(config, state, epoch)
+    warn_if_stale(header)
+    for node in nodes:
+        old = check_target(config.data_dir(node), initial, move_aside=move_aside)
+        same_cluster = old and old.settings.cluster_id == state.settings.cluster_id
+        if old and same_cluster and old.applied > state.applied:
+            warn(
+                f"the old data of node {node} goes further (log index {old.applied}) than the "
+                f"backup ({state.applied}). `coordctl backup save --data-dir` can read it."
+            )
     if not yes:
         confirm_restore(state)
     stored = encode_state(initial)
+    moved: dict[str, str] = {}
     for node in nodes:
-        write_data_directory(config, node, initial.applied, stored)
+        if path := write_target(
+            config.data_dir(node), node, initial, stored, move_aside=move_aside
+        ):
+            moved[node] = str(path)
     remaining = [node.name for node in config.nodes if node.name not in nodes]
     command = ["coordctl", "backup", "restore", str(file), "--config", str(settings.config)]
-    command += ["--epoch", str(initial.settings.epoch)]
+    command += ["--epoch", str(initial.settings.epoch), *(["--move-aside"] if move_aside else [])]
     next_commands = [shlex.join([*command, "--node", name]) for name in remaining]
     if settings.as_json:
         summary = {"cluster_id": config.cluster.id, "epoch": initial.settings.epoch, "nodes": nodes}
-        settings.show_json({**summary, "quiet_ms": initial.quiet_ms, "next": next_commands})
+        settings.show_json(
+            {**summary, "quiet_ms": initial.quiet_ms, "next": next_commands, "moved": moved}
+        )
         return
     for node in nodes:
         click.echo(f"Restored node {node} in {config.data_dir(node)}")
+        if node in moved:
+            click.echo(f"Its old data is in {moved[node]}")
     if next_commands:
         click.echo("Restore each remaining node on its own machine, with the same epoch:")
         for line in next_commands:
@@ -241,30 +253,13 @@ def build_initial_state(config: Config, state: State, epoch: int | None) -> Stat
         )
     try:
         epoch = epoch or epoch_at(SystemClock().wall_ms(), old.epoch)
-        return restore_state(state, config.cluster.id, epoch, cluster_name=config.cluster.name)
+        initial = restore_state(state, config.cluster.id, epoch, cluster_name=config.cluster.name)
     except ValueError as error:
         raise ConfigError(f"cannot restore this backup: {error}") from None
-
-
-def write_data_directory(config: Config, node: str, index: LogIndex, stored: bytes) -> None:
-    # Imported here because it loads the engine, which no other command needs.
-    from coord.engine.bootstrap import create_data_dir
-
-    directory = config.data_dir(node)
-    disk = SystemDisk(directory)
-    try:
-        create_data_dir(
-            disk,
-            SystemRandomSource(),
-            cluster_id=config.cluster.id,
-            node=config.node(node).name,
-            index=index,
-            state=stored,
-        )
-    except StorageError as error:
-        raise StorageError(f"{directory}: {error.message}") from None
-    finally:
-        disk.close()
+    # The old cluster may have allowed longer leases after the backup was taken.
+    configured_ms = expiry_wait_ms(config.timing.lease_max_ms, old.drift_ppm)
+    initial.quiet_ms = max(initial.quiet_ms, configured_ms)
+    return initial
 
 
 def confirm_restore(state: State) -> None:

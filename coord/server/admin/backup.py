@@ -17,6 +17,9 @@ from coord.wire.states import encode_state
 
 Result = TypeVar("Result")
 
+BARRIER_MS = 5_000
+"""How long a consistent backup waits for a majority, unless the deadline is earlier."""
+
 
 class Backups:
     def __init__(self, coordinator: Coordinator, headers: Headers) -> None:
@@ -28,7 +31,7 @@ class Backups:
         self, request: admin_pb2.BackupRequest, call: Call
     ) -> admin_pb2.BackupResponse:
         if not request.stale:
-            await self._coordinator.read_barrier()
+            await self._coordinator.read_barrier(timeout_ms=min(call.timeout_ms, BARRIER_MS))
         # One at a time, because each holds a copy of the state and competes for the GIL.
         async with self._lock:
             state = self._coordinator.state.copy()

@@ -1,0 +1,126 @@
+"""The backup file: one line of JSON (see it with `head -1`), then a serialized
+coord.store.v1.State.
+
+The header gives the state's length and SHA-256, so truncation is detected. Readers ignore keys that
+they do not know.
+"""
+
+import json
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+from coord.core.state import State
+from coord.errors import Conflict, StorageError
+from coord.system import SystemClock, SystemDisk, SystemRandomSource
+from coord.wire.states import decode_state
+
+FORMAT = "coord backup 1"
+MAX_HEADER_BYTES = 4096
+"""Maximum length of the header line in bytes; a real one has about 300."""
+MAX_SOURCE_LENGTH = 200
+"""Keeps the header within its limit, even if JSON escapes every character."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backup:
+    state: bytes
+    cluster_id: str
+    applied_index: int
+    stale_source: str = ""
+    """The node or directory that the state came from, if no majority confirmed it."""
+    last_raft_term: int = 0
+    """Of the source's log. Set only with `stale_source`."""
+
+
+def format_time(wall_ms: int) -> str:
+    return datetime.fromtimestamp(wall_ms // 1000, UTC).isoformat()
+
+
+def write_backup(file: Path, backup: Backup) -> dict[str, Any]:
+    """Write the file and return its header. After an error, an existing file is unchanged."""
+    header = {
+        "format": FORMAT,
+        "cluster_id": backup.cluster_id,
+        "applied_index": backup.applied_index,
+        "taken_at": format_time(SystemClock().wall_ms()),
+        "bytes": len(backup.state),
+        "sha256": sha256(backup.state).hexdigest(),
+        "stale": bool(backup.stale_source),
+    }
+    if backup.stale_source:
+        _check_not_older(file, backup)
+        header["source"] = backup.stale_source[-MAX_SOURCE_LENGTH:]
+        header["last_raft_term"] = backup.last_raft_term
+    _write_atomically(file, json.dumps(header).encode() + b"\n" + backup.state)
+    return header
+
+
+def _check_not_older(file: Path, backup: Backup) -> None:
+    """A node that was cut off or stopped may know less than the backup that it would replace."""
+    try:
+        header, state = read_backup(file)
+    except StorageError:
+        return
+    if state.settings.cluster_id != backup.cluster_id:
+        raise Conflict(
+            f"{file} is a backup of cluster '{state.settings.cluster_id}', and a stale backup of "
+            f"'{backup.cluster_id}' may be older. Nothing was saved: choose another file name"
+        )
+    # A confirmed backup records no Raft term, so only the indexes are compared with it.
+    raft_term = header.get("last_raft_term", backup.last_raft_term)
+    if (backup.last_raft_term, backup.applied_index) < (raft_term, state.applied):
+        raise Conflict(
+            f"{file} (log index {state.applied}) is more recent than {backup.stale_source} (log "
+            f"index {backup.applied_index}). Nothing was saved: keep it, or choose another name"
+        )
+
+
+def _write_atomically(file: Path, content: bytes) -> None:
+    """Write the file atomically and durably, readable only by its owner."""
+    temporary = f".{file.name}.{SystemRandomSource().token(4).hex()}"
+    with closing(SystemDisk(file.absolute().parent)) as disk:
+        try:
+            disk.append(temporary, content)
+            disk.sync(temporary)
+            disk.rename(temporary, file.name)
+            disk.sync_names()
+        except OSError as error:
+            raise StorageError(f"{file} cannot be written: {error.strerror}") from error
+        finally:
+            with suppress(OSError):
+                disk.remove(temporary)
+
+
+def read_backup(file: Path) -> tuple[dict[str, Any], State]:
+    """Return the header and the state. Raises StorageError for an invalid or damaged file."""
+    try:
+        with file.open("rb") as reader:
+            line = reader.readline(MAX_HEADER_BYTES)
+            stored = reader.read()
+    except OSError as error:
+        remedy = ". Run this command with sudo" if isinstance(error, PermissionError) else ""
+        raise StorageError(f"{file} cannot be read: {error.strerror}{remedy}") from error
+    try:
+        header = json.loads(line)
+        kind, _ = header["format"], header["taken_at"]
+        length, digest = header["bytes"], header["sha256"]
+    except (ValueError, TypeError, KeyError):
+        kind = ""
+    if kind != FORMAT:
+        raise StorageError(f"{file} is not a coord backup (its first line is not a backup header)")
+    if len(stored) != length or sha256(stored).hexdigest() != digest:
+        raise StorageError(
+            f"{file} is damaged: wrong length or checksum ({len(stored)} of {length} bytes). "
+            f"Use another backup"
+        )
+    try:
+        return header, decode_state(stored)
+    except ValueError as error:
+        raise StorageError(
+            f"{file} is intact, but this version cannot read it ({error}): use the version that "
+            f"saved it, or a newer one"
+        ) from error

@@ -1,0 +1,92 @@
+"""Where `coordctl backup save` gets the state: a majority, a single node, or a data directory."""
+
+from hashlib import sha256
+from pathlib import Path
+
+from coord.api.v1 import admin_pb2
+from coord.cli.backup_file import Backup
+from coord.cli.rpc.client import ClusterClient
+from coord.errors import Conflict, CoordError, Unavailable
+from coord.wire.states import encode_state
+
+FROM_DISK = "on a stopped node: coordctl backup save FILE --data-dir DIR"
+
+
+def from_majority(cluster: ClusterClient) -> Backup:
+    try:
+        response = cluster.call(admin_pb2.BackupRequest(), admin_pb2.BackupResponse)
+    except Unavailable as error:
+        raise Unavailable(
+            f"{error.message.partition('; nothing was changed')[0]}. Nothing was saved",
+            next="start the nodes. If a majority is lost: coordctl backup save FILE --stale\n"
+            f"       or, {FROM_DISK}",
+        ) from None
+    return _to_backup(response)
+
+
+def from_any_node(cluster: ClusterClient) -> tuple[Backup, list[str]]:
+    """Return the most advanced node's state, and a warning for each node that gave none."""
+    request = admin_pb2.BackupRequest(stale=True)
+    try:
+        responses, errors = cluster.call_each(request, admin_pb2.BackupResponse)
+    except Unavailable as error:
+        cause = (
+            _describe(error) if _needed_majority(error) else f"{error.message}. Nothing was saved"
+        )
+        raise Unavailable(cause, next=FROM_DISK) from None
+    backups = [_to_backup(response) for response in responses]
+    if len(ids := sorted({backup.cluster_id for backup in backups})) > 1:
+        raise Conflict(
+            f"the nodes belong to different clusters ({', '.join(ids)}). Nothing was saved",
+            next="select the nodes of one cluster with -e HOST:PORT",
+        )
+    # An older node answers only after a majority has confirmed its state, which is better still.
+    best = max(backups, key=lambda b: (not b.stale_source, b.last_raft_term, b.applied_index))
+    skipped = [
+        f"{endpoint} was not compared: {_describe(error)}"
+        for endpoint, error in sorted(errors.items())
+    ]
+    return best, skipped if best.stale_source else []
+
+
+def from_data_directory(directory: Path) -> Backup:
+    # Imported here because it loads the engine, which no other command needs.
+    from coord.daemon.stopped_node import read_stopped_node
+
+    stored = read_stopped_node(directory)
+    return Backup(
+        state=encode_state(stored.state),
+        cluster_id=stored.state.settings.cluster_id,
+        applied_index=stored.state.applied,
+        stale_source=f"directory {directory.absolute()}",
+        last_raft_term=stored.last_raft_term,
+    )
+
+
+def _to_backup(response: admin_pb2.BackupResponse) -> Backup:
+    if sha256(response.state).hexdigest() != response.sha256:
+        raise CoordError("the state was corrupted in transit; nothing was saved. Try again")
+    if not response.HasField("stale"):
+        return Backup(
+            state=response.state,
+            cluster_id=response.header.cluster_id,
+            applied_index=response.header.applied_index,
+        )
+    return Backup(
+        state=response.state,
+        cluster_id=response.stale.cluster_id,
+        applied_index=response.stale.last_index,
+        stale_source=f"node {response.header.node}",
+        last_raft_term=response.stale.last_raft_term,
+    )
+
+
+def _needed_majority(error: Exception) -> bool:
+    """Only older releases wait for a majority despite `stale`, and their wording is fixed."""
+    return "got no majority" in str(error)
+
+
+def _describe(error: Exception) -> str:
+    if not _needed_majority(error):
+        return str(error)
+    return "a node of an older release ignores --stale. Stop it, and use --data-dir"
