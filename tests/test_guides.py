@@ -159,11 +159,25 @@ def test_nodes_guide_performs_a_rolling_upgrade(cluster_shell: GuideShell) -> No
 
 
 def test_backup_guide_recovers_from_quorum_loss(cluster_shell: GuideShell) -> None:
-    cluster_shell.run("coordctl pause payments --reason upgrade")
-    cluster_shell.run_guide("backup.md", until="**5. Wait.**")
+    guide = (ROOT / "docs/backup.md").read_text()
+    blocks = re.findall(r"^```sh\n(.*?)^```", guide, re.M | re.S)
+    nightly, stale, stop, last, new_id, epoch, restore, start, check = blocks
+    data = cluster_shell.root / "var/lib/coord"
+
+    def on_every_machine(commands: str) -> str:
+        return "".join(commands.replace("n1", node) for node in ("n1", "n2", "n3"))
+
+    cluster_shell.run(nightly)
+    n1 = cluster_shell.environment["COORD_ENDPOINTS"].partition(",")[0]
+    cluster_shell.run(f"coordctl -e {n1} pause payments --reason upgrade")
+    cluster_shell.run("systemctl disable coordd@n2; systemctl disable coordd@n3")
+    cluster_shell.run("rm -r /var/lib/coord/n[23]; mkdir /var/lib/coord/n1/lost+found")
+    cluster_shell.run(stale + stop + last + new_id + epoch + on_every_machine(restore + start))
     cluster_shell.run(
         "until coordctl status --timeout 2s | grep -q ', leader n[123] '; do sleep 0.2; done"
     )
-    output = cluster_shell.run_guide("backup.md", since="**5. Wait.**")
+    output = cluster_shell.run(check)
     assert "paused" in output
     assert "from a backup of 'shop-1'" in output
+    assert (data / "n1/replaced-1/identity").exists()
+    assert (data / "n1/lost+found").exists()
