@@ -1,6 +1,7 @@
 """The HAProxy configuration and the virtual IP script in deploy/."""
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -48,6 +49,14 @@ ip netns exec new "$1" add 10.9.9.100/24 eth0
 def test_the_shipped_haproxy_configuration_is_valid() -> None:
     config = DEPLOY / "haproxy/haproxy.cfg"
     subprocess.run(("/usr/sbin/haproxy", "-c", "-q", "-f", config), check=True)
+
+
+def test_the_haproxy_configurations_differ_only_in_tls() -> None:
+    plain, secure = (
+        re.sub(r" *#.*\n", "", (DEPLOY / "haproxy" / name).read_text())
+        for name in ("haproxy.cfg", "haproxy-tls.cfg")
+    )
+    assert re.sub(r" *default-server ssl .*\n| verifyhost \w+", "", secure) == plain
 
 
 @pytest.mark.needs("namespaces")
