@@ -16,7 +16,6 @@ from coord.config.certs import issue
 from tools.harness.secure_cluster import SecureCluster
 
 ROOT = Path(__file__).parents[2]
-NODES_NAME = "nodes.coord.internal"
 MAIN = """
 daemon off;
 master_process off;

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import coord
 from coord.client.channel import Tls
-from tests.cluster.nginx import NODES_NAME, find_nginx, nginx
+from tests.cluster.nginx import find_nginx, nginx
 from tools.harness.secure_cluster import SecureCluster
 
 ROUTES = ("token", "certificate", "nginx")
@@ -32,9 +32,7 @@ async def open_route(folder: Path, kind: str) -> AsyncIterator[Route]:
     if kind == "nginx":
         find_nginx()
     settings = '[[group]]\nname = "payments"\nlease = "3s"\n'
-    cluster = SecureCluster(
-        folder, settings, require_client_cert=kind != "token", hosts=[NODES_NAME]
-    )
+    cluster = SecureCluster(folder, settings, require_client_cert=kind != "token")
     async with cluster, AsyncExitStack() as stack:
         route = Route(cluster, cluster.endpoints, cluster.variables("member"))
         if kind == "nginx":

@@ -139,6 +139,9 @@ async def test_nginx_grants_nothing_without_a_token_and_skips_a_dead_node(tmp_pa
 
 async def test_nginx_refuses_nodes_whose_certificates_lack_the_name(tmp_path: Path) -> None:
     find_nginx()
-    async with SecureCluster(tmp_path, "") as cluster, nginx(cluster) as address:
+    cluster = SecureCluster(tmp_path, "")
+    # Each address then belongs to another node than nginx expects.
+    cluster.nodes = {name: cluster.nodes[name] for name in ("n2", "n3", "n1")}
+    async with cluster, nginx(cluster) as address:
         assert "502" in await run(Route(cluster, [address], cluster.variables("member")), "list")
         assert "certificate does not match" in (tmp_path / "nginx.log").read_text()
