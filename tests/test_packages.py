@@ -114,6 +114,12 @@ def test_the_container_files_are_consistent() -> None:
         assert service["command"][-1] == name
         assert f"{name}:{config.storage.dir}" in service["volumes"]
         assert service["cap_drop"] == ["ALL"]
+    services = compose["services"].values()
+    assert {(service["image"], service["pull_policy"]) for service in services} == {
+        ("coord", "never")
+    }
+    assert sum("build" in service for service in services) == 1
+    context = (ROOT / ".dockerignore").read_text().splitlines()
     lines = re.sub(r"\\\n", " ", (folder / "Dockerfile").read_text()).splitlines()
     steps = [line.split() for line in lines if line and not line.startswith("#")]
     instructions = [
@@ -132,6 +138,7 @@ def test_the_container_files_are_consistent() -> None:
     for step in steps:
         if step[0] == "COPY" and not step[1].startswith("--from"):
             assert all((ROOT / source).exists() for source in step[1:-1])
+            assert all(f"!{source}" in context for source in step[1:-1])
 
 
 def test_the_lowest_allowed_versions_are_those_that_the_generated_code_needs() -> None:

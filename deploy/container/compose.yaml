@@ -6,9 +6,8 @@ name: coord
 
 x-node: &node
   image: coord
-  build:
-    context: ../..
-    dockerfile: deploy/container/Dockerfile
+  # n1 builds the image for all three. An image of this name in a registry is somebody else's.
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 15s
   read_only: true
@@ -20,6 +19,9 @@ x-node: &node
 services:
   n1:
     <<: *node
+    build:
+      context: ../..
+      dockerfile: deploy/container/Dockerfile
     command: [--config, /etc/coord/cluster.toml, --node, n1]
     ports: ["127.0.0.1:7101:7101", "127.0.0.1:7201:7201"]
     volumes: ["./cluster.toml:/etc/coord/cluster.toml:ro", "n1:/var/lib/coord"]
