@@ -21,6 +21,7 @@ PROGRAMS = {
     "mariadb": ("mariadbd", "mariadb-server"),
     "ping": ("ping", "iputils-ping"),
     "postgres": ("initdb", "postgresql"),
+    "prometheus": ("prometheus", "prometheus"),
     "promtool": ("promtool", "prometheus"),
     "redis": ("redis-server", "redis-server"),
     "systemd": ("systemd-analyze", "systemd"),
