@@ -268,6 +268,7 @@ def _read_security(table: Table, directory: Path, nodes: list[NodeConfig]) -> Se
         key=paths["key"],
         require_client_cert=table.flag("require_client_cert", True),
         pages=WebAuth(table.one_of("pages", "open", ("open", "token", "certificate"))),
+        http_read_only=table.flag("http_read_only", False),
     )
     table.finish()
     return result

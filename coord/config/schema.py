@@ -166,6 +166,8 @@ class Security:
     and client certificates are ignored. Nodes always need certificates."""
     pages: WebAuth = WebAuth.OPEN
     """Authentication for the dashboard, metrics and /v1. Load balancer probes are always open."""
+    http_read_only: bool = False
+    """Nobody can sign in to the dashboard, so the HTTP port changes nothing, even if `insecure`."""
     access: tuple[Access, ...] = ()
     """Access rules for gRPC. Ignored if `insecure`, which allows every call."""
     loopback_only: bool = False

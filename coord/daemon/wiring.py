@@ -237,7 +237,9 @@ async def _open_ports(
         else None,
         authorize=authorizer.authorize,
         connections_max=limits.http,
-        sessions=OperatorSessions(
+        sessions=None
+        if config.security.http_read_only
+        else OperatorSessions(
             authorizer,
             server.dispatcher.serve_http,
             clock,
