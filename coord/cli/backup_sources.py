@@ -82,8 +82,8 @@ def _to_backup(response: admin_pb2.BackupResponse) -> Backup:
 
 
 def _needed_majority(error: Exception) -> bool:
-    """Only older releases wait for a majority despite `stale`, and their wording is fixed."""
-    return "got no majority" in str(error)
+    """Only older releases wait for a majority despite `stale`."""
+    return "no majority" in str(error)
 
 
 def _describe(error: Exception) -> str:

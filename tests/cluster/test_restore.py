@@ -4,10 +4,14 @@ import asyncio
 import sys
 from pathlib import Path
 
+import grpc.aio
 import pytest
 
 import coord
+from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.cli.backup_file import read_backup
 from coord.core.ids import TERM_COUNTER_BITS
+from coord.core.state import State
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
 
@@ -90,3 +94,40 @@ async def test_nodes_with_different_initial_states_form_no_cluster(tmp_path: Pat
                 await asyncio.sleep(0.05)
         with pytest.raises(Unavailable):
             await cluster.ready(timeout_s=1)
+
+
+@pytest.mark.parametrize("snapshots", [False, True])
+async def test_a_lone_survivor_gives_a_backup_with_every_acknowledged_change(
+    tmp_path: Path, snapshots: bool
+) -> None:
+    cluster = LocalCluster(tmp_path, settings=SETTINGS)
+    if snapshots:
+        text = cluster.config.read_text()
+        cluster.config.write_text(text.replace("[storage]", "[storage]\nsnapshot_every = 100"))
+    data, groups = tmp_path / "data/n1", {"payments"}
+
+    async def save(name: str, *options: str) -> State:
+        endpoints = ",".join(cluster.endpoints)
+        await coordctl(tmp_path, "backup", "save", str(tmp_path / name), "-e", endpoints, *options)
+        return read_backup(tmp_path / name)[1]
+
+    async with asyncio.timeout(2 * TIMEOUT_S), cluster:
+        async with grpc.aio.insecure_channel(cluster.nodes["n1"].api) as channel:
+            admin, done = admin_pb2_grpc.AdminServiceStub(channel), False
+            while not done:
+                done = not snapshots or (data / "snapshot").exists()
+                groups.add(name := f"g{len(groups)}")
+                await admin.CreateGroup(admin_pb2.CreateGroupRequest(name=name))
+        await asyncio.gather(cluster.kill("n2"), cluster.kill("n3"))
+        assert (await save("running", "--stale")).groups.keys() == groups
+
+        await cluster.kill("n1")
+        from_disk = await save("stopped", "--data-dir", str(data))
+        assert from_disk.groups.keys() == groups
+
+        await cluster.start("n1")
+        while not await cluster.status("n1"):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        assert await save("restarted", "--stale") == from_disk
+        # The entries that the backup replayed are still not applied on the node.
+        assert (await cluster.status("n1")).header.applied_index < from_disk.applied

@@ -71,3 +71,19 @@ async def test_the_previous_release_refuses_data_of_a_higher_level(
         await cluster.start("n1")
         await cluster.ready()
         assert await feature_level(cluster) == 3
+
+
+async def test_a_survivor_of_the_previous_release_gives_a_backup_from_its_disk(
+    tmp_path, previous_release
+):
+    backup = str(tmp_path / "survivor.backup")
+    cluster = LocalCluster(tmp_path / "c", nodes=2, places=[run_from(previous_release)] * 2)
+    async with asyncio.timeout(100), cluster:
+        await coordctl(cluster, "group", "create", "shards", "-e", cluster.nodes["n1"].api)
+        await cluster.kill("n2")
+        refusal = await coordctl(cluster, "backup", "save", backup, "--stale", fails=True)
+        assert "older release ignores --stale" in refusal
+        await cluster.kill("n1")
+        await coordctl(cluster, "backup", "save", backup, f"--data-dir={cluster.folder}/data/n1")
+        assert "payments, shards" in await coordctl(cluster, "backup", "inspect", backup)
+        await succeeds(previous_release, cluster, "-c", COORDCTL, "backup", "inspect", backup)

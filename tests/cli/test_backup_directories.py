@@ -1,0 +1,182 @@
+"""`coordctl backup` on data directories: reading a stopped node's, and restoring into one."""
+
+import json
+import os
+import shutil
+import stat
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from coord.cli.backup_file import read_backup
+from coord.core.commands import PutGroup
+from coord.core.state import GroupSpec, Settings, State
+from coord.engine.bootstrap import create_data_dir
+from coord.engine.storage.journal import Journal
+from coord.engine.stored_log import COMMAND
+from coord.system import SystemDisk, SystemRandomSource
+from coord.wire.commands import encode_command
+from coord.wire.states import encode_state
+from tests.cli.test_backup import write_new_config
+from tests.requirements import unavailable
+
+DATA = Path("data/n1")
+JOURNAL = DATA / "journal-0000000001"
+FILE = Path("one.backup")
+OWNER = (4321, 8765)
+
+
+def create_groups(*names, raft_term=2):
+    """Appends to the journal, with one write per group."""
+    with closing(SystemDisk(DATA)) as disk:
+        journal = Journal(disk)
+        journal.open()
+        for name in names:
+            command = encode_command(PutGroup(request_id=name, name=name, spec=GroupSpec()))
+            journal.add(COMMAND + command, journal[-1][1] + 1, raft_term)
+            journal.sync()
+
+
+def contents(directory=DATA):
+    return {path.name: path.read_bytes() for path in directory.iterdir() if path.is_file()}
+
+
+def flip(file, offset):
+    data = bytearray(file.read_bytes())
+    data[offset] ^= 1
+    file.write_bytes(data)
+
+
+@pytest.fixture(autouse=True)
+def stopped_node(clean_environment):
+    """A snapshot at index 10, followed by two entries."""
+    settings = Settings(cluster_id="shop-1", epoch=3, lease_max_ms=5000)
+    stored = encode_state(State(settings=settings, applied=10))
+    with closing(SystemDisk(DATA)) as disk:
+        rng = SystemRandomSource()
+        create_data_dir(disk, rng, cluster_id="shop-1", node="n1", index=10, state=stored)
+    create_groups("a", "b")
+
+
+@pytest.fixture
+def save(coordctl):
+    return lambda directory=DATA, file=FILE: coordctl(
+        "backup", "save", str(file), "--data-dir", str(directory)
+    )
+
+
+@pytest.fixture
+def restore(coordctl, save):
+    save()
+
+    def run(*options, cluster_id="shop-2"):
+        config = write_new_config(cluster_id)
+        return coordctl("backup", "restore", str(FILE), "--config", config, "--yes", *options)
+
+    return run
+
+
+def test_the_snapshot_and_every_later_entry_are_saved(save):
+    assert "may be stale" in save().stderr
+    header, state = read_backup(FILE)
+    assert (sorted(state.groups), header["applied_index"]) == (["a", "b"], 12)
+
+
+def test_torn_writes_are_ignored_and_not_repaired(save):
+    JOURNAL.write_bytes(JOURNAL.read_bytes()[:-3])
+    (DATA / "journal-0000000002").write_bytes(b"\x89c")
+    (DATA / "lock").unlink()
+    before = contents()
+    assert save().exit_code == 0
+    assert list(read_backup(FILE)[1].groups) == ["a"]
+    assert contents() == before
+
+
+@pytest.mark.parametrize(
+    ("damage", "message"),
+    [
+        (lambda: flip(JOURNAL, 70), "the journal is damaged"),
+        (lambda: flip(DATA / "snapshot", 60), "snapshot is damaged"),
+        (JOURNAL.unlink, "lost its journal"),
+        ((DATA / "snapshot").unlink, "snapshot of the earlier entries is missing"),
+        ((DATA / "diverged").touch, "differs from that of the other nodes"),
+    ],
+)
+def test_damaged_data_gives_no_backup(save, damage, message):
+    damage()
+    result = save()
+    assert (result.exit_code, FILE.exists()) == (1, False)
+    assert message in result.stderr
+    assert "Use another node's data directory" in result.stderr
+
+
+def test_a_running_node_is_neither_read_nor_replaced(save, restore):
+    with closing(SystemDisk(DATA)) as disk:
+        disk.lock()
+        before = contents()
+        assert "use --stale" in save(file="two.backup").stderr
+        assert "in use by process" in restore("--move-aside").stderr
+        assert contents() == before
+
+
+def test_wrong_paths_are_explained(save):
+    assert f"one of these: {DATA}" in save(DATA.parent).stderr
+    assert "No such file" in save("nowhere").stderr
+    assert not Path("nowhere").exists()
+    assert "inside the data directory" in save(file=DATA / FILE).stderr
+
+
+def test_restore_accepts_the_root_of_a_volume(restore):
+    shutil.rmtree(DATA)
+    (DATA / "lost+found").mkdir(parents=True)
+    assert restore().exit_code == 0
+
+
+def test_restore_writes_no_node_if_one_directory_is_not_empty(restore):
+    assert "--move-aside" in restore("--node", "n2", "--node", "n1").stderr
+    assert not Path("data/n2").exists()
+
+
+@pytest.mark.parametrize("interrupted", [False, True])
+def test_old_data_is_kept_and_can_be_read(restore, save, interrupted):
+    create_groups("c")
+    before = contents()
+    del before["lock"]
+    if interrupted:
+        (DATA / "replaced-incomplete").mkdir()
+        (DATA / "identity").rename(DATA / "replaced-incomplete/identity")
+    assert "goes further (log index 13)" in " ".join(restore("--move-aside").stderr.split())
+    assert restore("--move-aside").exit_code == 0
+    assert contents(DATA / "replaced-1") == before
+    assert save(DATA / "replaced-1", "two.backup").exit_code == 0
+
+
+def test_damaged_data_is_moved_aside(restore):
+    flip(JOURNAL, 70)
+    assert restore("--move-aside").exit_code == 0
+
+
+def test_a_second_restore_cannot_repeat_the_terms_of_the_first(restore):
+    assert restore("--move-aside", "--epoch", "9").exit_code == 0
+    create_groups("c")
+    assert "has already run" in restore("--move-aside", "--epoch", "9").stderr
+    assert "--epoch 10" in restore("--move-aside", "--epoch", "9", cluster_id="shop-3").stderr
+
+
+def test_the_wait_covers_a_lease_limit_that_was_raised_after_the_backup(restore):
+    assert json.loads(restore("--move-aside", "-o", "json").stdout)["quiet_ms"] > 60_000
+
+
+def test_root_restores_for_the_owner_of_the_storage_directory(restore):
+    if os.geteuid():
+        unavailable("needs root")
+    os.chown("data", *OWNER)
+    Path("data/n2/lost+found").mkdir(parents=True)
+    assert restore("--move-aside").exit_code == 0
+    for directory in Path("data").iterdir():
+        for path in (directory, *(directory / name for name in contents(directory))):
+            status = path.stat()
+            assert (status.st_uid, status.st_gid) == OWNER, path
+            assert stat.S_IMODE(status.st_mode) == (0o700 if path.is_dir() else 0o600), path
+    assert Path("data/n2/lost+found").stat().st_uid == 0
