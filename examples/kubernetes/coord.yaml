@@ -14,24 +14,27 @@ data:
     [cluster]
     name = "kubernetes"
 
-    # Fully qualified names: a pod can resolve its own before cluster DNS publishes it.
+    # `listen` includes the pod's loopback address, to which `kubectl port-forward` connects.
     [[node]]
     name = "coord-0"
     peer = "coord-0.coord.coord.svc.cluster.local:7001"
     api = "coord-0.coord.coord.svc.cluster.local:7101"
     http = "coord-0.coord.coord.svc.cluster.local:7201"
+    listen = "*"
 
     [[node]]
     name = "coord-1"
     peer = "coord-1.coord.coord.svc.cluster.local:7001"
     api = "coord-1.coord.coord.svc.cluster.local:7101"
     http = "coord-1.coord.coord.svc.cluster.local:7201"
+    listen = "*"
 
     [[node]]
     name = "coord-2"
     peer = "coord-2.coord.coord.svc.cluster.local:7001"
     api = "coord-2.coord.coord.svc.cluster.local:7101"
     http = "coord-2.coord.coord.svc.cluster.local:7201"
+    listen = "*"
 
     [storage]
     dir = "/var/lib/coord"
@@ -40,6 +43,8 @@ data:
     # Plain text. The NetworkPolicy below restricts access to the nodes. If your network does not
     # enforce it, or traffic can be intercepted, use certificates (docs/security.md).
     insecure = "really"
+    # Otherwise whoever reads the metrics could also move primaries, through the dashboard.
+    http_read_only = true
 
     [[group]]
     name = "payments"
@@ -87,6 +92,8 @@ spec:
         - podSelector:
             matchLabels:
               app: coord
+    # Without certificates, whoever reaches 7101 is an admin. Give this label only to members, and
+    # narrow the namespaceSelector to their namespaces if others can create pods.
     - from:
         - namespaceSelector: {}
           podSelector:
@@ -94,6 +101,16 @@ spec:
               coord: member
       ports:
         - {port: 7101}
+        - {port: 7201}
+    # Prometheus. Change the namespace and the label to those of your installation.
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: monitoring
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: prometheus
+      ports:
         - {port: 7201}
 ---
 apiVersion: apps/v1
@@ -175,4 +192,5 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 1Gi
+            # A node warns, and CoordDiskNearlyFull fires, with less than about 1 GiB free.
+            storage: 5Gi

@@ -1,18 +1,23 @@
 """examples/kubernetes: validate the manifests, and run the files in their ConfigMaps."""
 
 import asyncio
+import json
 import re
 import sys
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import aiohttp
 import kubernetes_validate
 import pytest
 import yaml
 
 from coord.config import load
 from coord.daemon.local import LocalCluster, spawn
+from coord.limits.sockets import ALL_INTERFACES
+from coord.server.admin.warnings import FREE_BYTES_MIN
 
 EXAMPLE = Path(__file__).parents[2] / "examples/kubernetes"
 OLDEST = "1.29"
@@ -60,6 +65,32 @@ def test_node_names_and_addresses_match_the_pods(tmp_path: Path) -> None:
         )
         for pod in pods
     }
+
+
+def test_a_new_volume_is_well_above_the_free_space_warning() -> None:
+    [claim] = of_kind("coord.yaml", "StatefulSet")["spec"]["volumeClaimTemplates"]
+    size = int(claim["spec"]["resources"]["requests"]["storage"].removesuffix("Gi")) << 30
+    assert size >= 3 * FREE_BYTES_MIN
+
+
+def test_nodes_listen_on_the_loopback_that_port_forwarding_uses(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.toml"
+    file.write_text(of_kind("coord.yaml", "ConfigMap")["data"]["cluster.toml"])
+    hosts = {node.listen_address(port)[0] for node in load(file).nodes for port in ("api", "http")}
+    assert hosts == {ALL_INTERFACES}
+
+
+async def test_prometheus_reaches_only_a_port_that_changes_nothing(tmp_path: Path) -> None:
+    rules = of_kind("coord.yaml", "NetworkPolicy")["spec"]["ingress"]
+    assert [rule["ports"] for rule in rules if "prometheus" in str(rule)] == [[{"port": 7201}]]
+    security = tomllib.loads(of_kind("coord.yaml", "ConfigMap")["data"]["cluster.toml"])["security"]
+    settings = "\n".join(f"{key} = {json.dumps(value)}" for key, value in security.items())
+    async with LocalCluster(tmp_path, nodes=1, security=settings) as cluster:
+        url = f"http://{cluster.nodes['n1'].http}"
+        async with aiohttp.ClientSession(url, headers={"Origin": url}) as http:
+            assert (await http.get("/metrics")).status == 200
+            assert (await http.post("/v1/session", json={})).status == 404
+            assert (await http.post("/v1/do/Pause", json={"group": "payments"})).status == 404
 
 
 async def test_the_sidecar_fails_over_before_the_lease_expires(
