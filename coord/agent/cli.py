@@ -19,6 +19,7 @@ from coord.agent.drivers.storage.layout import DISCARD, REINIT
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
+from coord.terminal import echo, fit, terminal_width
 
 if TYPE_CHECKING:
     from coord.agent.process.parent_client import Activation
@@ -117,7 +118,7 @@ async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:
 
 
 def _print_error(error: CoordError) -> int:
-    click.echo(f"coord-agent: {error.message}", err=True)
+    echo(f"coord-agent: {error.message}", err=True)
     return EXIT_CONFIG_ERROR if isinstance(error, ConfigError | NotFound) else EXIT_FAILURE
 
 
@@ -137,18 +138,18 @@ def check(invocation: tuple[Path, tuple[str, ...]]) -> None:
     except ConfigError as error:
         _exit_with_error(error)
     for warning in agent_config.warnings:
-        click.echo(f"warning: {warning}")
+        echo(f"warning: {warning}")
     problems = []
     for member in agent_config.members:
         for finding in asyncio.run(run_preflight(member)):
             if finding.fatal:
                 problems.append(f"  {member.name}: {finding.message}")
             else:
-                click.echo(f"warning: {member.name}: {finding.message}")
+                echo(f"warning: {member.name}: {finding.message}")
     if problems:
         _exit_with_error(ConfigError("\n".join([f"{path} cannot be used yet:", *problems])))
     names = ", ".join(entry.name for entry in agent_config.members)
-    click.echo(f"{path} is valid: {names or 'witness only'}")
+    echo(f"{path} is valid: {names or 'witness only'}")
 
 
 @agent.command()
@@ -211,7 +212,7 @@ async def _reload(socket: str) -> None:
         except Unavailable:
             continue
         if now["agent"] != before["agent"]:
-            click.echo(f"process {now['agent']} has taken over from {before['agent']}")
+            echo(f"process {now['agent']} has taken over from {before['agent']}")
             return
         if now["refused"] != before["refused"]:
             break
@@ -244,7 +245,7 @@ def reinit(
         identity, database = _select_database(agent_config, member)
         if cancel:
             files.remove(database.data / REINIT)
-            click.echo(f"{identity.id} has no pending reinit request now")
+            echo(f"{identity.id} has no pending reinit request now")
             return
         primary = asyncio.run(_find_clone_source(identity))
         if not yes:
@@ -256,7 +257,7 @@ def reinit(
         if files.entries(database.data):
             files.write(database.data / REINIT, DISCARD if discard else "", database)
     except CoordError as error:
-        click.echo(f"coord-agent: {error.message}", err=True)
+        echo(f"coord-agent: {error.message}", err=True)
         sys.exit(2 if isinstance(error, ConfigError | NotFound) else 1)
     except OSError as error:
         sys.exit(f"coord-agent: cannot write the request: {error}. Run this as the agent's user")
@@ -265,7 +266,7 @@ def reinit(
         when = "now; `coord-agent status` shows when it replicates again"
     except CoordError:
         when = "when its agent runs"
-    click.echo(f"{identity.id} will be cloned from {primary} {when}")
+    echo(f"{identity.id} will be cloned from {primary} {when}")
 
 
 def _select_database(agent_config: AgentConfig, name: str | None) -> tuple[Identity, Database]:
@@ -339,4 +340,6 @@ def _format_status(fields: dict[str, Any]) -> str:
         for name, value in fields.items()
         if value not in (None, "") and name not in hidden
     }
-    return "\n".join(f"{name:<14} {value}" for name, value in by_name.items())
+    text = "\n".join(f"{name:<14} {value}" for name, value in by_name.items())
+    width = terminal_width(sys.stdout)
+    return fit(text, width, indent=" " * 15) if width else text

@@ -47,9 +47,12 @@ def cli() -> None:
 
     \b
     Exit codes:
-      0  success                        3  rejected by the cluster; nothing changed
-      1  failure                        4  no node or no quorum; nothing changed
-      2  usage or configuration error   5  outcome unknown; retry with the same --request-id
+      0  success
+      1  failure
+      2  usage or configuration error
+      3  rejected by the cluster; nothing changed
+      4  no node or no quorum; nothing changed
+      5  outcome unknown; retry with the same --request-id
     """
 
 

@@ -24,6 +24,7 @@ from coord.cli.output.render import WIDTH, sanitize
 from coord.config.durations import InvalidDuration, parse_duration_ms
 from coord.errors import CoordError, InvalidArgument
 from coord.system import SystemRandomSource
+from coord.terminal import fit
 from coord.wire.api import DURATION_MAX_MS
 from coord.wire.json import to_json_dict
 
@@ -190,6 +191,8 @@ def global_options(*, inner: bool) -> list[click.Option]:
     return [*general, *security]
 
 
+HELP_MARGIN = 2
+"""click keeps its text this much narrower than the terminal."""
 SHORT_HELP = {
     "endpoints": "API addresses of the nodes.",
     "config": "Read node addresses from this cluster.toml.",
@@ -205,6 +208,10 @@ class _GlobalOptionsCommand(click.Command):
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
         self.params = [*self.params, *global_options(inner=True)]
+
+    def get_help(self, ctx: click.Context) -> str:
+        """Also wraps the examples, which click leaves as they are."""
+        return fit(super().get_help(ctx), ctx.make_formatter().width + HELP_MARGIN)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         own_records: list[tuple[str, str]] = []

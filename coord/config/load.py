@@ -23,6 +23,7 @@ from coord.config.schema import (
     Timing,
     WebAuth,
 )
+from coord.config.syntax import suggest_fix
 from coord.config.tables import Findings, Table
 from coord.config.timing import analyze_timing, describe_violation
 from coord.core.fsm.admin import validate_spec
@@ -74,7 +75,7 @@ def parse_tables(text: str, path: Path) -> tuple[Table, Findings]:
     try:
         values = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
-        raise config_error(path, [_syntax_finding(error)]) from None
+        raise config_error(path, [_syntax_finding(error, text)]) from None
     findings = Findings(locate(text.replace("\r\n", "\n")))
     return Table(values, (), "", findings), findings
 
@@ -88,13 +89,13 @@ def parse(text: str, path: Path) -> Config:
     return config
 
 
-def _syntax_finding(error: Exception) -> Finding:
+def _syntax_finding(error: Exception, text: str) -> Finding:
     message = str(error) or "nested too deeply"
     if isinstance(error, RecursionError):
         message = "nested too deeply"
     where = re.search(r" \(at (?:line (\d+), column \d+|end of document)\)$", message)
     line = int(where[1] or 0) if where else 0
-    return Finding(line, "", f"is not TOML: {message}")
+    return Finding(line, "", f"is not TOML: {message}", suggest_fix(text, line))
 
 
 def config_error(path: Path, findings: Iterable[Finding]) -> ConfigError:

@@ -183,8 +183,8 @@ def restore(
 
     \b
     Examples:
-      coordctl backup restore last.backup --config new.toml              # all nodes on this machine
-      coordctl backup restore last.backup --config new.toml --node n1    # on n1's machine
+      coordctl backup restore last.backup --config new.toml            # all nodes
+      coordctl backup restore last.backup --config new.toml --node n1  # on n1
     """
     # Imported here because it loads the engine, which no other command needs.
     from coord.daemon.restore_target import check_target, write_target

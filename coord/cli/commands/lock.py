@@ -77,7 +77,7 @@ def lock(
     \b
     Examples:
       coordctl lock migrations -- ./migrate --all
-      coordctl lock reports --no-wait -- ./send-report    # in the crontab of several hosts
+      coordctl lock reports --no-wait -- ./send-report    # in each host's crontab
     """
     if sys.platform != "linux":
         raise click.UsageError("coordctl lock needs Linux to stop the command in time.")
