@@ -53,6 +53,7 @@ def cli() -> None:
       3  rejected by the cluster; nothing changed
       4  no node or no quorum; nothing changed
       5  outcome unknown; retry with the same --request-id
+      6  the file and the cluster differ (config diff, config apply)
     """
 
 

@@ -192,7 +192,7 @@ class Config:
     security: Security
     client: Client = field(default_factory=Client)
     groups: tuple[tuple[GroupName, GroupSpec], ...] = ()
-    """Created if they do not exist yet. After that, only `coordctl group set` changes them."""
+    """Created if they do not exist yet. After that, `coordctl config apply` changes them."""
     warnings: tuple[Finding, ...] = ()
     """Settings that are valid but probably unintended."""
 
@@ -222,17 +222,22 @@ class Config:
 
 @accept_old_keywords
 def config_digest(config: Config, initial_nodes: Iterable[str] = ()) -> bytes:
-    """A digest of the settings that are unsafe to differ between nodes: the cluster id, the voter
-    set and the drift margin on leases. Nodes refuse a peer with another digest.
+    """A digest of the cluster id, the voter set and the clock drift. Nodes below feature level 4
+    refuse a peer with another digest; newer nodes compare `nodes_digest` with each other.
 
-    All other settings (addresses, leases, election timeouts) are left out, so that they can be
-    changed by a rolling restart. `initial_nodes` are the nodes that the cluster was bootstrapped
+    All other settings (addresses, leases, election timeouts) are left out, so that the files can be
+    changed one at a time. `initial_nodes` are the nodes that the cluster was bootstrapped
     with, if the file now lists others. After the first membership change the log defines the voter
     set, and the files' node lists are no longer compared.
     """
     names = sorted(initial_nodes or (node.name for node in config.nodes))
     parts = (config.cluster.id, str(config.timing.max_clock_drift_ppm), *names)
     return sha256("\n".join(parts).encode()).digest()
+
+
+def nodes_digest(initial_nodes: Iterable[str]) -> bytes:
+    """A digest of the voter set, which is unsafe to differ between nodes."""
+    return sha256("\n".join(sorted(initial_nodes)).encode()).digest()
 
 
 add_aliases(globals())

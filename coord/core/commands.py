@@ -330,6 +330,30 @@ class RaiseLevel:
     level: int
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConfiguredGroup:
+    """One group in a `Configure`: it is created (generation 0), or its spec is replaced."""
+
+    name: GroupName
+    spec: GroupSpec
+    from_file: GroupSpec
+    """See `Group.from_file`."""
+    generation: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Configure:
+    """Applies a configuration file, provided that the settings are still `previous`. From feature
+    level 4."""
+
+    request_id: str
+    settings: Settings
+    previous: Settings
+    groups: tuple[ConfiguredGroup, ...] = ()
+    actor: str = ""
+    at_ms: WallMs = WallMs(0)
+
+
 Command: TypeAlias = (
     Found
     | Barrier
@@ -351,4 +375,5 @@ Command: TypeAlias = (
     | SetHeirs
     | SetNodes
     | RaiseLevel
+    | Configure
 )

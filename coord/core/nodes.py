@@ -19,10 +19,12 @@ from enum import IntEnum
 
 from coord.core.ids import NodeName
 
-FEATURE_LEVEL = 3
+FEATURE_LEVEL = 4
 """The highest feature level that this version supports. 1: the nodes are those in the configuration
 file. 2: membership changes. 3: `State.feature_level`, and the rules and fields that depend on
-it."""
+it. 4: the settings can change (`Configure`)."""
+RECORDED_LEVEL = 3
+"""The lowest level that `RaiseLevel` can record. Nodes below it cannot decode that command."""
 REMOVED_KEPT = 1000
 """How many incarnations of removed nodes are remembered."""
 NODES_MAX = 64

@@ -284,6 +284,9 @@ class Group:
     """With `max_lag`: the last progress that its owners reported; 0: none. From feature level 3."""
     lineage: Lineage | None = field(default=None, repr=False)
     created_at_ms: WallMs = WallMs(0)
+    from_file: GroupSpec | None = field(default=None, repr=False)
+    """The spec that a configuration file last gave it; values that differ were set by a command.
+    From feature level 4. Read it with `fsm.admin.spec_from_file`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -317,6 +320,8 @@ GRANT_RULES_LEVEL = 3
 """From this feature level, apply checks capacities and handover targets, and records progress."""
 LINEAGE_LEVEL = 3
 """From this feature level, `Group.lineage` and `Slot.forced` are recorded."""
+CONFIGURE_LEVEL = 4
+"""From this feature level, `Configure` is accepted and `Group.from_file` is recorded."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""

@@ -19,6 +19,7 @@ from typing import Any
 import click
 
 from coord.config.addresses import PORTS, parse_listen
+from coord.config.document import read_file
 from coord.config.load import load
 from coord.config.schema import Config
 from coord.daemon.gc_tuning import tune_gc
@@ -174,12 +175,18 @@ async def _serve(
     try:
         loop.set_default_executor(start_thread_pool(THREADS, "coordd"))
         stderr.capture()
-        config = _with_listen(load(path), name, listen)
+        file = read_file(path)
+        config = _with_listen(file.config, name, listen)
         for warning in config.warnings:
             log.warning("configuration", extra={"line": warning.line, "finding": warning.message})
         starting = loop.create_task(
             start_node(
-                config, name, first_start=first_start, joins=joins, load_config=lambda: load(path)
+                config,
+                name,
+                first_start=first_start,
+                joins=joins,
+                load_config=lambda: load(path),
+                file=file,
             )
         )
         await asyncio.wait({stopping, starting}, return_when=asyncio.FIRST_COMPLETED)

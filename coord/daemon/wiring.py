@@ -9,11 +9,13 @@ from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from typing import Self
 
+from coord.config.document import ConfigFile
 from coord.config.schema import Config, WebAuth
 from coord.config.timing import append_period_ms
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Group, Slot
+from coord.daemon.config_monitor import ConfigMonitor
 from coord.daemon.credentials import Credentials
 from coord.daemon.gc_tuning import gc_disabled
 from coord.daemon.join_guard import JoinGuard
@@ -85,11 +87,14 @@ async def start_node(
     first_start: bool = False,
     joins: bool = False,
     load_config: Callable[[], Config] | None = None,
+    file: ConfigFile | None = None,
 ) -> Node:
     """Starts a node and returns once its ports are open, possibly before it has joined Raft.
 
     `first_start` and `joins`: see `JoinGuard`. `load_config` rereads the configuration for
-    `Node.reload`. Raises ConfigError or StorageError for problems that an operator must fix, and
+    `Node.reload`. `file` is the source of `config`, for `ConfigMonitor`.
+
+    Raises ConfigError or StorageError for problems that an operator must fix, and
     Unavailable if an address or a certificate has not become usable in time.
     """
     node_config = config.node(name)
@@ -136,6 +141,14 @@ async def start_node(
         links.acks = server.acks
         watching = asyncio.get_running_loop().create_task(credentials.watch())
         stack.callback(watching.cancel)
+        if file is not None:
+            links.config_monitor = ConfigMonitor(file, coordinator)
+            stack.callback(asyncio.create_task(links.config_monitor.run()).cancel)
+
+        def reload() -> None:
+            credentials.reload()
+            if links.config_monitor is not None:
+                links.config_monitor.reloaded()
 
         async def run() -> None:
             if not guard.admitted.is_set():
@@ -169,7 +182,7 @@ async def start_node(
             http,
             bindings,
             running,
-            credentials.reload,
+            reload,
             stack.pop_all(),
         )
 
@@ -290,6 +303,7 @@ class _DeferredLinks:
 
     def __init__(self) -> None:
         self.transport: PeerLinks | None = None
+        self.config_monitor: ConfigMonitor | None = None
         self.acks: AckLatency | None = None
         """Set once the server runs. Its latency goes into this node's reports."""
 
@@ -365,6 +379,8 @@ def _create_reporter(
             report.round_trip_ms = max(round_trips_ms, default=0.0)
         if links.acks is not None:
             links.acks.add_to_report(report)
+        if links.config_monitor is not None:
+            links.config_monitor.add_to_report(report)
         return report
 
     return build_report

@@ -25,7 +25,7 @@ from coord.core.ids import (
     WallMs,
 )
 from coord.core.leases import LeaseClock
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.nodes import FEATURE_LEVEL, RECORDED_LEVEL
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import View
@@ -361,7 +361,7 @@ class Leader:
             tokens, self._barriers = tuple(self._barriers), []
             self._propose(Barrier(tokens=tokens))
         if self.phase is not Phase.CATCHING_UP and state.feature_level < FEATURE_LEVEL:
-            self._raise_level(now_ms)
+            self._raise_level(state, now_ms)
         collecting = self.phase is Phase.COLLECTING
         if collecting and (not self._awaited or now_ms >= self._deadline_ms):
             self._propose_renewals(state)
@@ -385,14 +385,15 @@ class Leader:
             for part in _split_command(decision.command):
                 self._propose(part)
 
-    def _raise_level(self, now_ms: int) -> None:
-        """Enables this version's rules once all nodes, voting or not, are known to support them."""
-        if now_ms >= self._raise_level_ms and all(
-            self.peer_levels.get(peer.name, 0) >= FEATURE_LEVEL
-            for peer in self._engine.status().peers
-        ):
+    def _raise_level(self, state: State, now_ms: int) -> None:
+        """Enables the newest rules that all nodes, voting or not, are known to support."""
+        if now_ms < self._raise_level_ms:
+            return
+        peers = self._engine.status().peers
+        level = min([FEATURE_LEVEL, *(self.peer_levels.get(peer.name, 0) for peer in peers)])
+        if level >= RECORDED_LEVEL and level > state.feature_level:
             self._raise_level_ms = now_ms + RETRY_MS
-            self._propose(RaiseLevel(level=FEATURE_LEVEL))
+            self._propose(RaiseLevel(level=level))
 
     def _record_progress(self, state: State) -> None:
         if progress := self._progress.take(state, self.reports):

@@ -495,10 +495,10 @@ def check_feature_level(level: int) -> None:
 
 
 def check_cluster_settings(agreed: Settings, own: Settings) -> None:
-    """Raises ConfigError if this node is configured for another cluster id or clock drift.
+    """Raises ConfigError if this node is configured for another cluster id.
 
-    The settings that were committed at bootstrap bind every node, whatever its own file says.
-    Before bootstrap there is nothing to compare.
+    The other replicated settings bind every node, whatever its own file says, so a difference is
+    only a warning. Before bootstrap there is nothing to compare.
     """
     if not agreed.cluster_id:
         return
@@ -506,10 +506,4 @@ def check_cluster_settings(agreed: Settings, own: Settings) -> None:
         raise ConfigError(
             f"the data belongs to cluster '{agreed.cluster_id}', but the configuration names "
             f"'{own.cluster_id}': use the right data directory, or an empty one"
-        )
-    if agreed.drift_ppm != own.drift_ppm:
-        raise ConfigError(
-            f"max_clock_drift is {agreed.drift_ppm / 1e4:g} % in this cluster, but "
-            f"{own.drift_ppm / 1e4:g} % in this node's configuration, so its lease times would be "
-            "wrong; set it to the cluster's value"
         )

@@ -17,9 +17,10 @@ from coord.limits.descriptors import API_MAX
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.admin.backup import Backups
+from coord.server.admin.configuration import Configuration
 from coord.server.admin.drills import Drills
 from coord.server.admin.membership import Membership
-from coord.server.admin.operations import Operations
+from coord.server.admin.operations import CLUSTER_SLOTS_MAX, Operations
 from coord.server.admin.queries import Queries
 from coord.server.admin.schedule import Schedules
 from coord.server.admin.scheduler import Scheduler
@@ -133,9 +134,10 @@ async def start_server(
     operations = Operations(coordinator, headers, queries, submitter, drills, clock=clock)
     membership = Membership(coordinator, headers, submitter)
     schedules = Schedules(coordinator, headers, submitter, scheduler, clock)
+    configuration = Configuration(coordinator, headers, submitter, CLUSTER_SLOTS_MAX)
     dispatcher = Dispatcher(
         coordinator,
-        [queries, Backups(coordinator, headers), operations, schedules, membership],
+        [queries, Backups(coordinator, headers), operations, schedules, membership, configuration],
         admission,
     )
     discovery = DiscoveryService(coordinator, headers, dispatcher, groups)

@@ -247,6 +247,8 @@ def test_every_example_of_coordctl_runs(testbed, postgres, redis_client):  # noq
     for number, zone in enumerate("abc", 1):
         testbed.join("payments", f"gateway-{number}", zone)
     testbed.reset()
+    for line in testbed.take("config (diff|apply)"):  # Before other examples change the cluster.
+        run(line)
     check_roles(testbed)
     check_files(testbed)
     check_fences(testbed, postgres, redis_client.get_connection_kwargs()["path"])

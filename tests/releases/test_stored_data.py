@@ -9,6 +9,7 @@ import pytest
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.ids import TERM_COUNTER_BITS
+from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.agent.conftest import eventually
 from tests.cluster.test_restore import reconfigure_as_new_cluster
@@ -42,7 +43,7 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
         for output in (before, after):
             del output["group"]["warnings"]  # Not stored: each release words them itself.
         assert after["group"] == before["group"]
-        assert await feature_level(cluster) == 3
+        assert await feature_level(cluster) == FEATURE_LEVEL
 
 
 @pytest.mark.parametrize("stored_in", ["journal", "snapshot"])
@@ -70,7 +71,7 @@ async def test_the_previous_release_refuses_data_of_a_higher_level(
         node.place = Place()
         await cluster.start("n1")
         await cluster.ready()
-        assert await feature_level(cluster) == 3
+        assert await feature_level(cluster) == FEATURE_LEVEL
 
 
 async def test_a_survivor_of_the_previous_release_gives_a_backup_from_its_disk(

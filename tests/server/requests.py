@@ -14,7 +14,7 @@ from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
 from coord.config.access import Access, Role, token_digest
 from coord.core.commands import Open, PutAppointment
 from coord.core.schedule import Appointment
-from coord.core.state import LINEAGE_LEVEL, Opening
+from coord.core.state import CONFIGURE_LEVEL, Opening
 from coord.server.rpc.auth import Authorizer
 from tests.server.member_stream import TIMEOUT_S
 from tests.server.one_node import OneNode
@@ -47,6 +47,13 @@ SLOT = {"slot": 0, "term": 1}
 _OPEN = {"group": "g", "member": "c", "request_id": "r"}
 _BEAT = {"session_id": PRIMARY, "sequence": 1}
 _NODE = {"name": "n4", "peer": "127.0.0.1:1", "api": "127.0.0.1:2", "http": "127.0.0.1:3"}
+_SETTINGS = {
+    "id": "c-1",
+    "name": "test",
+    "lease_default": {"seconds": 3},
+    "lease_max": {"seconds": 60},
+    "max_clock_drift_ppm": 10_000,
+}
 _FIELDS = {
     "GetStatus": {},
     "CreateGroup": {"name": "new"},
@@ -71,6 +78,12 @@ _FIELDS = {
     "TransferLeadership": {"dry_run": True},
     "AddNode": _NODE,
     "RemoveNode": {"name": "n4", "dry_run": True},
+    "GetConfig": {},
+    "ApplyConfig": {
+        "settings": _SETTINGS | {"name": "new"},
+        "previous": _SETTINGS,
+        "dry_run": True,
+    },
     "ListAudit": {},
     "Backup": {},
     "GetPrimary": {"group": "g"},
@@ -103,7 +116,7 @@ def populated():
     """A node with the groups "g" and "other". Member "a" is primary of "g", "b" its standby."""
     node = OneNode()
     node.reports = node.reports[:1]
-    node.reports[0].feature_level = node.state.feature_level = LINEAGE_LEVEL
+    node.reports[0].feature_level = node.state.feature_level = CONFIGURE_LEVEL
     node.create("g")
     witness = hashlib.sha256(SECRET).hexdigest()
     first = Opening(id=PRIMARY, group="g", member="a", identity="owner", witness=witness)

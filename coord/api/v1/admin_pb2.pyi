@@ -573,3 +573,86 @@ class StaleBackup(_message.Message):
     last_index: int
     last_raft_term: int
     def __init__(self, cluster_id: _Optional[str] = ..., last_index: _Optional[int] = ..., last_raft_term: _Optional[int] = ...) -> None: ...
+
+class ClusterSettings(_message.Message):
+    __slots__ = ("id", "name", "lease_default", "lease_max", "max_clock_drift_ppm")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    LEASE_DEFAULT_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MAX_FIELD_NUMBER: _ClassVar[int]
+    MAX_CLOCK_DRIFT_PPM_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    name: str
+    lease_default: _duration_pb2.Duration
+    lease_max: _duration_pb2.Duration
+    max_clock_drift_ppm: int
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., lease_default: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_max: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_clock_drift_ppm: _Optional[int] = ...) -> None: ...
+
+class GroupConfig(_message.Message):
+    __slots__ = ("name", "spec", "from_file", "generation")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SPEC_FIELD_NUMBER: _ClassVar[int]
+    FROM_FILE_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    spec: _types_pb2.GroupSpec
+    from_file: _types_pb2.GroupSpec
+    generation: int
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[_types_pb2.GroupSpec, _Mapping]] = ..., from_file: _Optional[_Union[_types_pb2.GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ...) -> None: ...
+
+class NodeSettings(_message.Message):
+    __slots__ = ("name", "values")
+    class ValuesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    values: _containers.ScalarMap[str, str]
+    def __init__(self, name: _Optional[str] = ..., values: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
+class GetConfigRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetConfigResponse(_message.Message):
+    __slots__ = ("header", "settings", "groups", "deleting", "nodes", "longest_lease", "longest_lease_member")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    DELETING_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    LONGEST_LEASE_FIELD_NUMBER: _ClassVar[int]
+    LONGEST_LEASE_MEMBER_FIELD_NUMBER: _ClassVar[int]
+    header: _types_pb2.ResponseHeader
+    settings: ClusterSettings
+    groups: _containers.RepeatedCompositeFieldContainer[GroupConfig]
+    deleting: _containers.RepeatedScalarFieldContainer[str]
+    nodes: _containers.RepeatedCompositeFieldContainer[NodeSettings]
+    longest_lease: _duration_pb2.Duration
+    longest_lease_member: str
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., settings: _Optional[_Union[ClusterSettings, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[GroupConfig, _Mapping]]] = ..., deleting: _Optional[_Iterable[str]] = ..., nodes: _Optional[_Iterable[_Union[NodeSettings, _Mapping]]] = ..., longest_lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., longest_lease_member: _Optional[str] = ...) -> None: ...
+
+class ApplyConfigRequest(_message.Message):
+    __slots__ = ("settings", "previous", "groups", "request_id", "dry_run")
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    settings: ClusterSettings
+    previous: ClusterSettings
+    groups: _containers.RepeatedCompositeFieldContainer[GroupConfig]
+    request_id: str
+    dry_run: bool
+    def __init__(self, settings: _Optional[_Union[ClusterSettings, _Mapping]] = ..., previous: _Optional[_Union[ClusterSettings, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[GroupConfig, _Mapping]]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
+
+class ApplyConfigResponse(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: _types_pb2.ResponseHeader
+    def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AdminServiceStub(object):
-    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
-    admin. All other calls require an operator.
+    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode, RemoveNode and
+    ApplyConfig require an admin. All other calls require an operator.
     """
 
     def __init__(self, channel):
@@ -151,6 +151,16 @@ class AdminServiceStub(object):
                 request_serializer=coord_dot_api_dot_v1_dot_admin__pb2.RemoveNodeRequest.SerializeToString,
                 response_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.RemoveNodeResponse.FromString,
                 _registered_method=True)
+        self.GetConfig = channel.unary_unary(
+                '/coord.api.v1.AdminService/GetConfig',
+                request_serializer=coord_dot_api_dot_v1_dot_admin__pb2.GetConfigRequest.SerializeToString,
+                response_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.GetConfigResponse.FromString,
+                _registered_method=True)
+        self.ApplyConfig = channel.unary_unary(
+                '/coord.api.v1.AdminService/ApplyConfig',
+                request_serializer=coord_dot_api_dot_v1_dot_admin__pb2.ApplyConfigRequest.SerializeToString,
+                response_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.ApplyConfigResponse.FromString,
+                _registered_method=True)
         self.ListAudit = channel.unary_unary(
                 '/coord.api.v1.AdminService/ListAudit',
                 request_serializer=coord_dot_api_dot_v1_dot_admin__pb2.ListAuditRequest.SerializeToString,
@@ -164,8 +174,8 @@ class AdminServiceStub(object):
 
 
 class AdminServiceServicer(object):
-    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
-    admin. All other calls require an operator.
+    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode, RemoveNode and
+    ApplyConfig require an admin. All other calls require an operator.
     """
 
     def GetStatus(self, request, context):
@@ -335,6 +345,23 @@ class AdminServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetConfig(self, request, context):
+        """The settings that are in effect, for comparison with a configuration file.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ApplyConfig(self, request, context):
+        """Changes the cluster's settings, and creates and changes groups, all or nothing. Live sessions
+        keep their leases. Errors: FAILED_PRECONDITION if something has changed since GetConfig, a
+        live session has a lease above the new maximum, or a node's version is too old;
+        INVALID_ARGUMENT if a setting or any group would be invalid.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListAudit(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -466,6 +493,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     request_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.RemoveNodeRequest.FromString,
                     response_serializer=coord_dot_api_dot_v1_dot_admin__pb2.RemoveNodeResponse.SerializeToString,
             ),
+            'GetConfig': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetConfig,
+                    request_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.GetConfigRequest.FromString,
+                    response_serializer=coord_dot_api_dot_v1_dot_admin__pb2.GetConfigResponse.SerializeToString,
+            ),
+            'ApplyConfig': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApplyConfig,
+                    request_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.ApplyConfigRequest.FromString,
+                    response_serializer=coord_dot_api_dot_v1_dot_admin__pb2.ApplyConfigResponse.SerializeToString,
+            ),
             'ListAudit': grpc.unary_unary_rpc_method_handler(
                     servicer.ListAudit,
                     request_deserializer=coord_dot_api_dot_v1_dot_admin__pb2.ListAuditRequest.FromString,
@@ -485,8 +522,8 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService(object):
-    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode and RemoveNode require an
-    admin. All other calls require an operator.
+    """Permissions: viewers may call Get*, List* and Explain. Backup, AddNode, RemoveNode and
+    ApplyConfig require an admin. All other calls require an operator.
     """
 
     @staticmethod
@@ -1100,6 +1137,60 @@ class AdminService(object):
             '/coord.api.v1.AdminService/RemoveNode',
             coord_dot_api_dot_v1_dot_admin__pb2.RemoveNodeRequest.SerializeToString,
             coord_dot_api_dot_v1_dot_admin__pb2.RemoveNodeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetConfig(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coord.api.v1.AdminService/GetConfig',
+            coord_dot_api_dot_v1_dot_admin__pb2.GetConfigRequest.SerializeToString,
+            coord_dot_api_dot_v1_dot_admin__pb2.GetConfigResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApplyConfig(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/coord.api.v1.AdminService/ApplyConfig',
+            coord_dot_api_dot_v1_dot_admin__pb2.ApplyConfigRequest.SerializeToString,
+            coord_dot_api_dot_v1_dot_admin__pb2.ApplyConfigResponse.FromString,
             options,
             channel_credentials,
             insecure,

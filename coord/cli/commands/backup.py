@@ -19,7 +19,6 @@ from coord.cli.output.render import WARN, colorize, format_ms, format_size, prin
 from coord.cli.rpc.endpoints import connect
 from coord.config import Config, load
 from coord.core.fsm.restore import epoch_at, restore_state
-from coord.core.leases import expiry_wait_ms
 from coord.core.state import State
 from coord.errors import ConfigError
 from coord.system import SystemClock
@@ -241,11 +240,6 @@ def restore(
 def build_initial_state(config: Config, state: State, epoch: int | None) -> State:
     """Return the new cluster's initial state. Raises ConfigError if `config` is incompatible."""
     old = state.settings
-    if old.drift_ppm != config.timing.max_clock_drift_ppm:
-        raise ConfigError(
-            f"max_clock_drift is {old.drift_ppm} ppm in the backup, and "
-            f"{config.timing.max_clock_drift_ppm} ppm in the new file: set it to the backup's"
-        )
     if config.cluster.id == old.cluster_id:
         raise ConfigError(
             f"the new file still has the id of the lost cluster, '{old.cluster_id}'. Give it "
@@ -253,13 +247,15 @@ def build_initial_state(config: Config, state: State, epoch: int | None) -> Stat
         )
     try:
         epoch = epoch or epoch_at(SystemClock().wall_ms(), old.epoch)
-        initial = restore_state(state, config.cluster.id, epoch, cluster_name=config.cluster.name)
+        return restore_state(
+            state,
+            config.cluster.id,
+            epoch,
+            cluster_name=config.cluster.name,
+            configured=config.settings,
+        )
     except ValueError as error:
         raise ConfigError(f"cannot restore this backup: {error}") from None
-    # The old cluster may have allowed longer leases after the backup was taken.
-    configured_ms = expiry_wait_ms(config.timing.lease_max_ms, old.drift_ppm)
-    initial.quiet_ms = max(initial.quiet_ms, configured_ms)
-    return initial
 
 
 def confirm_restore(state: State) -> None:

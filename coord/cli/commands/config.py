@@ -1,4 +1,4 @@
-"""`coordctl config check`: validate a configuration file and its timing constraints."""
+"""`coordctl config`, and its verb `check`, which validates a file and its timing constraints."""
 
 from collections.abc import Iterator
 from dataclasses import asdict
@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from coord.cli.commands.config_sync import apply, diff
 from coord.cli.options import CommandGroup, Settings
 from coord.cli.output.errors import WRONG_USAGE
 from coord.cli.output.render import GOOD, WARN, colorize, format_ms, pluralize, records, table, wrap
@@ -17,7 +18,7 @@ from coord.errors import ConfigError
 
 @click.group(cls=CommandGroup)
 def config() -> None:
-    """Validate configuration files."""
+    """Validate a configuration file, compare it with the cluster, and apply it."""
 
 
 @config.command()
@@ -49,6 +50,10 @@ def check(settings: Settings, file: Path | None) -> None:
         return
     for line in format_report(file, loaded, report):
         click.echo(line)
+
+
+config.add_command(diff)
+config.add_command(apply)
 
 
 def report_to_json(loaded: Config, report: TimingReport) -> dict[str, Any]:

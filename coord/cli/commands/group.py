@@ -51,7 +51,9 @@ def _make_option(setting: Setting) -> Callable[..., Any]:
         case SettingKind.TEXT:
             return option(f"--{flag}", setting.name, metavar="TEXT")
         case SettingKind.INTEGER:
-            return option(f"--{flag}", setting.name, type=click.IntRange(0), metavar="N")
+            return option(
+                f"--{flag}", setting.name, type=click.IntRange(setting.minimum), metavar="N"
+            )
 
 
 def apply_options(spec: types_pb2.GroupSpec, options: dict[str, Any]) -> bool:

@@ -6,6 +6,7 @@
 3  rejected because of the cluster's state; nothing changed
 4  unavailable: no node or no quorum; nothing changed
 5  outcome unknown; repeating the command with the same --request-id is safe
+6  `config diff` and `config apply`: the file and the cluster differ
 """
 
 import shlex
@@ -32,6 +33,7 @@ WRONG_USAGE = 2
 REJECTED = 3
 UNAVAILABLE = 4
 OUTCOME_UNKNOWN = 5
+DIFFERS = 6
 
 
 def exit_code(error: CoordError) -> int:

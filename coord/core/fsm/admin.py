@@ -3,6 +3,7 @@
 The messages here are stored in the replicated state and cannot be reworded (see `coord.core.fsm`).
 """
 
+from collections.abc import Collection
 from dataclasses import replace
 
 from coord.core import schedule
@@ -24,6 +25,7 @@ from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NO_SESSION, GroupName, WallMs
 from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, PROBES, SLOTS_MAX, SettingKind
 from coord.core.state import (
+    CONFIGURE_LEVEL,
     DRILL,
     DRILLS_KEPT,
     Group,
@@ -46,7 +48,7 @@ def bootstrap(txn: Transaction, command: Found) -> Outcome:
             continue
         state.seeded = (*state.seeded, group.name)
         if group.name not in state.groups and not validate_spec(group.spec, state.settings):
-            _create_group(txn, group.name, group.spec)
+            create_group(txn, group.name, group.spec, group.spec)
     return Outcome()
 
 
@@ -100,7 +102,7 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
             )
         if len(state.groups) >= GROUPS_MAX:
             return rejected("TooMuch", f"the cluster holds {GROUPS_MAX} groups, its limit")
-        _create_group(txn, name, command.spec)
+        create_group(txn, name, command.spec, GroupSpec())
         txn.audit(command.actor, "group create", name)
         return Outcome(generation=1)
     if group is None or group.deleting:
@@ -111,19 +113,40 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
             f"group '{name}' was changed meanwhile (generation {group.generation}, not "
             f"{command.generation}); read it again and repeat the change",
         )
-    slots = group.slots + (Slot(),) * (command.spec.slots - len(group.slots))
-    while len(slots) > command.spec.slots and slots[-1].owner == NO_SESSION:
-        slots = slots[:-1]
-    generation = group.generation + 1
-    state.groups[name] = replace(group, spec=command.spec, slots=slots, generation=generation)
-    txn.group_changed(name)
+    update_group(txn, group, command.spec, spec_from_file(group, state.seeded))
     txn.audit(command.actor, "group set", name)
-    return Outcome(generation=generation)
+    return Outcome(generation=group.generation + 1)
 
 
-def _create_group(txn: Transaction, name: GroupName, spec: GroupSpec) -> None:
+def spec_from_file(group: Group, seeded: Collection[GroupName]) -> GroupSpec:
+    """The spec that a configuration file last gave the group. If that is unknown, every value that
+    is not a default counts as set by a command."""
+    if group.from_file is not None:
+        return group.from_file
+    return group.spec if group.generation == 1 and group.name in seeded else GroupSpec()
+
+
+def update_group(txn: Transaction, group: Group, spec: GroupSpec, from_file: GroupSpec) -> None:
+    slots = group.slots + (Slot(),) * (spec.slots - len(group.slots))
+    while len(slots) > spec.slots and slots[-1].owner == NO_SESSION:
+        slots = slots[:-1]
+    txn.state.groups[group.name] = replace(
+        group,
+        spec=spec,
+        slots=slots,
+        generation=group.generation + 1,
+        from_file=from_file if txn.state.feature_level >= CONFIGURE_LEVEL else None,
+    )
+    txn.group_changed(group.name)
+
+
+def create_group(txn: Transaction, name: GroupName, spec: GroupSpec, from_file: GroupSpec) -> None:
     txn.state.groups[name] = Group(
-        name=name, spec=spec, slots=(Slot(),) * spec.slots, created_at_ms=txn.at_ms
+        name=name,
+        spec=spec,
+        slots=(Slot(),) * spec.slots,
+        created_at_ms=txn.at_ms,
+        from_file=from_file if txn.state.feature_level >= CONFIGURE_LEVEL else None,
     )
     txn.state.members[name] = {}
     txn.group_changed(name)

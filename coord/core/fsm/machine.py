@@ -26,6 +26,7 @@ from coord.core.commands import (
     AskRelease,
     Barrier,
     Command,
+    Configure,
     DeleteGroup,
     DropAppointment,
     EndQuiet,
@@ -47,7 +48,7 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
-from coord.core.fsm import admin, restore, transfers
+from coord.core.fsm import admin, configure, restore, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
@@ -187,4 +188,5 @@ _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     EndQuiet: restore.end_quiet,
     SetNodes: admin.set_nodes,
     RaiseLevel: _raise_level,
+    Configure: configure.configure,
 }

@@ -23,7 +23,7 @@ from coord.core.fsm.transaction import Transaction
 from coord.core.ids import TERM_COUNTER_BITS, LogIndex, WallMs
 from coord.core.leases import expiry_wait_ms
 from coord.core.nodes import Roster
-from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, State
+from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, Settings, State
 
 EPOCH_START_MS = 1_735_689_600_000
 """2025-01-01, UTC."""
@@ -45,11 +45,21 @@ def epoch_at(wall_ms: int, former: int) -> int:
     return epoch
 
 
-def restore_state(state: State, cluster_id: str, epoch: int, *, cluster_name: str = "") -> State:
+def restore_state(
+    state: State,
+    cluster_id: str,
+    epoch: int,
+    *,
+    cluster_name: str = "",
+    configured: Settings | None = None,
+) -> State:
     """The new cluster's initial state: all groups, members, pauses and history, but no sessions.
 
     It is deterministic, because each new node computes it separately. Raises ValueError unless the
     cluster ID is new and the epoch is higher than the backup's.
+
+    `configured` has the settings of the new cluster's file. They lengthen the quiet period if they
+    allow longer leases, because they may have been applied after the backup was taken.
     """
     former = state.settings
     if cluster_id == former.cluster_id:
@@ -59,8 +69,9 @@ def restore_state(state: State, cluster_id: str, epoch: int, *, cluster_name: st
     if not former.epoch < epoch <= EPOCH_MAX:
         raise ValueError(f"the epoch must be {former.epoch + 1} to {EPOCH_MAX}, not {epoch}")
     new = state.copy()
-    longest_ms = max([former.lease_max_ms, *(s.ttl_ms for s in new.sessions.values())])
-    drift_ppm = max([former.drift_ppm, *(s.drift_ppm for s in new.sessions.values())])
+    known, sessions = (former, configured or former), new.sessions.values()
+    longest_ms = max([*(s.lease_max_ms for s in known), *(s.ttl_ms for s in sessions)])
+    drift_ppm = max([*(s.drift_ppm for s in known), *(s.drift_ppm for s in sessions)])
     new.quiet_ms = expiry_wait_ms(longest_ms, drift_ppm)
     name = cluster_name or former.cluster_name
     new.settings = replace(former, cluster_id=cluster_id, cluster_name=name, epoch=epoch)

@@ -333,6 +333,8 @@ class PeerLinks:
             )
         # A node that has a configuration from the log sends no digest.
         digests = {hello.config_digest, own.config_digest} - {b""}
+        if hello.nodes_digest and own.nodes_digest:
+            digests = {hello.nodes_digest, own.nodes_digest}
         if len(digests) > 1:
             return (
                 f"the configurations of {self.name} and {peer} differ in settings that must be "

@@ -18,6 +18,7 @@ from coord.core.state import Group, State
 from coord.errors import NotFound
 from coord.node.port import Coordinator, MemberFacts
 from coord.ports import Clock
+from coord.server.admin.configuration import config_warnings
 from coord.server.admin.drills import recorded_drills
 from coord.server.admin.node_status import find_divergences, nodes_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
@@ -76,6 +77,7 @@ class Queries:
         timing = self._timing_monitor.to_proto() if self._timing_monitor else None
         warnings = cluster_warnings(nodes, quorum=quorum) + list(timing.broken if timing else [])
         warnings += [f"{group.name}: {warning}" for group in groups for warning in group.warnings]
+        warnings += config_warnings(coordinator)
         return admin_pb2.GetStatusResponse(
             header=self._headers.now(),
             cluster_name=coordinator.state.settings.cluster_name,

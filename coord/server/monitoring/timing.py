@@ -12,7 +12,7 @@ recur.
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from math import ceil
 from typing import Final
@@ -128,7 +128,14 @@ def _drift_ppm(offsets: deque[tuple[int, int]]) -> int:
 
 def find_violations(config: Config, coordinator: Coordinator, measured: Measurements) -> list[str]:
     """The violated timing conditions, each with its numbers and the setting to change."""
-    timing = config.timing
+    settings = coordinator.state.settings
+    timing = replace(
+        config.timing,
+        lease_default_ms=settings.lease_default_ms,
+        lease_max_ms=settings.lease_max_ms,
+        max_clock_drift_ppm=settings.drift_ppm,
+    )
+    config = replace(config, timing=timing)
     latencies = Latencies(
         round_trip_ms=max(1, ceil(measured.round_trip_ms)),
         fsync_ms=max(1, ceil(measured.sync_ms)),

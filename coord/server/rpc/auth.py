@@ -36,7 +36,7 @@ ROLE_PERMISSIONS: Final = {
 }
 
 REQUEST_BYTES_MAX: Final = 256 * 1024
-"""For admin and discovery requests. The largest, a group with every setting, has 1 KiB."""
+"""For admin and discovery requests. A group in ApplyConfig takes about 200 bytes."""
 MEMBER_REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024
 """For MemberService: one message may carry thousands of heartbeats."""
 
@@ -58,6 +58,7 @@ RPC_PERMISSIONS: Final[dict[str, Permission]] = {
     "/coord.api.v1.AdminService/ListDrills": Permission.READ,
     "/coord.api.v1.AdminService/ListAppointments": Permission.READ,
     "/coord.api.v1.AdminService/ListAudit": Permission.READ,
+    "/coord.api.v1.AdminService/GetConfig": Permission.READ,
     "/coord.api.v1.AdminService/CreateGroup": Permission.OPERATE,
     "/coord.api.v1.AdminService/UpdateGroup": Permission.OPERATE,
     "/coord.api.v1.AdminService/DeleteGroup": Permission.OPERATE,
@@ -76,6 +77,7 @@ RPC_PERMISSIONS: Final[dict[str, Permission]] = {
     "/coord.api.v1.AdminService/Backup": Permission.ADMINISTER,
     "/coord.api.v1.AdminService/AddNode": Permission.ADMINISTER,
     "/coord.api.v1.AdminService/RemoveNode": Permission.ADMINISTER,
+    "/coord.api.v1.AdminService/ApplyConfig": Permission.ADMINISTER,
 }
 """Every rpc of coord. An rpc that is missing here is denied to all callers, and a test fails."""
 

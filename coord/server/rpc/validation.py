@@ -31,6 +31,7 @@ _ENTRIES_MAX: Final = {
     "Released.slot_terms": SLOTS_MAX,
     "HeirsRequest.heirs": HEIRS_MAX,
     "Lineage.settled": 10_000,
+    "ApplyConfigRequest.groups": 10_000,
     "Appointment.within": 32,
     "Appointment.blocked": 32,
 }

@@ -5,6 +5,8 @@ from functools import partial
 
 from coord.core.commands import (
     Command,
+    Configure,
+    ConfiguredGroup,
     DeleteGroup,
     DropAppointment,
     KeepAppointment,
@@ -151,6 +153,38 @@ def operator_changes_a_group(sim: FaultContext) -> str:
     return f"an operator changes {name}"
 
 
+def operator_applies_a_configuration(sim: FaultContext) -> str:
+    """Changes the leases and the drift margin while sessions hold the old ones. The nodes' files
+    stay as they are. The values stay within what the run's clocks and its restores allow for."""
+    leader = sim.ready_leader
+    if leader is None:
+        return ""
+    state, planned = leader.replica.state, sim.options.settings
+    lease_max_ms = int(planned.lease_max_ms * sim.rng.one_of([0.8, 1, 1]))
+    settings = replace(
+        state.settings,
+        lease_default_ms=min(
+            lease_max_ms, int(sim.rng.integer(800, 5000) * sim.options.time_scale)
+        ),
+        lease_max_ms=lease_max_ms,
+        drift_ppm=planned.drift_ppm * sim.rng.integer(1, 2),
+    )
+    groups = []
+    if group := state.groups.get(_pick_group(sim)):
+        spec = replace(group.spec, lease_ms=0)
+        groups.append(
+            ConfiguredGroup(name=group.name, spec=spec, from_file=spec, generation=group.generation)
+        )
+    command = Configure(
+        request_id=sim.request_id("configure"),
+        settings=settings,
+        previous=state.settings,
+        groups=tuple(groups),
+    )
+    _submit(sim, command)
+    return "an operator applies a configuration"
+
+
 def operator_recreates_a_group(sim: FaultContext) -> str:
     planned = sim.rng.one_of(sim.options.groups)
     _submit(sim, DeleteGroup(request_id=sim.request_id("delete"), name=planned.name))
@@ -246,6 +280,10 @@ def undo_admin_changes(sim: FaultContext) -> None:
         return
     reconcile_nodes(sim)
     state = sim.ready_leader.replica.state
+    if state.settings.lease_max_ms < sim.options.settings.lease_max_ms:
+        settings = replace(state.settings, lease_max_ms=sim.options.settings.lease_max_ms)
+        request_id = sim.request_id("configure")
+        _submit(sim, Configure(request_id=request_id, settings=settings, previous=state.settings))
     for place in state.closed_places:
         _submit(sim, SetDrain(request_id=sim.request_id("undrain"), place=place, drained=False))
     for plan in sim.options.groups:
@@ -276,6 +314,7 @@ ADMIN_FAULTS: dict[Fault, float] = {
     operator_drains: 1,
     operator_drains_a_zone: 0.5,
     operator_changes_a_group: 1,
+    operator_applies_a_configuration: 1,
     operator_recreates_a_group: 0.5,
     operator_removes_a_member: 1,
     operator_transfers_leadership: 1,

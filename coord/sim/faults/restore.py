@@ -29,7 +29,7 @@ def restore_from_backup(sim: FaultContext) -> str:
 def restore(sim: FaultContext, backup: State) -> None:
     """Destroys all nodes, then does what `coordctl backup restore` does on each machine."""
     epoch = max(node.settings.epoch for node in sim.nodes) + 1
-    new = restore_state(backup, f"sim-{epoch}", epoch)
+    new = restore_state(backup, f"sim-{epoch}", epoch, configured=sim.options.settings)
     settings = replace(sim.options.settings, cluster_id=new.settings.cluster_id, epoch=epoch)
     for node in sim.nodes:
         if node.alive:

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level")
+    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     BARRIER_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,7 @@ class Command(_message.Message):
     SET_HEIRS_FIELD_NUMBER: _ClassVar[int]
     SET_NODES_FIELD_NUMBER: _ClassVar[int]
     RAISE_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    CONFIGURE_FIELD_NUMBER: _ClassVar[int]
     found: Found
     barrier: Barrier
     open: Open
@@ -48,7 +49,8 @@ class Command(_message.Message):
     set_heirs: SetHeirs
     set_nodes: SetNodes
     raise_level: RaiseLevel
-    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ...) -> None: ...
+    configure: Configure
+    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ...) -> None: ...
 
 class RaiseLevel(_message.Message):
     __slots__ = ("level",)
@@ -405,3 +407,31 @@ class DropAppointment(_message.Message):
     actor: str
     at_ms: int
     def __init__(self, request_id: _Optional[str] = ..., id: _Optional[str] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
+
+class ConfiguredGroup(_message.Message):
+    __slots__ = ("name", "spec", "from_file", "generation")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SPEC_FIELD_NUMBER: _ClassVar[int]
+    FROM_FILE_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    spec: _record_pb2.GroupSpec
+    from_file: _record_pb2.GroupSpec
+    generation: int
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[_record_pb2.GroupSpec, _Mapping]] = ..., from_file: _Optional[_Union[_record_pb2.GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ...) -> None: ...
+
+class Configure(_message.Message):
+    __slots__ = ("request_id", "settings", "previous", "groups", "actor", "at_ms")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    ACTOR_FIELD_NUMBER: _ClassVar[int]
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
+    request_id: str
+    settings: _record_pb2.Settings
+    previous: _record_pb2.Settings
+    groups: _containers.RepeatedCompositeFieldContainer[ConfiguredGroup]
+    actor: str
+    at_ms: int
+    def __init__(self, request_id: _Optional[str] = ..., settings: _Optional[_Union[_record_pb2.Settings, _Mapping]] = ..., previous: _Optional[_Union[_record_pb2.Settings, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[ConfiguredGroup, _Mapping]]] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...

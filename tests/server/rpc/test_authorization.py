@@ -29,6 +29,7 @@ ALLOWED = {
         (
             "GetStatus",
             "GetGroup",
+            "GetConfig",
             "ListGroups",
             "Explain",
             "ListTransitions",
@@ -62,7 +63,7 @@ ALLOWED = {
         ),
         OPERATORS,
     ),
-    **dict.fromkeys(("AddNode", "RemoveNode", "Backup"), ADMINS),
+    **dict.fromkeys(("AddNode", "RemoveNode", "ApplyConfig", "Backup"), ADMINS),
     "Session.open": GROUP,
     "Witness": GROUP,  # The secret is the proof: a host's agent may have an identity of its own.
     **dict.fromkeys(

@@ -1,0 +1,16 @@
+"""`coordctl config apply` in a cluster of mixed versions."""
+
+from coord.daemon.local import LocalCluster
+from tests.releases.test_upgrade import coordctl, run_from
+
+
+async def test_apply_is_refused_and_names_the_old_node(tmp_path, previous_release):
+    cluster = LocalCluster(tmp_path / "cluster")
+    cluster.nodes["n3"].place = run_from(previous_release)
+    async with cluster:
+        edited = tmp_path / "edited.toml"
+        edited.write_text(cluster.config.read_text() + '[timing]\nlease_default = "5s"\n')
+        output = await coordctl(cluster, "config", "apply", str(edited), "--yes", fails=True)
+        assert "feature level 4: upgrade or start" in output
+        assert "n3 first" in output
+        await cluster.ready()
