@@ -1,0 +1,115 @@
+"""The command line: prepares image and wheels, then runs the steps in private namespaces."""
+
+import fcntl
+import inspect
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import NoReturn
+
+import click
+
+from tools.chaos.namespaces import UNSUPPORTED, build_namespace_prefix
+from tools.vm import releases
+from tools.vm.image import cached_image
+from tools.vm.layout import LOGS
+from tools.vm.requirements import find_problems
+from tools.vm.steps import PREREQUISITES, STEPS
+
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "coord/vm-test"
+EPILOG = "\b\nSteps:\n" + "\n".join(
+    f"  {name:10} {(inspect.getdoc(step) or '').splitlines()[0]}" for name, step in STEPS.items()
+)
+
+
+@click.command(epilog=EPILOG)
+@click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)), metavar="[STEP]...")
+@click.option("--rebuild", is_flag=True, help=f"Discard the image and wheels in {CACHE}.")
+@click.option("--keep", is_flag=True, help="Keep the guests running afterwards, until Ctrl-C.")
+@click.option(
+    "--attach",
+    type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
+    help="Run the steps on the guests of a run with --keep, which prints this directory.",
+)
+def main(steps: tuple[str, ...], rebuild: bool, keep: bool, attach: Path | None) -> None:
+    """Follow the manual on three QEMU guests, and check that at most one primary runs.
+
+    Runs all steps, or `install`, `service` and the named ones. Needs root on Debian.
+
+    Exits with 1 if a step fails, and with 3 if this host cannot run the test.
+    """
+    if attach and (keep or rebuild or not steps or not (attach / "pid").exists()):
+        raise click.UsageError("--attach takes the directory that --keep printed, and steps only")
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    for problem in find_problems():
+        _unsupported(problem)
+    try:
+        namespaces = build_namespace_prefix()
+    except OSError as error:
+        _unsupported(f"cannot create namespaces and tap devices: {error}")
+    os.umask(0o022)
+    start_s = time.monotonic()
+    if attach:
+        _prepare(attach, steps, rebuild=False)
+        enter = ["nsenter", "--net", "--target", (attach / "pid").read_text()]
+        code = _run([*enter, *_runner("attach", attach, steps)])
+    else:
+        steps = tuple(name for name in STEPS if not steps or name in (*PREREQUISITES, *steps))
+        shutil.rmtree(LOGS, ignore_errors=True)
+        LOGS.mkdir(parents=True)
+        with tempfile.TemporaryDirectory(prefix="coord-vm-") as name:
+            directory = Path(name)
+            _prepare(directory, steps, rebuild=rebuild)
+            runner = _runner("keep" if keep else "run", directory, steps)
+            code = _run([*namespaces, *runner], pid_file=directory / "pid")
+    print(f"{'FAILED' if code else 'passed'} after {(time.monotonic() - start_s) / 60:.1f} min")
+    sys.exit(code)
+
+
+def _prepare(directory: Path, steps: tuple[str, ...], *, rebuild: bool) -> None:
+    """Does everything that needs the package mirrors."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if rebuild:
+            for entry in CACHE.glob("*-*"):
+                shutil.rmtree(entry)
+        try:
+            if not (directory / "image").exists():
+                (directory / "image").symlink_to(cached_image(CACHE))
+            if {"install", "upgrade"} & set(steps):
+                print("making wheels ...", flush=True)
+                releases.prepare_checkout(directory / "checkout", CACHE)
+            if "upgrade" in steps:
+                releases.prepare_previous_release(directory / "previous", CACHE)
+        except subprocess.CalledProcessError as error:
+            _unsupported(f"cannot build the image or the wheels:\n{error.output[-3000:]}")
+
+
+def _runner(mode: str, directory: Path, steps: tuple[str, ...]) -> list[str]:
+    return [sys.executable, "-u", "-m", "tools.vm.runner", mode, str(directory), *steps]
+
+
+def _run(command: list[str], pid_file: Path | None = None) -> int:
+    with subprocess.Popen(command) as process:
+        try:
+            if pid_file:
+                pid_file.write_text(str(process.pid))
+            return process.wait()
+        finally:
+            process.kill()
+
+
+def _unsupported(problem: str) -> NoReturn:
+    click.echo(f"vm-test: {problem}", err=True)
+    sys.exit(UNSUPPORTED)
+
+
+if __name__ == "__main__":
+    main(prog_name="scripts/vm-test")

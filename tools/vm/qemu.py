@@ -1,0 +1,64 @@
+"""Starts the guests' QEMU processes and their network.
+
+Call it in a private network and PID namespace: the kernel removes all of it with the namespace.
+"""
+
+import os
+import subprocess
+from pathlib import Path
+
+from tools.vm.layout import LOGS, NUMBERS, WORKSTATION, mac_address
+
+QEMU = ("qemu-system-x86_64", "-nodefaults", "-display", "none", "-m", "1024")
+ACCELERATORS = {"kvm": ("-accel", "kvm", "-cpu", "host"), "tcg": ("-accel", "tcg")}
+KVM_PROBE_S = 6
+"""A kernel boots in about a second with KVM, and in four without."""
+
+
+def choose_accelerator(image: Path) -> str:
+    """Boots the kernel until it misses its root file system. Inside another VM, /dev/kvm may open
+    and still be unable to run a guest."""
+    boot = ("-no-reboot", "-serial", "stdio", "-kernel", image / "kernel")
+    try:
+        probe = subprocess.run(
+            (*QEMU, *ACCELERATORS["kvm"], *boot, "-append", "console=ttyS0 panic=-1"),
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=KVM_PROBE_S,
+        )
+    except subprocess.TimeoutExpired:
+        return "tcg"
+    return "kvm" if b"Unable to mount root" in probe.stdout else "tcg"
+
+
+def start_guests(directory: Path, image: Path, accelerator: str) -> None:
+    """Creates nN.qmp and nN.agent, the sockets of each guest's monitor and guest agent."""
+    _ip("link set lo up")
+    _ip("link add guests type bridge")
+    _ip(f"address add {WORKSTATION}/24 dev guests")
+    _ip("link set guests up")
+    for number in NUMBERS:
+        name = f"n{number}"
+        _ip(f"tuntap add dev {name} mode tap")
+        _ip(f"link set {name} master guests up")
+        kernel_options = f"root=/dev/vda console=ttyS0 quiet net.ifnames=0 systemd.hostname={name}"
+        command = (
+            *(*QEMU, *ACCELERATORS[accelerator], "-daemonize"),
+            *("-kernel", image / "kernel", "-initrd", image / "initrd", "-append", kernel_options),
+            # Writes go to a temporary file, so that the guests can share the image.
+            *("-drive", f"file={image / 'disk'},format=raw,if=virtio,snapshot=on"),
+            *("-netdev", f"tap,id=net,ifname={name},script=no,downscript=no"),
+            *("-device", f"virtio-net-pci,netdev=net,mac={mac_address(number)},romfile="),
+            *("-device", "virtio-rng-pci", "-device", "virtio-serial-pci"),
+            *("-chardev", f"socket,id=agent,path={name}.agent,server=on,wait=off"),
+            *("-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"),
+            *("-qmp", f"unix:{name}.qmp,server=on,wait=off"),
+            *("-serial", f"file:{LOGS / name}-console.log"),
+        )
+        subprocess.run(
+            command, cwd=directory, env={**os.environ, "TMPDIR": str(directory)}, check=True
+        )
+
+
+def _ip(arguments: str) -> None:
+    subprocess.run(("ip", *arguments.split()), check=True)

@@ -1,0 +1,57 @@
+"""Steps 1 to 4 of docs/install.md."""
+
+import ssl
+import urllib.request
+from asyncio import to_thread
+
+from tools.vm.checks import require
+from tools.vm.guest import Guest
+from tools.vm.manual import for_machine, section
+from tools.vm.testbed import Testbed
+
+LEASE_S = 20
+TIMING = f"""
+[timing]
+lease_default = "{LEASE_S}s"
+lease_max = "{LEASE_S}s"
+heartbeat = "2s"
+election_min = "2s"
+election_max = "3s"
+"""
+"""Added to the manual's file: emulated guests are about ten times slower than their host."""
+
+
+async def install(testbed: Testbed) -> None:
+    """Install three nodes with TLS from a folder of wheels."""
+    workstation = testbed.workstation
+    configuration = section("install.md", "## 1.")
+    (workstation.directory / "cluster.toml").write_text(configuration.file("cluster.toml") + TIMING)
+    await workstation.run("rm -rf certs")
+    await workstation.run(configuration.block())
+    await workstation.run(section("install.md", "## 2.").block())
+
+    async def set_up(guest: Guest) -> None:
+        await guest.receive(testbed.checkout, "deploy", "wheels")
+        own = (f"certs/{guest.name}.crt", f"certs/{guest.name}.key")
+        await guest.receive(workstation.directory, "cluster.toml", "certs/ca.crt", *own)
+        command = section("install.md", "## Install without").block("setup-debian")
+        # Hardened hosts have this umask, and sudo keeps it.
+        await guest.run(f"umask 077\n{for_machine(command, guest.number)}")
+
+    await testbed.each(set_up)
+    await testbed.healthy_nodes()
+    for output in await testbed.run_everywhere(section("install.md", "## 3.").block("journalctl")):
+        require("active (running)" in output, f"the node is not running:\n{output}")
+
+    check = section("install.md", "## 4.")
+    for output in (
+        await workstation.run(check.block()),
+        await testbed.guests[1].run(check.inline("sudo coordctl")),
+    ):
+        require("payments" in output, f"the status lacks the group:\n{output}")
+    trust = ssl.create_default_context(cafile=workstation.directory / "certs/ca.crt")
+    direct = urllib.request.build_opener(
+        urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trust)
+    )
+    with await to_thread(direct.open, "https://10.0.0.1:7201/", timeout=60) as page:
+        require(page.headers.get_content_type() == "text/html", "n1 serves no dashboard")

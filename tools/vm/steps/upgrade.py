@@ -1,0 +1,83 @@
+"""The rolling upgrade of docs/nodes.md, from the previous release to the checkout."""
+
+import hashlib
+
+from tools.vm.checks import eventually, require
+from tools.vm.guest import Guest
+from tools.vm.manual import for_machine, section
+from tools.vm.steps.service import UNIT
+from tools.vm.testbed import Testbed
+
+SITE_PACKAGES = "/opt/coord/lib/python3*/site-packages"
+# The dependencies stay, which saves minutes in an emulated guest.
+REMOVE_COORD = f"""
+sudo systemctl stop coordd@n1
+sudo rm -rf /var/lib/coord /var/lib/coord-agent {SITE_PACKAGES}/coord {SITE_PACKAGES}/coord-*
+"""
+# That release has no --wheels.
+INSTALL_PREVIOUS = f"""
+sudo PIP_NO_INDEX=1 PIP_FIND_LINKS=previous/wheels previous/deploy/setup-debian \\
+  --node n1 --config cluster.toml --package previous/wheels/coord-*.whl
+sudo systemctl start {UNIT}
+"""
+SAMPLE = "coord/daemon/main.py"
+"""A file that differs between the releases, whose version numbers may be equal."""
+
+
+async def upgrade(testbed: Testbed) -> None:
+    """Upgrade from the previous release without moving the primary."""
+    workstation = testbed.workstation
+
+    async def copy_releases(guest: Guest) -> None:
+        await guest.run("rm -rf deploy wheels previous")
+        await guest.receive(testbed.checkout, "deploy", "wheels")
+        await guest.receive(testbed.previous_release, "deploy", "wheels", into="previous")
+
+    await testbed.each(copy_releases)
+    await testbed.run_everywhere(f"sudo systemctl stop {UNIT}")
+    await testbed.run_everywhere(REMOVE_COORD)
+    await testbed.run_everywhere(INSTALL_PREVIOUS)
+
+    guide = section("nodes.md", "## Upgrade")
+    set_up, verify = guide.block("setup-debian").splitlines()
+    async with testbed.undisturbed_primary():
+        await _require_code(testbed, (testbed.previous_release / SAMPLE).read_bytes())
+        old_level = await _feature_level(testbed)
+        await workstation.run(guide.block("backup save"))
+        for guest in testbed.guests:
+            await guest.run(f"{for_machine(set_up, guest.number)} --wheels wheels")
+            await workstation.run(verify)
+        await _require_code(testbed, (testbed.checkout / SAMPLE).read_bytes())
+
+        async def level_raised() -> None:
+            require(await _feature_level(testbed) > old_level, "the feature level has not risen")
+
+        await eventually(level_raised)
+        await testbed.each(_reload_agent)
+
+    old = await testbed.running_program()
+    await workstation.run("coordctl switchover payments")
+    await testbed.serving_program(after=old)
+    await testbed.healthy_service()
+
+
+async def _reload_agent(guest: Guest) -> None:
+    agent = "sudo ss -Htnp 'dport = :7101' | grep -o 'pid=[0-9]*' | sort -u"
+    before = await eventually(lambda: guest.run(agent))
+    await guest.run(section("install.md", "## Routine tasks").inline("reload coord-agent"))
+
+    async def replaced() -> None:
+        after = await guest.run(agent)
+        require(not set(before.split()) & set(after.split()), f"{guest.name} runs its old agent")
+
+    await eventually(replaced, interval_s=3)
+
+
+async def _require_code(testbed: Testbed, sample: bytes) -> None:
+    for line in await testbed.run_everywhere(f"sha256sum {SITE_PACKAGES}/{SAMPLE}"):
+        require(hashlib.sha256(sample).hexdigest() in line, "another release is installed")
+
+
+async def _feature_level(testbed: Testbed) -> int:
+    nodes = (await testbed.workstation.query("node list"))["nodes"]
+    return min(int(node["feature_level"]) for node in nodes)

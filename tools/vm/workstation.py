@@ -1,0 +1,39 @@
+"""The operator's workstation: a directory on the host, which reaches the guests over the bridge."""
+
+import asyncio
+import json
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+from tools.vm.shell import BASH, COORDCTL_TIMEOUT, TIMEOUT_S, Shell
+
+
+class Workstation(Shell):
+    name = "workstation"
+
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir(exist_ok=True)
+        self.directory = directory
+
+    async def query(self, arguments: str) -> Any:
+        """Runs coordctl and parses its output."""
+        return json.loads(await self.run(f"coordctl --timeout 10s -o json {arguments}"))
+
+    async def _execute(self, script: str) -> tuple[int, str, str]:
+        process = await asyncio.create_subprocess_exec(
+            *("timeout", str(TIMEOUT_S), *BASH, script),
+            cwd=self.directory,
+            env={
+                "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+                "HOME": str(self.directory),
+                "LANG": "C.UTF-8",
+                "COORD_TIMEOUT": COORDCTL_TIMEOUT,
+            },
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+        )
+        output, errors = await process.communicate()
+        return await process.wait(), output.decode(), errors.decode()
