@@ -98,7 +98,7 @@ class Guest(Shell):
         """Starts a script as the operator, in the home directory. Returns its PID."""
         user = (f"--reuid={USER}", f"--regid={USER}", "--init-groups", "--reset-env")
         variables = ("LANG=C.UTF-8", f"COORD_TIMEOUT={COORDCTL_TIMEOUT}")
-        arguments = [*user, "env", f"--chdir=/home/{USER}", *variables, *BASH, script]
+        arguments = [*user, "env", *variables, *BASH, f"cd\n{script}"]
         request = {"path": "setpriv", "arg": arguments, "capture-output": True}
         return int((await self._ask_agent("guest-exec", request))["pid"])
 

@@ -29,7 +29,7 @@ FILES = {
 }
 CONFIGURE = f"""
 useradd --create-home --shell /bin/bash {USER}
-chmod 0700 /home/{USER}
+chmod 0700 ~{USER}
 systemctl enable systemd-networkd systemd-networkd-wait-online
 systemctl mask apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service
 apt-get clean

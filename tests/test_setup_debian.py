@@ -1,0 +1,96 @@
+"""What deploy/setup-debian plans to do, and the drop-ins that it installs.
+
+scripts/vm-test runs both for real.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parent.parent
+DEPLOY = ROOT / "deploy"
+WHEEL = "coord-1.0-py3-none-any.whl"
+
+
+def plan(*options):
+    command = [DEPLOY / "setup-debian", "--dry-run", "--node", "n1"]
+    command += ["--config", ROOT / "cluster.toml", *options]
+    return subprocess.run(command, capture_output=True, text=True)
+
+
+def test_with_wheels_it_needs_no_package_index(tmp_path):
+    (tmp_path / WHEEL).touch()
+    commands = plan("--wheels", tmp_path).stdout.splitlines()
+    installs = [command for command in commands if "pip install" in command]
+    assert installs
+    for command in installs:
+        assert f"--no-index --find-links {tmp_path} " in command
+        assert str(tmp_path / WHEEL) in command
+    assert not any("apt-get -q update" in command for command in commands)
+
+
+@pytest.mark.parametrize(
+    ("wheels", "remedy"),
+    [([], "pip wheel --wheel-dir"), ([WHEEL, "coord-2.0-py3-none-any.whl"], "--package")],
+)
+def test_it_refuses_a_folder_without_exactly_one_wheel_of_coord(tmp_path, wheels, remedy):
+    for name in wheels:
+        (tmp_path / name).touch()
+    refused = plan("--wheels", tmp_path)
+    assert (refused.returncode, refused.stdout) == (2, "")
+    assert remedy in refused.stderr
+
+
+def test_it_installs_the_virtual_ip_script_and_the_drop_ins():
+    commands = plan().stdout
+    assert f"/usr/local/lib/coord {DEPLOY}/virtual-ip" in commands
+    for drop_in in DEPLOY.glob("systemd/drop-ins/*"):
+        assert str(drop_in) in commands
+
+
+@pytest.mark.needs("systemd")
+@pytest.mark.parametrize(
+    ("drop_in", "capabilities"),
+    [("virtual-ip.conf", "cap_net_admin cap_net_raw"), ("ping.conf", "cap_net_raw")],
+)
+def test_a_drop_in_grants_only_its_capabilities(tmp_path, drop_in, capabilities):
+    unit = tmp_path / "coord-agent@payments.service"
+    text = (DEPLOY / "systemd/coord-agent@.service").read_text()
+    unit.write_text(text.replace("/opt/coord/bin/", f"{Path(sys.executable).parent}/"))
+    (tmp_path / f"{unit.name}.d").mkdir()
+    shutil.copy(DEPLOY / "systemd/drop-ins" / drop_in, tmp_path / f"{unit.name}.d")
+    dump = subprocess.run(
+        ("systemd-analyze", "verify", "--man=no", unit),
+        env={**os.environ, "SYSTEMD_LOG_LEVEL": "debug"},
+        capture_output=True,
+        text=True,
+    ).stdout
+    lines = [line.strip() for line in dump.splitlines()]
+    assert f"CapabilityBoundingSet: {capabilities}" in lines
+    assert f"AmbientCapabilities: {capabilities}" in lines
+
+
+@pytest.mark.needs("namespaces")
+def test_clear_removes_only_the_virtual_ips_that_were_recorded(tmp_path):
+    script = """
+        ip address add 10.9.9.1/24 dev lo
+        "$1" add 10.9.9.9/24 lo
+        "$1" add 10.9.8.8/24 lo
+        "$1" clear
+        "$1" clear
+        ip -o address show dev lo
+    """
+    unshare = ("unshare", "--net", *(("--map-root-user",) if os.geteuid() else ()))
+    result = subprocess.run(
+        (*unshare, "sh", "-ec", script, "sh", DEPLOY / "virtual-ip"),
+        env={**os.environ, "COORD_VIRTUAL_IPS": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert [line.split()[3] for line in result.stdout.splitlines()] == ["10.9.9.1/24"]
+    assert list(tmp_path.iterdir()) == []
