@@ -17,7 +17,7 @@ GENERATED = (ROOT / "coord/api/v1", ROOT / "coord/store/v1")
 
 FORBIDDEN = re.compile(
     r"/(?:home|Users|root|wor[k])/"  # a developer's local directories
-    r"|(?:index|find)[-_](?:url|links)"  # a private package index
+    r"|(?:index|find)[-_](?:url|links)(?! \"?[${])"  # a private package index, but no variable
     r"|BEGIN (?:RSA |EC )?PRIVATE KEY"
 )
 

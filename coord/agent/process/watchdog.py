@@ -18,6 +18,8 @@ SET_TIMEOUT = 0xC0045706
 """WDIOC_SETTIMEOUT: takes seconds, and returns the timeout that the device has accepted."""
 TIMEOUT_S = 1
 INTERVAL_MIN_MS = 10
+INTERVAL_MAX_MS = TIMEOUT_S * 1000 // 10
+"""Leaves most of the timeout for a late write, however long the lease is."""
 MAGIC_CLOSE = b"V"
 """Closing the device without writing this byte leaves it armed."""
 
@@ -48,7 +50,7 @@ class Watchdog:
             return
         if not self._device:
             return
-        self._interval_ms = max(INTERVAL_MIN_MS, margin_ms // 3)
+        self._interval_ms = min(max(INTERVAL_MIN_MS, margin_ms // 3), INTERVAL_MAX_MS)
         left_ns = min(at - now for at, now in zip(kill_at, steady_ns(), strict=True))
         left_ms = left_ns // 1_000_000 + margin_ms
         if self._file is None:

@@ -113,3 +113,11 @@ def test_a_new_agent_does_not_disarm_it(device):
     feeder.feed(kill_at(3000), MARGIN_MS, armed=True)
     feeder.reconfigured(str(device), required=False).feed(kill_at(500), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0"
+
+
+@pytest.mark.parametrize("lease_ms", [15_000, 30_000, 60_000])
+def test_a_long_lease_does_not_delay_writes_until_the_device_times_out(device, lease_ms):
+    feeder = Watchdog(str(device))
+    feeder.feed(kill_at(lease_ms), lease_ms // 10, armed=True)
+    [interval_ms] = feeder.timeout_ms()
+    assert interval_ms <= watchdog.TIMEOUT_S * 1000 // 4
