@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 import termios
+import tomllib
 from contextlib import suppress
 from pathlib import Path
 
@@ -88,6 +89,12 @@ def test_narrow_terminal_without_colour(node, env):
     shown = run_on_terminal(node, "status", columns=50, **env)
     assert widest(shown) <= 50
     assert "\x1b" not in shown
+
+
+def test_token_fits_and_is_valid_toml(node):
+    shown = run_on_terminal(node, "token", "bob", "--role", "viewer")
+    assert widest(shown) <= 80
+    assert tomllib.loads(shown[shown.index("[[access]]") :])["access"][0]["name"] == "bob"
 
 
 def test_json_is_not_wrapped(long_names, coordctl):

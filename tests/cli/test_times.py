@@ -149,7 +149,8 @@ def test_windows_are_sent_as_every_node_parses_them(canonical, texts):
 
 @given(
     st.lists(
-        st.sampled_from(["Sat 02:00-04:00", "22:00-05:00", "2026-12-20/2027-01-05"]), min_size=1
+        st.sampled_from(["Sat 02:00-04:00", "Mon-Fri 22:00-05:00", "2026-12-20/2027-01-05"]),
+        min_size=1,
     )
 )
 def test_printed_list_of_windows_reads_back(windows):
@@ -163,6 +164,9 @@ def test_printed_list_of_windows_reads_back(windows):
         ("", "not a weekday"),
         ("Sat 2:00", "a start and an end"),
         ("Sat 2-4", "a start and an end"),
+        ("2026-12-24, 2:00-4:00", "to which days"),
+        ("2:00-4:00, Saturday", "to which days"),
+        ("Thursday, 2026-12-24", "a start and an end"),
         ("9-5pm", "am or pm"),
         ("9:00-5:00", "am or pm"),
         ("Sat 2:00-4:00 CET", "in UTC"),

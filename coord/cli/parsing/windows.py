@@ -34,7 +34,7 @@ _HOURS = re.compile(
 )
 _DATE = r"\d{4}[-/.]\d\d?[-/.]\d\d?|\w+\.? \w+[.,]? \d{4}|\d\d?[-/.]\d\d?[-/.]\d+"
 _DATES = re.compile(rf"({_DATE})(?:(?: ?/ ?|{_TO})({_DATE}))?")
-_SEPARATOR = re.compile(r"; ?|(?:(?<=:\d\d)|(?<=-\d\d)|(?<=[ap]m)|(?<=utc)), ?|, ?(?=\d{4}-)")
+_COMMA_AFTER_WINDOW = re.compile(r"(?:(?<=:\d\d)|(?<=-\d\d)|(?<=[ap]m)|(?<=utc)), ?")
 
 
 def canonical_windows(texts: Iterable[str]) -> list[str]:
@@ -50,11 +50,15 @@ def _translate_all(text: str) -> list[str]:
         parse_window(text)
         return [text]
     try:
-        return [_translate(part) for part in _SEPARATOR.split(normalize(text))]
+        windows = [_translate(part) for part in _COMMA_AFTER_WINDOW.split(normalize(text))]
+        every_day = [bool(re.match(r"\d\d:", window)) for window in windows]
+        if any(every_day) and not all(every_day):
+            raise ValueError("it is unclear to which days the hours apply; repeat the option")
     except ValueError as error:
         raise InvalidArgument(
             f"{text!r} is not a time window: {error}. Write for example {EXAMPLES}"
         ) from None
+    return windows
 
 
 def _translate(words: str) -> str:
