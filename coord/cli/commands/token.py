@@ -1,5 +1,7 @@
 """`coordctl token`: generate an access token for a client without a certificate."""
 
+import sys
+
 import click
 
 from coord.cli.options import Command, Settings
@@ -50,4 +52,6 @@ def token(settings: Settings, name: str, role: str, groups: tuple[str, ...]) -> 
     echo_verbatim(f'[[access]]\nname = "{name}"\nrole = "{role}"')
     if groups:
         echo_verbatim(f"groups = [{quoted}]")
-    echo_verbatim(f'token = "{digest}"')
+    # With the spaces the line takes 81 columns, and TOML cannot break it.
+    equals = "=" if sys.stdout.isatty() else " = "
+    echo_verbatim(f'token{equals}"{digest}"')
