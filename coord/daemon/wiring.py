@@ -173,7 +173,7 @@ async def start_node(
                 quarantine(disk, error.message)
                 raise
 
-        running = asyncio.get_running_loop().create_task(_run_until_removed(removed, run()))
+        running = asyncio.get_running_loop().create_task(_run_until_removed(removed, run))
         stack.push_async_callback(_stop_coordinator, running, coordinator)
         return Node(
             node_config.name,
@@ -231,7 +231,7 @@ async def _open_ports(
         ips=bindings["api"].ips,
         clock=clock,
         rng=rng,
-        credentials=credentials.api_credentials(),
+        credentials=credentials.api_credentials,
         connections_max=limits.api,
         heartbeat_ms=config.timing.heartbeat_ms,
         authorizer=authorizer,
@@ -280,10 +280,10 @@ def _create_authorizer(config: Config, clock: SystemClock) -> Authorizer:
 
 
 async def _run_until_removed(
-    removed: asyncio.Future[None], run: Coroutine[None, None, None]
+    removed: asyncio.Future[None], run: Callable[[], Coroutine[None, None, None]]
 ) -> None:
     """Runs `run`, and cancels it at any stage if this node is removed from the cluster."""
-    running = asyncio.get_running_loop().create_task(run)
+    running = asyncio.get_running_loop().create_task(run())
     try:
         await asyncio.wait({running, removed}, return_when=asyncio.FIRST_COMPLETED)
         await (removed if removed.done() else running)

@@ -40,7 +40,7 @@ from coord.server.rpc.headers import Headers
 from coord.server.rpc.interceptor import Interceptor, Wrapper
 from coord.server.rpc.renewals import RenewalFilter
 from coord.server.rpc.status import other_endpoints
-from coord.server.rpc.transport import Handler, create_server
+from coord.server.rpc.transport import ApiCredentials, Handler, create_server
 
 REDIRECT_TIMEOUT_MS: Final = 300
 """How long a stopping node waits for its redirects to be written to members."""
@@ -90,7 +90,7 @@ async def start_server(
     address: str,
     clock: Clock,
     rng: RandomSource,
-    credentials: grpc.ServerCredentials | None = None,
+    credentials: ApiCredentials = None,
     connections_max: int = API_MAX,
     heartbeat_ms: int = 0,
     waiting_max: int = WAITING_MAX,

@@ -165,6 +165,17 @@ async def test_garbage_over_tcp_closes_only_that_connection() -> None:
         assert await port.resolve("payments")
 
 
+@pytest.mark.parametrize("host", ["*", "0.0.0.0"])
+async def test_on_all_interfaces_the_answer_comes_from_the_address_that_was_asked(host) -> None:
+    server = await start_dns(FakeNode(), f"{host}:0")
+    query = dns.message.make_query("a.coord.internal", "A")
+    try:
+        answer = await dns.asyncquery.udp(query, "127.0.0.2", TIMEOUT_S, server.udp_port)
+    finally:
+        server.close()
+    assert answer.id == query.id
+
+
 async def test_port_in_use_is_reported_with_a_remedy() -> None:
     async with serving_dns() as port:
         with pytest.raises(ConfigError, match=r"cannot open .* another `dns` address"):

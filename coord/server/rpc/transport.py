@@ -15,6 +15,11 @@ from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
 
 # In quotes: this class takes parameters in its type stubs only.
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+ApiCredentials: TypeAlias = (
+    grpc.ServerCredentials | Callable[[], grpc.ServerCredentials | None] | None
+)
+"""None disables TLS. A function is called for each address, because gRPC cannot share the result of
+`server_credentials` between addresses."""
 
 CALLS_PER_CONNECTION: Final = 2_500
 HEADERS_MAX: Final = 4 << 10
@@ -65,7 +70,7 @@ OPTIONS: Final = {
 def create_server(
     services: Mapping[str, dict[str, Handler]],
     address: str,
-    credentials: grpc.ServerCredentials | None,
+    credentials: ApiCredentials,
     connections_max: int,
     ips: Sequence[str] = (),
 ) -> tuple[grpc.aio.Server, int]:
@@ -81,10 +86,11 @@ def create_server(
     targets = [join_address(host, split_address(address)[1]) for host in hosts]
     try:
         for target in targets or [address]:
-            if credentials is None:
+            own = credentials() if callable(credentials) else credentials
+            if own is None:
                 port = server.add_insecure_port(target)
             else:
-                port = server.add_secure_port(target, credentials)
+                port = server.add_secure_port(target, own)
     except RuntimeError as error:
         raise ConfigError(
             f"cannot listen for clients on {address}: the port is in use (by another node?) or the "
