@@ -16,6 +16,7 @@ from coord.agent.config.member import Identity
 from coord.agent.drivers.settings import Database
 from coord.agent.drivers.storage import files
 from coord.agent.drivers.storage.layout import DISCARD, REINIT
+from coord.agent.startup import MissingFile, check_tls_files
 from coord.client.witness import VARIABLE, ask
 from coord.errors import ConfigError, Conflict, CoordError, NotFound, Unavailable
 from coord.logqueue import stderr
@@ -84,11 +85,13 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
         agent_config = load(path, command)
         for warning in agent_config.warnings:
             log.warning("%s: %s", path, warning)
+        check_tls_files(agent_config.tls)
         device = select_watchdog(agent_config)
         load_modules(agent_config)
     except CoordError as error:
         stderr.capture()
-        return _print_error(error)
+        code = _print_error(error)
+        return EXIT_FAILURE if isinstance(error, MissingFile) else code
     activation = wait_until_active(
         watchdog=device, required=agent_config.watchdog == WatchdogMode.REQUIRED
     )

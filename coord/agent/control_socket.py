@@ -51,13 +51,14 @@ class ControlSocket:
         self._active_requests = 0
 
     async def open(self) -> None:
-        """Raises ConfigError if the socket cannot be created, or another agent listens on it."""
+        """Raises ConfigError if the path is unsuitable, and Unavailable for a cause that can end,
+        such as another agent that listens on it or a full disk."""
         try:
             await ask(str(self._path), "status")
         except Unavailable:
             pass  # Expected. A dead agent's socket file is replaced.
         else:
-            raise ConfigError(
+            raise Unavailable(
                 f"another agent listens on {self._path}; stop it or change [witness] socket"
             )
         try:
@@ -68,7 +69,9 @@ class ControlSocket:
             # An agent that runs as root serves all users; any other serves only its own user.
             self._path.chmod(0o666 if os.geteuid() == 0 else 0o600)
         except OSError as error:
-            raise ConfigError(f"cannot listen on {self._path}: {error.strerror}") from None
+            is_permanent = isinstance(error, PermissionError | NotADirectoryError | FileExistsError)
+            kind = ConfigError if is_permanent else Unavailable
+            raise kind(f"cannot listen on {self._path}: {error.strerror}") from None
 
     async def close(self) -> None:
         if self._server is not None:

@@ -21,6 +21,7 @@ from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.parent_client import ParentClient
 from coord.agent.process.state_lock import lock_state_directory
+from coord.agent.startup import missing_file_error
 from coord.agent.witness import registry
 from coord.agent.witness.exit_report import build_exit_report
 from coord.agent.witness.monitor import Witness
@@ -220,9 +221,10 @@ def select_watchdog(config: AgentConfig) -> str:
     if os.access(config.watchdog_device, os.W_OK):
         return config.watchdog_device
     if config.watchdog == WatchdogMode.REQUIRED:
-        raise ConfigError(
+        error = ConfigError(
             f"a watchdog is required, but {config.watchdog_device} is missing or not writable; "
             f'load a driver (modprobe softdog), or set [watchdog] mode = "automatic"'
         )
+        raise missing_file_error(config.state, error)
     log.info("no watchdog at %s: continuing without one", config.watchdog_device)
     return ""

@@ -36,6 +36,8 @@ class Findings:
     def __init__(self, lines: dict[Path, int]) -> None:
         self.lines = lines
         self.errors: list[Finding] = []
+        self.missing_files: list[Finding] = []
+        """Those of the errors that end when a file appears."""
         self.warnings: list[Finding] = []
 
 
@@ -57,6 +59,11 @@ class Table:
 
     def error(self, key: str, message: str, suggestion: str = "") -> None:
         self._findings.errors.append(self._finding(key, message, suggestion))
+
+    def missing_file(self, key: str, message: str, suggestion: str = "") -> None:
+        """Records the error that a file or program named by the key is not there."""
+        self.error(key, message, suggestion)
+        self._findings.missing_files.append(self._findings.errors[-1])
 
     def warn(self, key: str, message: str, suggestion: str = "") -> None:
         """Records a value that is valid but probably unintended."""

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from coord.agent.config.member import MemberConfig, read_connection, read_member
+from coord.agent.startup import missing_file_error
 from coord.config.load import config_error, parse_tables, read_text
 from coord.config.tables import Table
 
@@ -91,7 +92,8 @@ def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
     for table in (*tables, agent, witness, watchdog, top):
         table.finish()
     if notes.errors:
-        raise config_error(path, notes.errors)
+        error = config_error(path, notes.errors)
+        raise missing_file_error(state, error) if notes.errors == notes.missing_files else error
     return config
 
 

@@ -262,6 +262,8 @@ def read_connection(table: Table, directory: Path) -> dict[str, Any]:
         token = directory / token_file
         try:
             read_token(token)
+        except FileNotFoundError as error:
+            table.missing_file("token_file", f"cannot read the token: {error}")
         except (OSError, InvalidArgument) as error:
             table.error("token_file", f"cannot read the token: {error}")
     discover = NodeDirectory(endpoints, enabled=table.flag("discover", True))
@@ -278,7 +280,7 @@ def _read_program(
         table.error("command", f"{other}: remove one of them")
     command = command or configured
     if command and not is_database and shutil.which(command[0]) is None:
-        table.error("command", f"'{command[0]}' was not found or is not executable")
+        table.missing_file("command", f"'{command[0]}' was not found or is not executable")
     stop = table.text("stop_signal", default.stop_signal.name).upper().removeprefix("SIG")
     number = getattr(signal, f"SIG{stop}", None)
     if not isinstance(number, signal.Signals):
@@ -364,7 +366,7 @@ def _read_hooks(table: Table) -> Hooks:
     for name in ("on_promote", "on_demote", "on_standby"):
         argv = getattr(hooks, name)
         if argv and "://" not in argv[0] and shutil.which(argv[0]) is None:
-            table.error(name, f"the command '{argv[0]}' was not found or is not executable")
+            table.missing_file(name, f"the command '{argv[0]}' was not found or is not executable")
         elif argv and "://" in argv[0] and not argv[0].startswith(("http://", "https://")):
             table.error(name, f"'{argv[0]}' is neither a command nor an http URL")
     table.finish()

@@ -27,7 +27,7 @@ def read_mariadb(table: Table, address: str, directory: Path) -> Mariadb:
         parent = Path(named).parent
         client = find_program("mariadb-admin", f"{parent}:{parent / 'bin'}")
     if server is None or client is None:
-        table.error(
+        table.missing_file(
             "programs",
             f"MariaDB 10.5 or newer was not found in {named or 'PATH'}",
             "install it, or name the directory that contains mariadb-admin",

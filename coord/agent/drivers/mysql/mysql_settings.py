@@ -23,7 +23,7 @@ def read_mysql(table: Table, address: str, directory: Path) -> Mysql:
     server = find_server("mysqld", named) or find_program("mysqld", "/usr/sbin")
     client = find_program("mysqladmin", named or None)
     if server is None or client is None:
-        table.error(
+        table.missing_file(
             "programs",
             "the MySQL server (8.4 or newer) was not found",
             "for MariaDB, the table is called [mariadb]",

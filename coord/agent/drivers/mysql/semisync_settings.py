@@ -88,6 +88,6 @@ def read_server_settings(
 def _file(table: Table, key: str, directory: Path) -> Path | None:
     name = table.text(key)
     if name and not (directory / name).is_file():
-        table.error(key, f"there is no file {directory / name}")
+        table.missing_file(key, f"there is no file {directory / name}")
         return None
     return (directory / name).absolute() if name else None

@@ -92,7 +92,7 @@ def _check_options(table: Table, options: tuple[str, ...]) -> None:
 def _read_path(table: Table, key: str, directory: Path) -> Path | None:
     name = table.text(key)
     if name and not os.path.isfile(directory / name):
-        table.error(key, f"there is no file {directory / name}")
+        table.missing_file(key, f"there is no file {directory / name}")
     return (directory / name).absolute() if name else None
 
 
@@ -112,7 +112,7 @@ def _read_programs(table: Table) -> Path:
     named = table.text("programs")
     directory = Path(named) if named else newest_programs()
     if directory is None or not (directory / "postgres").exists():
-        table.error(
+        table.missing_file(
             "programs",
             f"{named} has no 'postgres'" if named else "the PostgreSQL server is not installed",
             f'install version {OLDEST} or newer, or set its directory, such as "/usr/pgsql-16/bin"',
