@@ -1,10 +1,5 @@
-# Alerts for a coord cluster. Prometheus scrapes every node's HTTP port under one job named "coord":
-#
-#   scrape_configs:
-#     - job_name: coord
-#       scrape_interval: 5s
-#       static_configs: [{targets: ["10.0.0.1:7201", "10.0.0.2:7201", "10.0.0.3:7201"]}]
-#   rule_files: [alerts.yml]
+# Alerts for a coord cluster. They expect one job named "coord" that scrapes every node's HTTP port,
+# as in prometheus.yml.
 #
 # All nodes report the same groups, so the rules take the `max` over them. They use only nodes that
 # have a majority, because the state of a node that is cut off is stale.
