@@ -26,9 +26,10 @@ def missing_file_error(state: Path, error: ConfigError) -> ConfigError:
 
 def check_tls_files(tls: "Tls | None") -> None:
     """Raises Unavailable if one cannot be read, because a renewal tool may yet write it."""
-    for path in filter(None, (tls.ca, tls.cert, tls.key) if tls else ()):
+    paths = [Path(path) for path in (tls.ca, tls.cert, tls.key) if path] if tls else []
+    for path in paths:
         try:
-            Path(path).read_bytes()
+            path.read_bytes()
         except OSError as error:
             raise Unavailable(
                 f"cannot read {path}: {error.strerror}. Provide the file to this user, or correct "

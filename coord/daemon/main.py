@@ -119,6 +119,7 @@ def _with_listen(config: Config, name: str, overrides: dict[str, str]) -> Config
 @click.pass_context
 def main(
     context: click.Context,
+    /,
     config: Path | None,
     node: str | None,
     first_start: bool,

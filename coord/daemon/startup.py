@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from coord.config.schema import Config
 from coord.engine.storage import identity
-from coord.errors import Unavailable
+from coord.errors import ConfigError, Unavailable
 from coord.system import ServiceManager
 
 log = logging.getLogger("coord.daemon")
@@ -39,15 +39,26 @@ async def retry_while_unavailable(attempt: Callable[[], Awaitable[Result]]) -> R
         await asyncio.sleep(RETRY_S)
 
 
-async def check_certificates_ready(config: Config, name: str) -> None:
+async def wait_for_certificates(config: Config, name: str, load: Callable[[], Result]) -> Result:
+    """Calls `load`, which reads the node's certificates, again while its error is transient."""
+
+    async def attempt() -> Result:
+        try:
+            return load()
+        except ConfigError:
+            _raise_if_transient(config, name)
+            raise
+
+    return await retry_while_unavailable(attempt)
+
+
+def _raise_if_transient(config: Config, name: str) -> None:
     """Raises Unavailable for the certificate problems that can end without an operator.
 
     A file that is missing on a node that has run before may be on a volume that is not mounted yet,
     or be written by another service. At the first start, it is a configuration error.
     """
     security = config.security
-    if security.insecure:
-        return
     ca, cert, key = (
         Path(str(path).replace("{node}", name))
         for path in (security.ca, security.cert, security.key)
@@ -75,10 +86,11 @@ def _exists(path: Path) -> bool | None:
 
 
 def _valid_from(cert: Path) -> datetime | None:
-    """None if the file is unusable, which loading it reports."""
+    """When all certificates of the file, which may be a chain, are valid. None if unreadable."""
     from cryptography import x509  # Takes memory that nodes without TLS do not need.
 
     try:
-        return x509.load_pem_x509_certificate(cert.read_bytes()).not_valid_before_utc
+        chain = x509.load_pem_x509_certificates(cert.read_bytes())
     except (OSError, ValueError):
         return None
+    return max(certificate.not_valid_before_utc for certificate in chain)

@@ -22,7 +22,7 @@ from coord.daemon.join_guard import JoinGuard
 from coord.daemon.listen import Binding, choose_bindings
 from coord.daemon.peers import Peers
 from coord.daemon.quarantine import REMOVED_MARKER, check_quarantine, quarantine
-from coord.daemon.startup import check_certificates_ready, retry_while_unavailable
+from coord.daemon.startup import retry_while_unavailable, wait_for_certificates
 from coord.daemon.telemetry import start_tracing
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
@@ -100,8 +100,9 @@ async def start_node(
     node_config = config.node(name)
     clock, rng = SystemClock(), SystemRandomSource()
     authorizer = _create_authorizer(config, clock)
-    await retry_while_unavailable(lambda: check_certificates_ready(config, name))
-    credentials = Credentials(config, name, authorizer, load_config)
+    credentials = await wait_for_certificates(
+        config, name, lambda: Credentials(config, name, authorizer, load_config)
+    )
     async with AsyncExitStack() as stack:
         disk = SystemDisk(config.data_dir(name))
         stack.callback(disk.close)
