@@ -124,7 +124,8 @@ def inspect(settings: Settings, file: Path) -> None:
 
 def summarize_backup(header: dict[str, Any], state: State) -> dict[str, Any]:
     """Return the summary that `backup inspect` prints."""
-    newest = [records[-1].at_ms for records in (state.audit, *state.history.values()) if records]
+    newest = [entry.at_ms for entry in state.audit[-1:]]
+    newest += [history[-1].at_ms for history in state.history.values() if history]
     return {
         "taken_at": header["taken_at"],
         "stale": bool(header.get("stale")),
