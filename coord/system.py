@@ -339,6 +339,10 @@ def _sync_directory(path: str) -> None:
         os.close(directory)
 
 
+def thread_cpu_s() -> float:
+    return time.thread_time()
+
+
 def process_cpu_s() -> float:
     """CPU time of this process so far."""
     return time.process_time()

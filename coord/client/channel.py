@@ -14,6 +14,7 @@ import grpc.aio
 from google.rpc import error_details_pb2, status_pb2
 
 from coord.client.causes import DNS_FAILURE, connection_cause, proxy_note, proxy_option
+from coord.client.tls_files import TlsFiles
 from coord.errors import (
     BY_REASON,
     CoordError,
@@ -75,10 +76,7 @@ class Tls:
     key: str | Path | None = None
 
     def credentials(self) -> grpc.ChannelCredentials:
-        def read(path: str | Path | None) -> bytes | None:
-            return None if path is None else Path(path).read_bytes()
-
-        return grpc.ssl_channel_credentials(read(self.ca), read(self.key), read(self.cert))
+        return TlsFiles.read(self.ca, self.cert, self.key).credentials()
 
 
 Token: TypeAlias = str | os.PathLike[str] | Callable[[], str]

@@ -5,17 +5,18 @@ opened when a lease is at risk, and a hung or failing disk must not delay it or 
 """
 
 import asyncio
-import ssl
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
-from pathlib import Path
+from functools import lru_cache
 from typing import TypeVar
 
 import grpc
 
 from coord.client.channel import Tls, Token, metadata_for, read_token
+from coord.client.tls_files import TlsFiles
+from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
@@ -25,7 +26,7 @@ Result = TypeVar("Result")
 
 @dataclass(frozen=True, slots=True)
 class _LoadedTls:
-    files: tuple[bytes, ...]
+    files: TlsFiles
     credentials: grpc.ChannelCredentials
 
 
@@ -98,17 +99,19 @@ class Credentials:
     def _read_tls(self) -> _LoadedTls:
         tls, previous = self._tls, self._loaded_tls
         assert tls is not None
-        files = tuple(Path(path).read_bytes() for path in (tls.ca, tls.cert, tls.key) if path)
+        files = TlsFiles.read(tls.ca, tls.cert, tls.key)
         if previous is not None:
             if files == previous.files:
                 return previous
-            # A renewal in progress may have written half a file, or the certificate without its
-            # key. gRPC would accept that here and fail on every connection.
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.load_verify_locations(tls.ca)
-            if tls.cert is not None:
-                context.load_cert_chain(tls.cert, tls.key, password="")
-        return _LoadedTls(files, tls.credentials())
+            if problem := files.why_unusable():
+                raise InvalidArgument(problem)
+        if problem := _find_problem(files):
+            log.warning("the TLS files will not work: %s", problem)
+        return _LoadedTls(files, files.credentials())
+
+
+_find_problem = lru_cache(maxsize=4)(TlsFiles.find_problem)
+"""A process may have thousands of members with the same files."""
 
 
 async def _in_thread(read: Callable[[], Result]) -> Result:

@@ -7,7 +7,7 @@ errors are reported at once, each with its line and a fix. No value is adjusted 
 - `load`, `load_access`: from the file to those dataclasses. `tables` reads typed values, and
   `locations` finds each key's line.
 - `timing`: the constraints between timeouts that coord's guarantees depend on.
-- `tls`, `certs`: loading and issuing certificates.
+- `tls`, `certs`: loading and issuing certificates. `cert_checks` and `chains` examine them.
 
 Read the sample `cluster.toml` in the repository root first; it explains every key.
 """

@@ -12,23 +12,24 @@ Any other CA works too, as long as it issues certificates with the nodes' names 
 import ipaddress
 import os
 import tempfile
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 from typing import Final, Literal
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from coord.compat import add_aliases
 from coord.config.access import CLIENT_URI
+from coord.config.cert_checks import current_time, host_names
+from coord.config.cert_checks import find_problems as find_problems
+from coord.config.chains import is_signed_by, parse
 from coord.core.ids import NAME, NAME_RULE
 from coord.errors import ConfigError
-from coord.system import SystemClock
 
 AUTHORITY: Final = "ca"
 """Base name of the CA's files. ca.crt is public. ca.key is secret: it can issue node
@@ -63,7 +64,7 @@ def rotate_authority(folder: Path, *, name: str = "coord", days: int = 3650) -> 
     if not (folder / PREVIOUS / f"{archived}.crt").exists():
         _write(folder / PREVIOUS, archived, old, old_key)
     # Some TLS libraries cannot tell two CAs with the same subject apart.
-    new, key = _new_authority(f"{name[:34]} authority {_now():%F %T}", days)
+    new, key = _new_authority(f"{name[:34]} authority {current_time():%F %T}", days)
     # In this order, ca.key always belongs to a certificate in ca.crt.
     bundle = _write_bundle(folder, [new, *trusted])
     _replace(folder / f"{AUTHORITY}.key", _key_pem(key), 0o600)
@@ -79,7 +80,7 @@ def retire_authority(folder: Path) -> Path:
     pending = [
         name
         for name, certificate in _issued(folder).items()
-        if any(_is_signed_by(certificate, authority) for authority in replaced)
+        if any(is_signed_by(certificate, authority) for authority in replaced)
     ]
     if pending:
         raise ConfigError(
@@ -95,7 +96,7 @@ def issued_names(folder: Path) -> list[str]:
     return [
         name
         for name, certificate in _issued(folder).items()
-        if any(_is_signed_by(certificate, authority) for authority in authorities)
+        if any(is_signed_by(certificate, authority) for authority in authorities)
     ]
 
 
@@ -161,7 +162,7 @@ def renew(folder: Path, name: str, *, days: int = 825) -> tuple[Path, Path]:
         old = x509.load_pem_x509_certificate(file.read_bytes())
     except (OSError, ValueError):
         raise ConfigError(f"there is no certificate {file} to renew") from None
-    hosts = _names(old)
+    hosts = host_names(old)
     certificate, key = _sign(folder, name, "node" if hosts else "client", hosts, days)
     new = _write(folder, f"{name}.new", certificate, key)
     # A reader between the two renames sees a mismatched key, and retries.
@@ -195,87 +196,9 @@ def _sign(
     return certificate, key
 
 
-def find_problems(
-    ca: bytes, cert: bytes, key: bytes, *, names: Sequence[str], now: datetime | None = None
-) -> list[str]:
-    """Lists the reasons why a node with these `names` cannot use the files (PEM contents). Empty if
-    it can."""
-    now = now or _now()
-    try:
-        authorities = x509.load_pem_x509_certificates(ca)
-    except ValueError:
-        return ["`ca` holds no certificate in PEM format"]
-    try:
-        chain = x509.load_pem_x509_certificates(cert)
-    except ValueError:
-        return ["`cert` holds no certificate in PEM format"]
-    leaf = chain[0]
-    found = _key_problems(leaf, key)
-    for label, certificate in (("`ca`", authorities[0]), ("`cert`", leaf)):
-        if certificate.not_valid_after_utc < now:
-            found.append(f"{label} expired on {certificate.not_valid_after_utc:%Y-%m-%d}")
-        elif certificate.not_valid_before_utc > now:
-            found.append(
-                f"{label} is not valid before {certificate.not_valid_before_utc:%F %T} UTC"
-            )
-    if not any(_is_signed_by(chain[-1], authority) for authority in authorities):
-        found.append("`cert` was not issued by `ca`")
-    cert_names = _names(leaf)
-    missing = [name for name in dict.fromkeys(names) if not _is_covered(name, cert_names)]
-    if missing:
-        listed = ", ".join(sorted(cert_names)) or "no host"
-        found.append(f"`cert` names {listed}, but not {', '.join(missing)}")
-    purposes = _purposes(leaf)
-    if (
-        purposes
-        and not {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH} <= purposes
-    ):
-        found.append("`cert` must allow both server and client authentication")
-    return found
-
-
 def days_left(cert: bytes) -> int:
     """Days until the certificate expires. It must have passed `find_problems`."""
-    return (x509.load_pem_x509_certificate(cert).not_valid_after_utc - _now()).days
-
-
-def _key_problems(leaf: x509.Certificate, key: bytes) -> list[str]:
-    try:
-        private = serialization.load_pem_private_key(key, password=None)
-    except TypeError:
-        return ["`key` is encrypted, but a node must start unattended"]
-    except ValueError:
-        return ["`key` holds no private key in PEM format"]
-    return [] if private.public_key() == leaf.public_key() else ["`key` does not belong to `cert`"]
-
-
-def _is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
-        return False
-    return True
-
-
-def _names(certificate: x509.Certificate) -> list[str]:
-    try:
-        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        return []
-    addresses = found.get_values_for_type(x509.IPAddress)
-    return [*found.get_values_for_type(x509.DNSName), *map(str, addresses)]
-
-
-def _is_covered(name: str, cert_names: Collection[str]) -> bool:
-    return name in cert_names or f"*.{name.partition('.')[2]}" in cert_names
-
-
-def _purposes(certificate: x509.Certificate) -> set[x509.ObjectIdentifier]:
-    try:
-        found = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage)
-    except x509.ExtensionNotFound:
-        return set()
-    return set(found.value)
+    return (parse(cert)[0].not_valid_after_utc - current_time()).days
 
 
 def _load_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
@@ -336,7 +259,7 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 def _builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, days: int
 ) -> x509.CertificateBuilder:
-    now = _now()
+    now = current_time()
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -394,10 +317,6 @@ def _usage(*, signs: bool, certifies: bool) -> x509.KeyUsage:
         encipher_only=False,
         decipher_only=False,
     )
-
-
-def _now() -> datetime:
-    return datetime.fromtimestamp(SystemClock().wall_ms() / 1000, UTC)
 
 
 add_aliases(globals())

@@ -1,23 +1,36 @@
 """Loads and checks a node's certificate files, and builds SSL contexts for peers and HTTP."""
 
 import ssl
-from dataclasses import dataclass
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
 from pathlib import Path
 
 from coord.config.schema import Config
 from coord.errors import ConfigError
+from coord.system import SystemClock
+from coord.tls import openssl, pem
+from coord.tls.names import identifies_node, wildcard_for
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A node's validated PEM files. Their contents are kept to detect changes."""
+    """A node's validated PEM files, reduced to the blocks that are in use. Nothing reads the files
+    again, since they may have changed after the validation."""
 
     ca_file: Path
     cert_file: Path
     key_file: Path
     ca: bytes
     cert: bytes
-    key: bytes
+    key: bytes = field(repr=False)
+    whole_ca: bytes = b""
+    """The content of the CA file, including the CAs that are not valid now."""
+    expires: Mapping[str, datetime] = field(default_factory=dict)
+    """See `cert_checks.expiry_times`."""
+    node_wildcard: str | None = None
+    """Set if the certificate covers the node's name only by this wildcard."""
 
     def peer_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         """The (server, client) contexts for connections between nodes, with mutual TLS.
@@ -25,31 +38,31 @@ class Identity:
         The client context verifies the peer's name (`server_hostname`). The server's code has to
         check the name in the client's certificate itself.
         """
-        server = self._context(ssl.PROTOCOL_TLS_SERVER)
-        client = self._context(ssl.PROTOCOL_TLS_CLIENT)
-        for context in (server, client):
-            context.minimum_version = ssl.TLSVersion.TLSv1_3
-            context.load_verify_locations(self.ca_file)
-            context.verify_mode = ssl.CERT_REQUIRED
+        server, client = self._context(self.ca, server=True), self._context(self.ca, server=False)
+        server.minimum_version = client.minimum_version = ssl.TLSVersion.TLSv1_3
         return server, client
 
     def http_context(self, *, request_cert: bool = False) -> ssl.SSLContext:
         """The HTTP server's context. A client certificate is at most optional, because load
         balancers present none."""
-        context = self._context(ssl.PROTOCOL_TLS_SERVER)
+        context = self._context(self.ca if request_cert else None, server=True)
         if request_cert:
-            context.load_verify_locations(self.ca_file)
             context.verify_mode = ssl.CERT_OPTIONAL
         return context
 
-    def _context(self, protocol: int) -> ssl.SSLContext:
-        context = ssl.SSLContext(protocol)
-        context.load_cert_chain(self.cert_file, self.key_file)
+    def _context(self, ca: bytes | None, *, server: bool) -> ssl.SSLContext:
+        context = openssl.create_context(server=server, ca=ca, cert=self.cert, key=self.key)
+        if server:
+            client = openssl.create_context(server=False, cert=self.cert, key=self.key)
+            client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+            # The first handshake also initializes the key.
+            context.handshake_s = min(openssl.handshake(client, context) for _ in range(2))
         return context
 
 
-def load_identity(config: Config, name: str) -> Identity | None:
-    """Loads the node's identity; None if the configuration is `insecure`.
+def load_identity(config: Config, name: str, current: Identity | None = None) -> Identity | None:
+    """Loads the node's identity; None if the configuration is `insecure`. Returns `current` if the
+    files still amount to it. Blocks.
 
     Raises ConfigError, listing every problem, if the files are missing, unreadable, expired, issued
     to another node, or do not match each other.
@@ -58,7 +71,8 @@ def load_identity(config: Config, name: str) -> Identity | None:
     if security.insecure or not (security.ca and security.cert and security.key):
         return None
     # Imported late: `cryptography` takes 15 MB of memory, which nodes without TLS do not need.
-    from coord.config.certs import find_problems
+    from coord.config.cert_checks import expiry_times, find_problems, host_names
+    from coord.config.chains import parse
 
     node = config.node(name)
     ca_file, cert_file, key_file = (
@@ -66,6 +80,14 @@ def load_identity(config: Config, name: str) -> Identity | None:
         for path in (security.ca, security.cert, security.key)
     )
     ca, cert, key = _read(ca_file), _read(cert_file), _read(key_file)
+    with suppress(pem.PemError):
+        if current and (ca, *_in_use(ca, cert, key)) == (
+            current.whole_ca,
+            current.ca,
+            current.cert,
+            current.key,
+        ):
+            return current
     addresses = (node.api, node.http)
     hosts = dict.fromkeys(address.rpartition(":")[0].strip("[]") for address in addresses)
     problems = find_problems(ca, cert, key, names=[name, *hosts])
@@ -73,18 +95,39 @@ def load_identity(config: Config, name: str) -> Identity | None:
         host_options = " ".join(f"--host {host}" for host in hosts)
         raise ConfigError(
             f"node {name} cannot use its certificate {cert_file}: {'; '.join(problems)}. "
-            f"Issue a new one with: coordctl certs issue {name} {host_options}",
+            f"If coord's own CA is in use, issue a new one with: "
+            f"coordctl certs issue {name} {host_options}",
             file=cert_file,
         )
-    return Identity(ca_file, cert_file, key_file, ca, cert, key)
+    valid_ca, chain, private_key = _in_use(ca, cert, key)
+    is_named = identifies_node(host_names(parse(chain)[0]), name, None)
+    return Identity(
+        ca_file,
+        cert_file,
+        key_file,
+        valid_ca,
+        chain,
+        private_key,
+        whole_ca=ca,
+        expires=expiry_times(valid_ca, chain),
+        node_wildcard=None if is_named else wildcard_for(name),
+    )
+
+
+def _in_use(ca: bytes, cert: bytes, key: bytes) -> tuple[bytes, bytes, bytes]:
+    now_s = SystemClock().wall_ms() / 1000
+    return pem.authorities(ca, now_s), pem.chain(cert, now_s), pem.private_key(key)
 
 
 def _read(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except OSError as error:
+        remedy = (
+            "Let the node's user or group read it"
+            if isinstance(error, PermissionError)
+            else "Create certificates with `coordctl certs init` and `coordctl certs issue`"
+        )
         raise ConfigError(
-            f"cannot read {path}, which is set in [security]: {error.strerror}. Create "
-            f"certificates with `coordctl certs init` and `coordctl certs issue`",
-            file=path,
+            f"cannot read {path}, which is set in [security]: {error.strerror}. {remedy}", file=path
         ) from None

@@ -112,7 +112,7 @@ async def start_node(
         others = [node.name for node in config.nodes if node.name != name]
         guard = JoinGuard(disk, others, first_start=first_start, joins=joins)
         peers = Peers(config, node_config.name, guard, authorizer, identity.incarnation)
-        links = _DeferredLinks()
+        links = _DeferredLinks(credentials)
         coordinator, replica, engine = _create_coordinator(config, clock, rng, disk, links, peers)
         removed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -262,6 +262,7 @@ async def _open_ports(
         ),
     )
     stack.push_async_callback(http.close)
+    credentials.update_client_ports(server, http)
     server.discovery.on_stale_term = http.metrics.count_stale_term
     server.acks.on_ack = http.metrics.observe_ack
     if binding := bindings.get("dns"):
@@ -302,7 +303,8 @@ async def _stop_coordinator(running: asyncio.Task[None], coordinator: Coordinato
 class _DeferredLinks:
     """Stands in for the peer transport, because it and the coordinator each need the other."""
 
-    def __init__(self) -> None:
+    def __init__(self, credentials: Credentials) -> None:
+        self.credentials = credentials
         self.transport: PeerLinks | None = None
         self.config_monitor: ConfigMonitor | None = None
         self.acks: AckLatency | None = None
@@ -382,6 +384,7 @@ def _create_reporter(
             links.acks.add_to_report(report)
         if links.config_monitor is not None:
             links.config_monitor.add_to_report(report)
+        links.credentials.add_to_report(report)
         return report
 
     return build_report
@@ -418,6 +421,6 @@ async def _connect_peers(
         on_removed=on_removed,
         tls=credentials.peer_contexts(),
     )
-    credentials.on_peer_contexts = links.transport.reload_tls
+    credentials.update_peer_port(links.transport)
     await links.transport.start(binding.ips)
     stack.push_async_callback(links.transport.close)

@@ -17,11 +17,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, cast
 
+from coord.tls.openssl import Context
+
 HANDSHAKE_TIMEOUT_S = 5.0
 ACCEPT_BATCH = 16
 """Connections accepted in one iteration of the event loop."""
 ACCEPT_RETRY_S = 0.1
 """Pause after `accept` failed, usually because the process has no file descriptor left."""
+SLOW_HANDSHAKE_S = 0.003
+"""A handshake that takes more CPU time, as with an RSA 4096 key, is followed by an equally long
+pause. So a burst of connections cannot keep the event loop from its other work."""
 
 
 class Listener:
@@ -58,6 +63,7 @@ class Listener:
         """In the order in which they became unused."""
         self._handshakes: set[asyncio.Task[None]] = set()
         self._retry: asyncio.TimerHandle | None = None
+        self._next_accept_at = 0.0
         self._empty = asyncio.Event()
         sock.setblocking(False)
         self._loop.add_reader(sock.fileno(), self._accept)
@@ -72,16 +78,22 @@ class Listener:
             self._loop.remove_reader(self._socket.fileno())
             self._socket.close()
 
+    def abort_connections(self) -> None:
+        for connection in list(self._connections):
+            connection.abort()
+
     async def close(self) -> None:
         """Close the listening socket and abort all connections."""
         self.stop_accepting()
-        for connection in list(self._connections):
-            connection.abort()
+        self.abort_connections()
         if self._connections:
             self._empty.clear()
             await self._empty.wait()
 
     def _accept(self) -> None:
+        if (wait_s := self._next_accept_at - self._loop.time()) > 0:
+            self._pause(wait_s)
+            return
         if len(self._connections) >= self._limit and self._unused:
             self.evicted += 1
             next(iter(self._unused)).abort()
@@ -105,11 +117,14 @@ class Listener:
             task = self._loop.create_task(self._open(connection, sock))
             self._handshakes.add(task)
             task.add_done_callback(self._handshakes.discard)
+            if isinstance(self.tls, Context) and self.tls.handshake_s > SLOW_HANDSHAKE_S:
+                self._next_accept_at = self._loop.time() + 2 * self.tls.handshake_s
+                return
 
-    def _pause(self) -> None:
-        """Stop accepting until a connection closes, or for `ACCEPT_RETRY_S`."""
+    def _pause(self, wait_s: float = ACCEPT_RETRY_S) -> None:
+        """Stop accepting until a connection closes, or for `wait_s`."""
         self._loop.remove_reader(self._socket.fileno())
-        self._retry = self._loop.call_later(ACCEPT_RETRY_S, self._resume)
+        self._retry = self._loop.call_later(wait_s, self._resume)
 
     def _resume(self) -> None:
         if self._retry is not None:

@@ -31,6 +31,13 @@ class BoundedPort:
         self.ips = ips
         """The addresses that were bound."""
 
+    def reload_tls(self, tls: ssl.SSLContext, *, reconnect: bool) -> None:
+        """Uses `tls` for new connections. `reconnect` aborts the open ones."""
+        for listener in self._listeners:
+            listener.tls = tls
+            if reconnect:
+                listener.abort_connections()
+
     def stop_accepting(self) -> None:
         for listener in self._listeners:
             listener.stop_accepting()

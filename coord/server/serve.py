@@ -68,6 +68,10 @@ class Server:
         """The number of open Session streams."""
         return self.members.streams
 
+    async def end_untrusted_streams(self) -> None:
+        """Ends the streams whose client certificate depends on a removed CA."""
+        await self._interceptor.end_untrusted_streams()
+
     async def drain(self) -> None:
         """Redirects members to the other nodes, then stops. Transfer leadership before this."""
         self.members.redirect(other_endpoints(self._coordinator))

@@ -56,6 +56,10 @@ class HttpServer:
     def routes(self) -> list[web.AbstractRoute]:
         return list(self._runner.app.router.routes())
 
+    def reload_tls(self, tls: ssl.SSLContext, *, reconnect: bool) -> None:
+        """Use `tls` for new connections. `reconnect` aborts the open ones."""
+        self._server.reload_tls(tls, reconnect=reconnect)
+
     async def close(self) -> None:
         """Stop accepting requests, end the event streams, and wait for all connections to close."""
         self._server.stop_accepting()

@@ -29,6 +29,7 @@ from coord.limits.listener import Connection, Listener
 from coord.limits.logs import RateLimitedLog
 from coord.ports import RandomSource
 from coord.store.v1 import peer_pb2
+from coord.tls.names import identifies_node
 
 log = logging.getLogger("coord.peers")
 
@@ -89,6 +90,8 @@ class PeerLinks:
         self.name = name
         self.address = listen
         """After `start`, the address actually bound: with port 0 the system chooses one."""
+        self.node_wildcard: str | None = None
+        """See `identifies_node`."""
         self._addresses = addresses
         self._hello = hello
         self._rng = rng
@@ -117,11 +120,19 @@ class PeerLinks:
         link = self._links.get(peer)
         return link is not None and link.send(envelope)
 
-    def reload_tls(self, tls: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
-        """Uses these contexts for new connections. Existing links stay."""
+    def reload_tls(
+        self, tls: tuple[ssl.SSLContext, ssl.SSLContext], *, reconnect: bool = False
+    ) -> None:
+        """Uses these contexts for new connections. `reconnect` closes the existing ones, so that
+        every peer is verified again."""
         self._tls = tls
         for listener in self._listeners:
             listener.tls = tls[0]
+        if reconnect:
+            for listener in self._listeners:
+                listener.abort_connections()
+            for link in list(self._links.values()):
+                link.abort()
 
     async def start(self, ips: Sequence[str] = ()) -> None:
         """Listens and starts dialing. `ips` are bound instead of the addresses of `listen`'s host.
@@ -324,7 +335,9 @@ class PeerLinks:
                 f"node {self.name} has no peer named {peer}: add it to every cluster.toml or, if "
                 f"the cluster is already running, run: coordctl node add {peer}"
             )
-        if self._tls is not None and peer not in link.certified_names():
+        if self._tls is not None and not identifies_node(
+            link.certified_names(), peer, self.node_wildcard
+        ):
             return f"the certificate presented is not valid for node {peer}"
         if hello.to != self.name or link.dialed not in (None, peer):
             return (

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from coord.config.access import CLIENT_URI, WILDCARD, Access, Role, token_digest
-from coord.errors import PermissionDenied, TooMuch, Unauthenticated
+from coord.errors import PermissionDenied, TooMuch, Unauthenticated, Unavailable
 from coord.ports import Clock
 from coord.server.rpc.context import Context, peer_host
 
@@ -146,6 +146,11 @@ class Authorizer:
         self._insecure = insecure
         self._buckets: dict[str, _TokenBucket] = {}
         """At most one per access entry and node, so its size is bounded."""
+        self.node_wildcard: str | None = None
+        """A certificate with this wildcard name is a node's; see `identifies_node`."""
+        self.has_removed_ca: Callable[[bytes], bool] | None = None
+        """Takes a client's chain in PEM. None until a CA is removed."""
+        self._trust_version = 0
         self.set_access(entries)
 
     def set_nodes(self, nodes: Iterable[str]) -> None:
@@ -161,12 +166,34 @@ class Authorizer:
         for name in self._buckets.keys() - self._callers.keys() - self._nodes:
             del self._buckets[name]
 
+    def end_certificate_sign_ins(self) -> None:
+        """After a CA was removed: browsers have to present their certificate again."""
+        self._trust_version += 1
+
     # ---- authentication ----
 
+    def check_connection(self, context: Context) -> None:
+        """Raises Unavailable, as a failed handshake would, if the CA that the connection was
+        accepted with has been removed since."""
+        if self.has_removed_ca is None:
+            return
+        properties = context.auth_context()
+        chain = b"".join(
+            part
+            for key in ("x509_pem_cert", "x509_pem_cert_chain")
+            for part in properties.get(key, ())
+        )
+        if chain and self.has_removed_ca(chain):
+            raise Unavailable(
+                "the CA of this connection's client certificate is no longer trusted; connect again "
+                "with a certificate of the current CA"
+            )
+
     def authenticate(self, context: Context) -> Caller:
-        """Raises Unauthenticated, PermissionDenied."""
+        """Raises Unauthenticated, PermissionDenied, or as `check_connection`."""
         if self._insecure:
             return Caller()
+        self.check_connection(context)
         for key, value in context.invocation_metadata() or ():
             if key == "authorization":
                 return self.authenticate_bearer(str(value))
@@ -180,7 +207,7 @@ class Authorizer:
         self, uris: Sequence[str], hosts: Sequence[str], common_names: Sequence[str]
     ) -> Caller:
         """Finds the caller by its certificate's names. Raises Unauthenticated, PermissionDenied."""
-        if node := next((host for host in hosts if host in self._nodes), ""):
+        if node := next((host for host in hosts if self._is_node(host)), ""):
             return Caller(node)
         clients = [uri.removeprefix(CLIENT_URI) for uri in uris if uri.startswith(CLIENT_URI)]
         names = clients or hosts or common_names
@@ -195,6 +222,14 @@ class Authorizer:
             f"role to every node's configuration, then reload them",
             identity=names[0][:100],
         )
+
+    def _is_node(self, host: str) -> bool:
+        return host in self._nodes or host.lower() == self.node_wildcard
+
+    def _from_browser_certificate(self, trust_version: int, *names: Sequence[str]) -> Caller:
+        if trust_version != self._trust_version:
+            raise Unauthenticated("a CA was removed; sign in again")
+        return self._from_certificate(*names)
 
     def authenticate_bearer(self, authorization: str) -> Caller:
         """Raises Unauthenticated unless the header is "Bearer" with an access entry's token."""
@@ -238,7 +273,9 @@ class Authorizer:
             )
             subject = [pair for part in fields.get("subject", ()) for pair in part]
             common_names = [name for kind, name in subject if kind == "commonName"]
-            resolve = partial(self._from_certificate, uris, hosts, common_names)
+            resolve = partial(
+                self._from_browser_certificate, self._trust_version, uris, hosts, common_names
+            )
         resolve()
         return resolve
 

@@ -92,6 +92,9 @@ class Interceptor:
         """Calls that may have written to the log and have not been answered."""
         self._streams: set[asyncio.Task[Any]] = set()
         """Open Session, Watch, health and reflection streams."""
+        self._stream_contexts: dict[asyncio.Task[Any], Context] = {}
+        self._untrusted: dict[asyncio.Task[Any], Unavailable] = {}
+        """Streams that `end_untrusted_streams` has cancelled, with the status to send."""
 
     def handler(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> Handler:
         """Wraps `serve(request, context)`: a coroutine function for a unary response, an async
@@ -129,6 +132,17 @@ class Interceptor:
         that with a GOAWAY frame that carries an error, which grpcio clients print to stderr.
         """
         await _cancel_calls(self._streams)
+
+    async def end_untrusted_streams(self) -> None:
+        """Ends the streams whose client certificate depends on a removed CA."""
+        for task in list(self._stream_contexts):
+            await asyncio.sleep(0)  # Each check may verify signatures.
+            try:
+                if task in self._stream_contexts:
+                    self._authorizer.check_connection(self._stream_contexts[task])
+            except Unavailable as error:
+                self._untrusted[task] = error
+                task.cancel()
 
     def _describe(self, descriptor: MethodDescriptor, serve: Callable[..., Any]) -> _Method:
         path = f"/{descriptor.containing_service.full_name}/{descriptor.name}"
@@ -236,16 +250,20 @@ class Interceptor:
         if self._stopping:
             raise stopping_error(self._coordinator)
         task = _track_current_task(self._streams)
+        self._stream_contexts[task] = context
         try:
             if method.streams_requests and not method.public:
                 await method.serve(client, context)
             else:
                 await self._write_responses(method, client, context)
         except asyncio.CancelledError:
-            if not self._stopping:
+            if not self._stopping and task not in self._untrusted:
                 raise
             task.uncancel()
-            raise stopping_error(self._coordinator) from None
+            raise self._untrusted.get(task) or stopping_error(self._coordinator) from None
+        finally:
+            del self._stream_contexts[task]
+            self._untrusted.pop(task, None)
 
     async def _write_responses(self, method: _Method, client: Hashable, context: Context) -> None:
         """Each response to a request is computed within the share. Later messages are events, which

@@ -1,0 +1,84 @@
+"""Reads a client's PEM files, and finds out why nodes would not accept them."""
+
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Self
+
+import grpc
+
+from coord.errors import InvalidArgument
+from coord.system import SystemClock
+from coord.tls import openssl, pem
+
+_EXPIRED = 10
+"""OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
+
+
+@dataclass(frozen=True, slots=True)
+class TlsFiles:
+    """The blocks of the files that are in use."""
+
+    ca: bytes
+    cert: bytes | None
+    key: bytes | None = field(repr=False)
+    format_problem: str = ""
+
+    @classmethod
+    def read(cls, ca: str | Path, cert: str | Path | None, key: str | Path | None) -> Self:
+        """Without `key`, the key is expected in `cert`. Blocks. Raises OSError, or InvalidArgument
+        for an encrypted key. Other faults may be those of a renewal in progress."""
+        now_s = SystemClock().wall_ms() / 1000
+        problems: list[str] = []
+
+        def extract(path: str | Path, blocks: Callable[[bytes], bytes]) -> bytes:
+            data = Path(path).read_bytes()
+            try:
+                return blocks(data)
+            except pem.EncryptedKey as error:
+                raise InvalidArgument(f"the key {path} {error}") from None
+            except pem.PemError as error:
+                problems.append(f"{path} {error}")
+                return data
+
+        key = key or cert
+        return cls(
+            extract(ca, lambda data: pem.authorities(data, now_s)),
+            extract(cert, lambda data: pem.chain(data, now_s)) if cert else None,
+            extract(key, pem.private_key) if key else None,
+            "; ".join(problems),
+        )
+
+    def credentials(self) -> grpc.ChannelCredentials:
+        return grpc.ssl_channel_credentials(self.ca, self.key, self.cert)
+
+    def why_unusable(self) -> str:
+        """Finds half-written files and a certificate without its key, which gRPC accepts only to
+        fail on every connection. Empty if there is no such fault."""
+        if self.format_problem:
+            return self.format_problem
+        try:
+            openssl.create_context(server=False, cert=self.cert, key=self.key)
+        except ssl.SSLError as error:
+            return openssl.describe_load_error(error)
+        return ""
+
+    def find_problem(self) -> str:
+        """As `why_unusable`, and also why a node would refuse the certificate whichever CAs it
+        trusts. A node only closes the connection in that case."""
+        if (problem := self.why_unusable()) or self.cert is None:
+            return problem
+        client = openssl.create_context(server=False, cert=self.cert, key=self.key)
+        client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+        server = openssl.create_context(server=True, ca=self.cert, cert=self.cert, key=self.key)
+        try:
+            openssl.handshake(client, server)
+        except ssl.SSLCertVerificationError as error:
+            if error.verify_code == openssl.INVALID_PURPOSE:
+                return "the client certificate lacks the usage clientAuth; have it reissued with it"
+            if error.verify_code == _EXPIRED:
+                return "the client certificate has expired; renew it"
+        except ssl.SSLError:
+            pass  # It is unsuitable only for the server's side of this test.
+        return ""

@@ -1,0 +1,6 @@
+"""TLS files as nodes and clients read them. Uses only the standard library, to keep clients small.
+
+- `pem`: cleans up PEM files, so that gRPC's BoringSSL accepts what OpenSSL accepts.
+- `openssl`: SSL contexts from file contents, and a handshake in memory that tests them.
+- `names`: whether a certificate's names cover a host.
+"""
