@@ -8,6 +8,8 @@ import ssl
 
 import pytest
 
+from coord.config.certs import issue
+from coord.config.tls import Identity
 from coord.limits.listener import Listener
 from tests.engine.transport.nodes import read_until_closed, until
 from tests.engine.transport.test_peers import contexts, create_authority
@@ -149,5 +151,25 @@ def test_accepting_resumes_after_descriptors_ran_out(run):
         assert await echoes(client)
         await listener.close()
         client[1].close()
+
+    run(scenario())
+
+
+def test_slow_handshakes_are_spaced_out(run, tmp_path):
+    files = [create_authority(tmp_path), *issue(tmp_path, "n1")]
+    identity = Identity(*files, *(path.read_bytes() for path in files))
+
+    async def scenario():
+        server, client = identity.peer_contexts()
+        assert server.handshake_s > 0
+        server.handshake_s = 0.02
+        listener, now_s = listen(limit=8, tls=server), asyncio.get_running_loop().time
+        started_s = now_s()
+        clients = await asyncio.gather(*(connect(listener, client) for _ in range(6)))
+        assert now_s() - started_s > 0.19
+        for connection in clients:
+            assert await echoes(connection)
+            connection[1].transport.abort()
+        await listener.close()
 
     run(scenario())

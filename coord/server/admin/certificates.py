@@ -16,7 +16,7 @@ WARNING_DAYS: Final = 21
 _KINDS: Final = {
     "node": (
         "the certificate",
-        "renew and install it (with coord's CA: coordctl certs renew NODE)",
+        "renew it (with coord's CA: coordctl certs renew NODE)",
     ),
     "chain": ("an intermediate certificate", "install the current chain of its CA"),
     "ca": ("the CA certificate", "replace the CA (with coord's CA: coordctl certs rotate)"),

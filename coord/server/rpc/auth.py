@@ -185,8 +185,8 @@ class Authorizer:
         )
         if chain and self.has_removed_ca(chain):
             raise Unavailable(
-                "the CA of this connection's client certificate is no longer trusted; connect again "
-                "with a certificate of the current CA"
+                "the CA of this connection's client certificate is no longer trusted; connect "
+                "again with a certificate of the current CA"
             )
 
     def authenticate(self, context: Context) -> Caller:
