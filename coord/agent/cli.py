@@ -6,10 +6,12 @@ import logging
 import os
 import signal
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from coord.agent.config.load import AgentConfig, WatchdogMode, load, socket_of
 from coord.agent.config.member import Identity
@@ -34,7 +36,10 @@ running."""
 RELOAD_TIMEOUT_S = 30.0
 POLL_S = 0.05
 CONNECT_TIMEOUT_S = 3
-SOCKET_HELP = "The agent's control socket. Default: $COORD_WITNESS, then the path in the file."
+SOCKET_HELP = (
+    "The agent's control socket. Default: that of --config, then $COORD_WITNESS, then that of "
+    "./agent.toml."
+)
 
 
 @click.group(invoke_without_command=True)
@@ -197,7 +202,7 @@ def reload(invocation: tuple[Path, tuple[str, ...]], socket: str | None) -> None
     """Replace the agent without restarting its programs.
 
     The new agent runs the installed version of coord and reads the configuration again. If it
-    cannot start, the old agent keeps running.
+    cannot start, the old agent keeps running. Changed settings that need a restart are listed.
     """
     try:
         asyncio.run(_reload(_socket_path(invocation[0], socket)))
@@ -216,6 +221,7 @@ async def _reload(socket: str) -> None:
             continue
         if now["agent"] != before["agent"]:
             echo(f"process {now['agent']} has taken over from {before['agent']}")
+            await _print_pending_settings(socket, now)
             return
         if now["refused"] != before["refused"]:
             break
@@ -223,6 +229,22 @@ async def _reload(socket: str) -> None:
         f"the new agent did not start, and process {before['agent']} keeps running; see the "
         f"agent's log or run `coord-agent check`"
     )
+
+
+async def _print_pending_settings(socket: str, state: dict[str, Any]) -> None:
+    """A member reports them only once the new agent has reached its guardian."""
+    for _ in range(int(CONNECT_TIMEOUT_S / POLL_S)):
+        if all("program" in entry or "trouble" in entry for entry in state.get("members", [])):
+            break
+        await asyncio.sleep(POLL_S)
+        with suppress(Unavailable):
+            state = await ask(socket, "status")
+    for entry in state.get("members", []):
+        if pending := entry.get("restart_needed"):
+            name = f"{entry['group']}/{entry['member']}"
+            echo(
+                f"warning: {name}: these settings take effect when the service restarts: {pending}"
+            )
 
 
 @agent.command()
@@ -320,7 +342,17 @@ async def _find_clone_source(identity: Identity) -> str:
 
 
 def _socket_path(config: Path, invocation: str | None) -> str:
-    return invocation or os.environ.get(VARIABLE) or str(socket_of(config))
+    """The variable still counts beside --config if the file's socket does not exist: under systemd
+    the path depends on the unit."""
+    if invocation:
+        return invocation
+    variable = os.environ.get(VARIABLE)
+    source = click.get_current_context().find_root().get_parameter_source("config")
+    if variable and source is ParameterSource.COMMANDLINE:
+        with suppress(ConfigError, OSError):
+            if (configured := socket_of(config)).exists():
+                return str(configured)
+    return variable or str(socket_of(config))
 
 
 def _exit_with_error(error: CoordError) -> None:

@@ -26,6 +26,7 @@ from coord.agent.config.member import About, MemberConfig, Run
 from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
 from coord.agent.health.checks import Checks
 from coord.agent.health.condition import Condition
+from coord.agent.pending_settings import PendingSettings, fixed_settings
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient, Handoff
 from coord.agent.supervisor import CheckRule, Phase, Rules, Supervisor, SupervisorHandoff
 from coord.client import aio, drill, records
@@ -82,6 +83,8 @@ class ManagedMember:
         self._session: SessionHandoff | None = None
         self._saved_state = handoff.state if handoff else None
         self._handoff = handoff
+        inherited = handoff.state.get("settings") if handoff else None
+        self._pending = PendingSettings(fixed_settings(settings), inherited)
         state = handoff.state.get("replication") if handoff else None
         self._inherited = next((Replication(state=s) for s in ReplicationState if s == state), None)
         """What the previous agent reported. Used until the driver has queried the server."""
@@ -180,6 +183,7 @@ class ManagedMember:
             "primary": self._role_context(None).primary,
             "lease_left_ms": self._member.lease_left_ms(),
             "trouble": self._join_error or condition.problem or self._waiting or unfit,
+            "restart_needed": self._pending.describe(),
             **condition.replication_fields(),
         }
 
@@ -316,9 +320,15 @@ class ManagedMember:
         now = self._now()
         self._supervisor.resume(now, saved, left_ms=handoff.until_ms - now, lease_ms=lease_ms)
         self._program, self._accepted = handoff.main, saved.working
+        if handoff.main is None:
+            self._pending.program_started()
+        if pending := self._pending.describe():
+            log.warning("these settings take effect when the service restarts: %s", pending)
 
     def _set_session(self, session: SessionHandoff | None) -> None:
         self._session = session
+        if session is not None:
+            self._pending.set_session(session.session)
         self._save_handoff()
 
     def _save_handoff(self) -> None:
@@ -327,6 +337,7 @@ class ManagedMember:
         if self._session is not None and saved is not None:
             session, program = self._session.to_json(), saved.to_json()
             state = {"agent": os.getpid(), "session": session, "program": program}
+            state["settings"] = self._pending.to_json()
             if replication := self._replication():
                 state["replication"] = int(replication.state)
         if state != self._saved_state:
@@ -425,6 +436,7 @@ class ManagedMember:
         log.info("starting the program as %s", context.role)
         # A database stops its own processes. Any that outlive the server must not go on writing.
         tree = self._database is None
+        self._pending.program_started()
         self._monitor(self._processes.run(command, environment, main=True, stop=stop, tree=tree))
 
     def _monitor(self, program: GuardedProcess) -> None:

@@ -142,6 +142,8 @@ def main(
     """
     configure_logging(as_json=log_format == "json", level=log_level)
     if context.invoked_subcommand is not None:
+        if config or node or first_start or joins or listen:
+            log.warning("coordd dev writes its own configuration and ignores the options of a node")
         return
     if config is None or node is None:
         raise click.UsageError(

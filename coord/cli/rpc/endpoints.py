@@ -1,9 +1,13 @@
 """Resolve the endpoints and credentials of a command.
 
-Precedence, highest first: `-e`, `--config`, COORD_ENDPOINTS, COORD_CONFIG, ./cluster.toml, and the
-loopback addresses that the sample configuration and `coordd dev` use.
+An option overrides its variable, which overrides the file, and each replaces only its own setting.
+See docs/settings.md.
 """
 
+import os
+import socket
+from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -12,7 +16,7 @@ import grpc
 from coord.cli.options import Settings
 from coord.cli.rpc.channels import ChannelPool
 from coord.cli.rpc.client import ClusterClient
-from coord.client.channel import Tls, endpoints_or_default
+from coord.client.channel import TLS_SCHEMES, Tls, endpoints_or_default
 from coord.config import Config, load
 from coord.config.schema import Client
 from coord.errors import ConfigError
@@ -49,12 +53,29 @@ def create_client(settings: Settings, *, timeout_ms: int | None = None) -> Clust
 def resolve_credentials(settings: Settings, config: Config | None) -> tuple[Tls | None, str]:
     """Return the TLS files and the token, from the options or else from the configuration."""
     client = config.client if config else Client()
-    ca = settings.ca or (config.security.ca if config else None)
-    cert, key = settings.cert or client.cert, settings.key or client.key
+    ca = settings.ca or (_find_ca(config) if config else None)
+    cert, key = client.cert, client.key
     if config and not settings.cert and not (cert and cert.exists()):
         cert, key = _find_node_certificate(config) or (cert, key)
+    cert, key = settings.cert or cert, settings.key or key
+    if not ca and (settings.cert or settings.key):
+        _warn("the client certificate is not used, because TLS is off without a CA: add --ca")
     token = settings.token or _read_token(client.token_file)
     return Tls(ca=ca, cert=cert, key=key) if ca else None, token
+
+
+def _warn(message: str) -> None:
+    click.echo(f"warning: {message}", err=True)
+
+
+def _for_node(file: Path | None, node: str) -> Path:
+    return Path(str(file).replace("{node}", node))
+
+
+def _find_ca(config: Config) -> Path | None:
+    ca = config.security.ca
+    files = (_for_node(ca, node.name) for node in config.nodes)
+    return next((file for file in files if os.path.exists(file)), ca) if ca else None
 
 
 def _find_node_certificate(config: Config) -> tuple[Path, Path] | None:
@@ -64,7 +85,7 @@ def _find_node_certificate(config: Config) -> tuple[Path, Path] | None:
     """
     files = config.security.cert, config.security.key
     for node in config.nodes:
-        cert, key = (Path(str(file).replace("{node}", node.name)) for file in files)
+        cert, key = (_for_node(file, node.name) for file in files)
         if cert.exists():
             return cert, key
     return None
@@ -78,10 +99,10 @@ def _read_token(file: Path | None) -> str:
 
 
 def resolve_endpoints(settings: Settings) -> tuple[tuple[str, ...], Config | None]:
-    """Return the endpoints, and the configuration if they were read from one."""
+    """Return the endpoints, and the configuration that supplies the other settings."""
     explicit = settings.explicit
     if settings.endpoints and ("endpoints" in explicit or "config" not in explicit):
-        return settings.endpoints, None
+        return settings.endpoints, _load_beside_endpoints(settings)
     file = settings.config or (DEFAULT_CONFIG if DEFAULT_CONFIG.exists() else None)
     if file is None:
         return LOOPBACK, None
@@ -91,3 +112,48 @@ def resolve_endpoints(settings: Settings) -> tuple[tuple[str, ...], Config | Non
         error.facts["next"] = "fix the file, or specify the nodes: coordctl -e HOST:PORT ..."
         raise
     return tuple(node.api for node in config.nodes), config
+
+
+def _load_beside_endpoints(settings: Settings) -> Config | None:
+    """The file for given endpoints. An invalid one is skipped, so that -e works in an emergency.
+
+    A ./cluster.toml that was not named may belong to another cluster, which must not get its token.
+    """
+    if settings.config is None and not os.path.exists(DEFAULT_CONFIG):
+        return None
+    file = settings.config or DEFAULT_CONFIG
+    try:
+        config = load(file)
+    except ConfigError:
+        _warn(f"{file} is not used; to see why, run: coordctl config check {file}")
+        return None
+    if settings.config or _lacks_ca(settings):
+        return config
+    if config.security.insecure:
+        return None  # It has no credentials that a node would ask for.
+    nodes = [node.api for node in config.nodes]
+    return config if _share_a_node(endpoints_or_default(settings.endpoints), nodes) else None
+
+
+def _lacks_ca(settings: Settings) -> bool:
+    """Whether the options ask for TLS, but name no CA."""
+    schemes = {endpoint.partition("://")[0].lower() for endpoint in settings.endpoints}
+    return not settings.ca and bool(settings.cert or settings.key or schemes & set(TLS_SCHEMES))
+
+
+def _share_a_node(endpoints: list[str], nodes: list[str]) -> bool:
+    ports = {endpoint.rpartition(":")[2] for endpoint in endpoints}
+    nodes = [node for node in nodes if node.rpartition(":")[2] in ports]
+    if not nodes:
+        return False
+    return bool(set(endpoints) & set(nodes) or _resolve(endpoints) & _resolve(nodes))
+
+
+def _resolve(addresses: Iterable[str]) -> set[tuple[object, ...]]:
+    """The IP addresses and ports of those addresses that can be resolved."""
+    found: set[tuple[object, ...]] = set()
+    for address in addresses:
+        host, _, port = address.removeprefix("dns:///").rpartition(":")
+        with suppress(OSError, UnicodeError):
+            found.update(entry[4][:2] for entry in socket.getaddrinfo(host.strip("[]"), port))
+    return found
