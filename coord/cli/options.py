@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -21,6 +22,7 @@ from google.protobuf.message import Message
 from coord.cli.output.errors import exit_code, print_error
 from coord.cli.output.pipes import echo_verbatim
 from coord.cli.output.render import WIDTH, sanitize
+from coord.cli.output.staleness import format_stale_notice
 from coord.config.durations import InvalidDuration, parse_duration_ms
 from coord.errors import CoordError, InvalidArgument
 from coord.system import SystemRandomSource
@@ -78,7 +80,7 @@ class Settings:
             self.show_json(to_json_dict(response))
             return
         sanitize(response)
-        for line in format_lines(response):
+        for line in chain(format_stale_notice(response), format_lines(response)):
             click.echo(line)
 
     def show_json(self, data: dict[str, Any]) -> None:

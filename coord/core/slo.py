@@ -5,8 +5,26 @@ from dataclasses import dataclass
 
 from coord.core.state import Cause, Transition
 
-OUTAGES = frozenset({Cause.EXPIRED, Cause.WITNESSED, Cause.ASSERTED})
-"""Causes by which the old owner failed, so that the delay was time without a primary."""
+OUTAGES = frozenset(
+    {Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY, Cause.RELEASED, Cause.ASSERTED, Cause.MANUAL}
+)
+"""The causes of unplanned failovers, for statistics, metrics, alerts and all output. RELEASED is
+one because an agent releases the slot when its program crashes or cannot be promoted."""
+OUTAGE_NAMES = tuple(sorted(cause.name.lower() for cause in OUTAGES))
+"""The same as the API and the metrics name them."""
+
+
+def has_successor(transition: Transition) -> bool:
+    """False if the owner was lost and no member took over. A later takeover is a new transition."""
+    return any(move.new for move in transition.moves)
+
+
+def is_failover(transition: Transition) -> bool:
+    return transition.cause in OUTAGES and has_successor(transition)
+
+
+def last_failover(history: Sequence[Transition]) -> Transition | None:
+    return next(filter(is_failover, reversed(history)), None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,9 +44,7 @@ def summarize_delays(history: Iterable[Transition], objective_ms: int) -> DelayS
     delays_ms = sorted(
         transition.delay_ms
         for transition in history
-        if transition.cause in OUTAGES
-        and transition.acknowledged_ms
-        and any(move.new for move in transition.moves)
+        if is_failover(transition) and transition.acknowledged_ms
     )
     if not delays_ms:
         return DelayStats()

@@ -25,6 +25,7 @@ from coord.config.schema import Config
 from coord.daemon.gc_tuning import tune_gc
 from coord.daemon.local import LocalCluster
 from coord.daemon.logs import configure_logging
+from coord.daemon.service_status import report_status
 from coord.daemon.wiring import coord_version, start_node
 from coord.errors import ConfigError, CoordError
 from coord.limits.fatal_errors import exit_on_fatal_errors
@@ -214,7 +215,9 @@ async def _serve(
         # Report readiness before joining Raft, which may have to wait for the other nodes.
         manager.notify(READY="1", STATUS=f"node {name} of cluster {config.cluster.name}")
         pinging = loop.create_task(_ping_watchdog(manager))
+        reporting = loop.create_task(report_status(manager, node.coordinator, config.cluster.name))
         await asyncio.wait({stopping, node.failure}, return_when=asyncio.FIRST_COMPLETED)
+        reporting.cancel()
         if node.failure.done():
             stopping.cancel()
             return _report_failure(node.failure.exception())

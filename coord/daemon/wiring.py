@@ -17,6 +17,7 @@ from coord.core.nodes import FEATURE_LEVEL
 from coord.core.state import Group, Slot
 from coord.daemon.config_monitor import ConfigMonitor
 from coord.daemon.credentials import Credentials
+from coord.daemon.first_start import wait_for_other_nodes
 from coord.daemon.gc_tuning import gc_disabled
 from coord.daemon.join_guard import JoinGuard
 from coord.daemon.listen import Binding, choose_bindings
@@ -152,12 +153,7 @@ async def start_node(
                 links.config_monitor.reloaded()
 
         async def run() -> None:
-            if not guard.admitted.is_set():
-                log.warning(
-                    "first start with this data directory: waiting for all other nodes to connect",
-                    extra={"missing": ", ".join(guard.missing)},
-                )
-                await guard.admitted.wait()
+            await wait_for_other_nodes(coordinator, guard)
             if guard.joins:
                 engine.join()
             with gc_disabled():

@@ -127,11 +127,19 @@ class Coordinator:
             send_report=lambda: self._send_report(self._others),
         )
         self.draining = False
+        self.waiting_for: tuple[NodeName, ...] = ()
+        self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}
+        self._quorum_seen_s: float | None = None
         self._started = False
 
     # ---- input from peers ----
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
+        if envelope.talk.HasField("waiting"):
+            self._waiting[peer] = envelope.talk.waiting
+            return
+        if not self._started and envelope.talk.HasField("node_report"):
+            self._add_report(peer, envelope.talk.node_report)  # No step would handle it yet.
         answer = self._replica.receive(peer, envelope)
         if answer is not None:
             self._links.send(peer, answer)
@@ -150,6 +158,7 @@ class Coordinator:
     def disconnected(self, peer: NodeName) -> None:
         log.warning("lost the connection to node", extra={"peer": peer})
         self._replica.disconnected(peer)
+        self._waiting.pop(peer, None)
         self._forwarder.on_disconnect(peer)
         self._wake.set()
 
@@ -158,7 +167,7 @@ class Coordinator:
     async def run(self) -> None:
         """Drives the node until cancelled. Any exception means that the process must stop."""
         loop = asyncio.get_running_loop()
-        self._started = True
+        self._started, self.waiting_for = True, ()
         reporting = loop.create_task(self._report_periodically())
         checking = loop.create_task(self._state_check.run())
         checking.add_done_callback(lambda _: self._wake.set())
@@ -198,6 +207,8 @@ class Coordinator:
         for peer, message in effects.peer_messages:
             self._handle_peer_message(peer, message)
         if effects.events or effects.installed:
+            if self._quorum_seen_s is None:
+                self._note_quorum()
             for listener in tuple(self._listeners):
                 listener(effects.events)
         if self._replica.leader.fitness_changed:
@@ -239,9 +250,27 @@ class Coordinator:
 
     def _send_report(self, peers: Sequence[NodeName]) -> None:
         message = peer_pb2.Talk(node_report=self.report())
-        self._reports.add(self.name, message.node_report)
+        self._add_report(self.name, message.node_report)
+        self._note_quorum()
         for peer in peers:
             self._send(peer, message)
+
+    def _add_report(self, node: NodeName, report: peer_pb2.NodeReport) -> None:
+        self._waiting.pop(node, None)
+        self._reports.add(node, report)
+
+    def _note_quorum(self) -> None:
+        if self.status().quorum:
+            self._quorum_seen_s = asyncio.get_running_loop().time()
+
+    def report_waiting(self, missing: tuple[NodeName, ...]) -> None:
+        """Before `run`: tells the connected nodes that this one waits for those `missing`."""
+        self.waiting_for = missing
+        report = self._waiting[self.name] = self._build_report()
+        report.node, report.role = self.name, "waiting"
+        report.waiting_for.extend(missing)
+        for peer in self._others:
+            self._send(peer, peer_pb2.Talk(waiting=report))
 
     def report(self) -> peer_pb2.NodeReport:
         report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
@@ -262,7 +291,7 @@ class Coordinator:
     def _handle_peer_message(self, peer: NodeName, message: peer_pb2.Talk) -> None:
         match message.WhichOneof("kind"):
             case "node_report":
-                self._reports.add(peer, message.node_report)
+                self._add_report(peer, message.node_report)
                 self._fitness.receive(message.node_report)
             case "call":
                 self._forwarder.handle_call(peer, message.call)
@@ -339,6 +368,14 @@ class Coordinator:
 
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         return self._reports.silent_ms()
+
+    def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
+        return list(self._waiting.values())
+
+    def since_quorum_ms(self) -> int:
+        if self._quorum_seen_s is None:
+            return -1
+        return int((asyncio.get_running_loop().time() - self._quorum_seen_s) * 1000)
 
     def facts(self, session: Handle) -> MemberFacts | None:
         return self._replica.leader.facts(session)

@@ -118,6 +118,19 @@ class Coordinator(Protocol):
         """The latest report of each node, including this one. Nodes without one are omitted."""
         ...
 
+    @property
+    def waiting_for(self) -> tuple[NodeName, ...]:
+        """At its first start: the nodes that must connect before this one takes part."""
+        ...
+
+    def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
+        """The reports of connected nodes, and of this one, that wait at their first start."""
+        ...
+
+    def since_quorum_ms(self) -> int:
+        """Time since this node last had a quorum, to within a second; -1: it has never had one."""
+        ...
+
     def compare_state(self) -> None:
         """Makes all nodes hash their state soon; the digests appear in `nodes`."""
         ...

@@ -10,6 +10,7 @@ from coord.core.ids import GroupName
 from coord.core.keys import slot_for
 from coord.core.state import Group
 from coord.errors import NotFound
+from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
 from coord.server.admin.queries import find_group
 from coord.server.rpc.auth import audit_actor
@@ -43,8 +44,12 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         slot = slot_for(request.key, group.spec.slots) if request.key else request.slot
         check_slot(group, slot)
         current = group.slots[slot]
+        header = self._headers.with_nodes()
+        local = request.consistency == discovery_pb2.CONSISTENCY_LOCAL
+        if local and (staleness := measure_freshness(self._coordinator).to_proto()):
+            header.staleness.CopyFrom(staleness)
         return discovery_pb2.GetPrimaryResponse(
-            header=self._headers.with_nodes(),
+            header=header,
             slot=slot_to_proto(slot, current, state.sessions.get(current.owner)),
         )
 

@@ -96,7 +96,7 @@ async def start_http(
     clock, call = SystemClock(), partial(call_in_task, call)
     admission = Admission(clock, connections_max)
     events = EventStream(coordinator, call, admission, connections_max)
-    metrics = Metrics(coordinator, clock.engine_s)
+    metrics = Metrics(coordinator, clock.engine_s, call)
     auth = [auth_middleware(authenticate, authorize)] if authenticate else []
     app = web.Application(
         middlewares=[admission.admit, error_middleware(), *auth],

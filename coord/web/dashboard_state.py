@@ -10,9 +10,11 @@ import json
 from typing import Any, Final
 
 from coord.api.v1 import admin_pb2, types_pb2
+from coord.core.slo import OUTAGE_NAMES
+from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
 from coord.web.encoding import encode_json
-from coord.web.freshness import measure_freshness
+from coord.wire.conditions import set_conditions
 from coord.wire.json import to_json_dict
 
 SLICE_MEMBERS: Final = 100
@@ -50,6 +52,7 @@ class DashboardState:
         transitions: admin_pb2.ListTransitionsResponse | None,
     ) -> None:
         """Publish a new version. Modifies `status`. `transitions` is None if unchanged."""
+        set_conditions(status)  # An older leader sends none.
         leases: dict[str, dict[str, list[int | None]]] = {}
         groups: dict[str, tuple[bytes, str]] = {}
         changed: list[str] = []
@@ -94,7 +97,9 @@ class DashboardState:
             "cut_off_ms": freshness.cut_off_ms,
             "behind": freshness.behind,
             "draining": freshness.draining,
+            "waiting_for": freshness.waiting_for,
             "trouble": error,
+            "failover_causes": OUTAGE_NAMES,
         }
         self.delta = self._encode_event(changed, deleted, transitions, complete=False)
         self._snapshot = b""

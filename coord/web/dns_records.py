@@ -30,8 +30,8 @@ from dns.rdatatype import AAAA, CNAME, SOA, SRV, A, RdataType
 
 from coord.core.ids import GroupName
 from coord.core.state import Group, Session, State
+from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
-from coord.web.freshness import measure_freshness
 from coord.web.probes import check_standby, owners_of
 
 ZONE: Final = dns.name.from_text("coord.internal.")

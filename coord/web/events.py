@@ -5,7 +5,8 @@
 
 The first event is `complete`. Later ones contain only the groups that changed, and the names of
 deleted groups in `gone`. Every event has the rest of GetStatus, this node's freshness (`quorum`,
-`cut_off_ms`, `behind`, `draining`), the reason for a failed update (`trouble`), and `leases`:
+`cut_off_ms`, `behind`, `draining`, `waiting_for`), the reason for a failed update (`trouble`), the
+causes that make a transition an unplanned failover (`failover_causes`), and `leases`:
 {group: {member: [lease left in ms, silent for ms, progress]}}. `transitions` is included when there
 is a new one. Nothing is queued for a slow viewer: it gets a new `complete` event instead.
 """

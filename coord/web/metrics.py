@@ -2,8 +2,9 @@
 
 Every node reports the same values for replicated state (groups, sessions, transitions), so
 aggregate with `max by (group)`, never with `sum`. Only the leader reports lease margins and
-replication status. Counters start at process start; entries replayed from the journal are not
-counted again.
+replication status. A node whose state is stale omits what it cannot know, such as whether a group
+has a primary. Counters start at process start; entries that a node replays from its journal, or
+fetches to catch up, are not counted.
 
 Values are sampled from the node at scrape time or counted from the events of applied entries, so
 other packages need not know about metrics. The exceptions are `count_stale_term` and `observe_ack`.
@@ -22,22 +23,29 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
+from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.events import Event, Moved, Renewed, TakenOver
 from coord.core.fsm.transfers import is_eligible
 from coord.core.ids import GroupName
 from coord.core.replication import Replication, SyncMode
+from coord.core.slo import OUTAGES, has_successor, last_failover
 from coord.core.state import Cause, Group, Transition
 from coord.engine.port import RaftRole
 from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr
+from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
 from coord.web.build_queue import BuildQueue
-from coord.web.freshness import measure_freshness
+from coord.web.json_api import Call
+from coord.wire.conditions import Condition, can_take_over
 
 MEMBER: Final = ("group", "member")
 SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     # The node.
     "coord_quorum": ("1 if this node has recent contact with a majority, else 0.", ()),
+    "coord_state_current": ("1 if this node has a majority and has caught up, else 0.", ()),
+    "coord_entries_behind": ("Log entries that other nodes have applied and this one has not.", ()),
+    "coord_waiting_for_node": ("1 for each node that this one awaits at first start.", ("node",)),
     "coord_is_leader": ("1 if this node is the Raft leader, else 0.", ()),
     "coord_raft_term": ("Current Raft term; increases with every election.", ()),
     "coord_elections_total": ("Elections that this node has started.", ()),
@@ -58,8 +66,18 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_heartbeats_refused_total": ("Heartbeats refused because the session had ended.", ()),
     "coord_stale_terms_refused_total": ("Term checks that found the term to be stale.", ()),
     # Groups.
+    "coord_group_condition": (
+        "1 for the group's condition as in `coordctl status`: ok, warning, no_primary or idle from "
+        "the leader, and unknown from a node whose state is stale.",
+        ("group", "condition"),
+    ),
+    "coord_group_idle": ("1 if the group has never had a primary and has no member.", ("group",)),
     "coord_sessions": ("Members with a live session.", ("group",)),
-    "coord_standbys": ("Live members that own no slot and are eligible to take over.", ("group",)),
+    "coord_standbys": (
+        "Live members that own no slot and are eligible to take over. Only the leader excludes "
+        "those that lag, so aggregate with `min`.",
+        ("group",),
+    ),
     "coord_standbys_unfit": ("Standbys that have failed or do not replicate.", ("group",)),
     "coord_slots": ("Number of slots in the group.", ("group",)),
     "coord_slots_without_primary": ("Slots without a primary.", ("group",)),
@@ -70,8 +88,9 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         ("group",),
     ),
     "coord_objective_seconds": ("Configured objective for the failover time.", ("group",)),
-    "coord_last_failover_seconds": ("Duration of the last failover on lease expiry.", ("group",)),
+    "coord_last_failover_seconds": ("Duration of the last unplanned failover.", ("group",)),
     "coord_transitions_total": ("Transitions to a new owner, by cause.", ("group", "cause")),
+    "coord_vacancies_total": ("Times that an owner failed and no member took over.", ("group",)),
     # Members that report replication status.
     "coord_replication_state": (
         "1 for the current replication state. Leader only.",
@@ -121,6 +140,8 @@ HISTOGRAMS: Final[dict[str, tuple[str, tuple[str, ...], tuple[float, ...]]]] = {
 
 COMMIT_TIMEOUT_MS: Final = 1000
 """Well below Prometheus's scrape timeout of 10 s; a commit that takes 1 s is already alarming."""
+GROUPS_TIMEOUT_S: Final = 2.0
+"""An overloaded leader is scraped without the groups' conditions."""
 COMMIT_INTERVAL_S: Final = 1.0
 """A timed commit costs every node a disk write, and scrapes may be unauthenticated."""
 SLICE_SAMPLES: Final = 250
@@ -147,14 +168,17 @@ def list_metrics() -> Iterator[MetricInfo]:
 
 
 class Metrics:
-    def __init__(self, coordinator: Coordinator, now_s: Callable[[], float]) -> None:
+    def __init__(self, coordinator: Coordinator, now_s: Callable[[], float], call: Call) -> None:
         """`now_s` is a monotonic clock, such as the event loop's `time`."""
         self._coordinator = coordinator
         self._now_s = now_s
+        self._call = call
         self._counts: Counter[str] = Counter()
         self._transitions: Counter[tuple[GroupName, Cause]] = Counter()
+        self._vacancies: Counter[GroupName] = Counter()
         self._stale_terms = 0
-        self._caught_up = False
+        self._counted_after: int | None = None
+        """The log index up to which transitions are old. None until the node has had a quorum."""
         self._next_commit_s = now_s()
         self._builds = BuildQueue()
         self._registry = CollectorRegistry()
@@ -164,6 +188,8 @@ class Metrics:
             name: Histogram(name, help_text, labels, buckets=buckets, registry=self._registry)
             for name, (help_text, labels, buckets) in HISTOGRAMS.items()
         }
+        for cause in sorted(OUTAGES):
+            self._histograms[FAILOVER].labels(cause.name.lower())
         self.close = coordinator.subscribe(self._handle_events)
 
     def count_stale_term(self) -> None:
@@ -200,26 +226,44 @@ class Metrics:
         for name, (help_text, labels) in SAMPLED.items():
             family = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
             families[name] = family(name, help_text, labels=labels)
-        for number, (name, labels, value) in enumerate(self._samples(), 1):
+        for number, (name, labels, value) in enumerate(self._samples(await self._list_groups()), 1):
             families[name].add_metric(labels, value)
             if number % SLICE_SAMPLES == 0:
                 await asyncio.sleep(0)
         return list(families.values())
 
-    def _samples(self) -> Iterator[Sample]:
+    async def _list_groups(self) -> dict[str, types_pb2.Group]:
+        """On the leader, the groups as the API describes them."""
+        if self._coordinator.leading:
+            with suppress(CoordError, TimeoutError):
+                async with asyncio.timeout(GROUPS_TIMEOUT_S):
+                    raw = await self._call("ListGroups", b"")
+                response = admin_pb2.ListGroupsResponse.FromString(raw)
+                if not response.header.HasField("staleness"):
+                    return {group.name: group for group in response.groups}
+        return {}
+
+    def _samples(self, described: dict[str, types_pb2.Group]) -> Iterator[Sample]:
         """The state may change between two readings; each group is read at one moment."""
         yield from list(_sample_node(self._coordinator))
         for name in ("coord_heartbeats_committed_total", "coord_heartbeats_refused_total"):
             yield name, (), self._counts[name]
         if self._stale_terms:  # Resources may check terms locally, so 0 would mislead.
             yield "coord_stale_terms_refused_total", (), self._stale_terms
+        stale = bool(measure_freshness(self._coordinator).cause)
         for name in list(self._coordinator.state.groups):
             if group := self._coordinator.state.groups.get(name):
-                yield from list(_sample_group(self._coordinator, group))
-                # Export the counter from the start: rate() needs to see the initial zero.
-                yield self._transition_sample(group.name, Cause.EXPIRED)
+                yield from _sample_settings(group)
+                if stale:
+                    yield "coord_group_condition", (name, Condition.UNKNOWN.value), 1
+                else:
+                    yield from list(_sample_group(self._coordinator, group, described.get(name)))
+                # From the start: increase() misses the first event unless it has seen a zero.
+                yield "coord_vacancies_total", (name,), self._vacancies[name]
+                for cause in sorted(OUTAGES):
+                    yield self._transition_sample(name, cause)
         for name, cause in list(self._transitions):
-            if cause != Cause.EXPIRED and name in self._coordinator.state.groups:
+            if cause not in OUTAGES and name in self._coordinator.state.groups:
                 yield self._transition_sample(name, cause)
 
     def _transition_sample(self, group: GroupName, cause: Cause) -> Sample:
@@ -227,24 +271,28 @@ class Metrics:
         return "coord_transitions_total", labels, self._transitions[group, cause]
 
     def _handle_events(self, events: Sequence[Event]) -> None:
-        if self._caught_up:
-            for event in events:
-                self._count_event(event)
-        else:
-            # Journal replay is over once this node has caught up with the majority.
-            self._caught_up = measure_freshness(self._coordinator).stale_reason == ""
+        freshness = measure_freshness(self._coordinator)
+        if freshness.cause == "catching_up" or (self._counted_after is None and freshness.quorum):
+            self._counted_after = self._coordinator.state.applied + freshness.behind
+        elif self._counted_after is not None:
+            self._count_events(events, self._counted_after)
 
-    def _count_event(self, event: Event) -> None:
-        match event:
-            case Renewed():
-                self._counts["coord_heartbeats_committed_total"] += len(event.handles)
-                self._counts["coord_heartbeats_refused_total"] += len(event.not_renewed)
-            case Moved() if _has_successor(event.transition):
-                self._transitions[event.transition.group, event.transition.cause] += 1
-            case TakenOver() if event.transition.cause != Cause.VACANT:
-                self._observe_failover(event.transition)
-            case _:
-                pass
+    def _count_events(self, events: Sequence[Event], after: int) -> None:
+        for event in events:
+            match event:
+                case Renewed() if event.index > after:
+                    self._counts["coord_heartbeats_committed_total"] += len(event.handles)
+                    self._counts["coord_heartbeats_refused_total"] += len(event.not_renewed)
+                case Moved(transition) if transition.index > after:
+                    if has_successor(transition):
+                        self._transitions[transition.group, transition.cause] += 1
+                    elif transition.cause in OUTAGES:
+                        self._vacancies[transition.group] += 1
+                case TakenOver(transition) if transition.index > after:
+                    if transition.cause != Cause.VACANT:
+                        self._observe_failover(transition)
+                case _:
+                    pass
 
     def _observe_failover(self, transition: Transition) -> None:
         cause = transition.cause.name.lower()
@@ -279,14 +327,14 @@ async def _encode_in_slices(families: list[Metric], encode: Callable[[Collector]
     return bytes(encoded)
 
 
-def _has_successor(transition: Transition) -> bool:
-    """False if the owner was lost with no successor; only the later takeover is counted."""
-    return any(move.new for move in transition.moves)
-
-
 def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
     status = coordinator.status()
+    freshness = measure_freshness(coordinator)
     yield "coord_quorum", (), status.quorum
+    yield "coord_state_current", (), not freshness.cause
+    yield "coord_entries_behind", (), freshness.behind
+    for node in freshness.waiting_for:
+        yield "coord_waiting_for_node", (node,), 1
     yield "coord_is_leader", (), status.role == RaftRole.LEADER
     yield "coord_raft_term", (), status.raft_term
     yield "coord_elections_total", (), status.elections
@@ -310,7 +358,17 @@ def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
             yield "coord_node_silent_seconds", (node,), silent_s
 
 
-def _sample_group(coordinator: Coordinator, group: Group) -> Iterator[Sample]:
+def _sample_settings(group: Group) -> Iterator[Sample]:
+    labels = (group.name,)
+    yield "coord_slots", labels, len(group.slots)
+    yield "coord_paused", labels, group.pause is not None
+    if group.spec.objective_ms:
+        yield "coord_objective_seconds", labels, group.spec.objective_ms / 1000
+
+
+def _sample_group(
+    coordinator: Coordinator, group: Group, described: types_pb2.Group | None
+) -> Iterator[Sample]:
     state, labels = coordinator.state, (group.name,)
     owners = {slot.owner for slot in group.slots}
     members = state.members.get(group.name, {}).values()
@@ -318,21 +376,15 @@ def _sample_group(coordinator: Coordinator, group: Group) -> Iterator[Sample]:
     unfit = {s.handle for _, s in live if coordinator.is_unfit(s.handle)} - owners
     eligible = [s for _, s in live if is_eligible(state, s) and s.handle not in unfit]
     yield "coord_sessions", labels, len(live)
-    yield "coord_standbys", labels, sum(s.handle not in owners for s in eligible)
+    standbys = sum(s.handle not in owners for s in eligible)
+    if described is not None:
+        standbys = sum(not m.slots and can_take_over(m, described) for m in described.members)
+        yield "coord_group_condition", (group.name, described.condition), 1
+    yield "coord_group_idle", labels, not live and not any(slot.term for slot in group.slots)
+    yield "coord_standbys", labels, standbys
     yield "coord_standbys_unfit", labels, len(unfit)
-    yield "coord_slots", labels, len(group.slots)
     yield "coord_slots_without_primary", labels, sum(not slot.owner for slot in group.slots)
-    yield "coord_paused", labels, group.pause is not None
-    if group.spec.objective_ms:
-        yield "coord_objective_seconds", labels, group.spec.objective_ms / 1000
-    newest = next(
-        (
-            t
-            for t in reversed(state.history.get(group.name, ()))
-            if t.cause == Cause.EXPIRED and _has_successor(t)
-        ),
-        None,
-    )
+    newest = last_failover(state.history.get(group.name, ()))
     if newest is not None:
         yield "coord_last_failover_seconds", labels, newest.delay_ms / 1000
     owning = [s for _, s in live if s.handle in owners]

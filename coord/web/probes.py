@@ -13,8 +13,8 @@ from aiohttp import web
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
 from coord.core.state import Group, Session, Slot
 from coord.errors import InvalidArgument, NotFound, Unavailable
+from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
-from coord.web.freshness import measure_freshness
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

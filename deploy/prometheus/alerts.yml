@@ -7,7 +7,10 @@ groups:
   - name: coord
     rules:
       - alert: CoordGroupWithoutPrimary
-        expr: max by (job, group) (coord_slots_without_primary and on (job, instance) coord_quorum == 1) > 0
+        # A group that has never had a member is not an outage.
+        expr: >-
+          max by (job, group) (coord_slots_without_primary and on (job, instance) coord_quorum == 1) > 0
+          unless max by (job, group) (coord_group_idle) == 1
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -15,12 +18,23 @@ groups:
           description: "Slots without an owner: {{ $value }}. For the cause, run: coordctl explain {{ $labels.group }}"
 
       - alert: CoordNoMajority
-        expr: max by (job) (coord_quorum) == 0 or max by (job) (up{job="coord"}) == 0
+        # The last line covers nodes that have disappeared from service discovery.
+        expr: >-
+          max by (job) (coord_quorum) == 0 or max by (job) (up{job="coord"}) == 0
+          or (max by (job) (max_over_time(coord_quorum[1h])) unless max by (job) (coord_quorum))
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: "coord has no majority of nodes"
           description: "No lease can be granted or renewed, so primaries step down. Start the missing nodes or repair the network between them."
+
+      - alert: CoordWaitingAtFirstStart
+        expr: max by (job, node) (coord_waiting_for_node) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A new coord node is waiting for {{ $labels.node }}"
+          description: "A node with a new data directory needs all others to connect once. Start {{ $labels.node }}; if it is running, see the nodes' logs."
 
       - alert: CoordNodeUnreachable
         expr: max by (job, node) (coord_node_silent_seconds and on (job, instance) coord_quorum == 1) > 10
@@ -39,7 +53,11 @@ groups:
           description: "It gets no clients. For the cause, run: coordctl explain {{ $labels.group }}"
 
       - alert: CoordNoStandby
-        expr: max by (job, group) (coord_standbys and on (job, instance) coord_quorum == 1) == 0 and max by (job, group) (coord_slots) == 1
+        # Only the leader knows which standbys lag, so its count is the lowest.
+        expr: >-
+          min by (job, group) (coord_standbys and on (job, instance) coord_quorum == 1) == 0
+          and max by (job, group) (coord_slots) == 1
+          unless max by (job, group) (coord_slots_without_primary) == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -49,18 +67,23 @@ groups:
       - alert: CoordFailoverTooSlow
         expr: >-
           max by (job, group) (coord_last_failover_seconds) > max by (job, group) (coord_objective_seconds)
-          and max by (job, group) (increase(coord_transitions_total{cause="expired"}[1h])) > 0
+          and max by (job, group) (increase(coord_transitions_total{cause=~"asserted|expired|manual|released|unhealthy|witnessed"}[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.group }} took {{ $value | humanizeDuration }} to fail over, longer than its objective"
           description: "For the time of each phase, run: coordctl history {{ $labels.group }}"
 
       - alert: CoordFlapping
-        expr: max by (job, group) (increase(coord_transitions_total{cause="expired"}[15m])) > 2.5
+        # Every node counts every failover: add up the causes on each node, but not the nodes.
+        expr: >-
+          max by (job, group) (sum without (cause) (
+            increase(coord_transitions_total{cause=~"asserted|expired|manual|released|unhealthy|witnessed"}[15m])
+          )) > 2.5
+          or max by (job, group) (increase(coord_vacancies_total[15m])) > 2.5
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.group }} fails over repeatedly"
-          description: "Its primaries keep losing their leases. Their machines may be overloaded, paused or badly connected. To stop failovers, run: coordctl pause {{ $labels.group }}"
+          description: "Its primaries keep crashing, failing their checks or losing their leases. For the causes, run: coordctl history {{ $labels.group }}"
 
       - alert: CoordLeaseNearlyLost
         expr: min_over_time((coord_lease_margin_seconds / coord_lease_seconds)[5m:]) < 0.34
@@ -80,7 +103,7 @@ groups:
           description: "That is over a third of the shortest lease. The nodes are overloaded, or the lease is too short. Run: coordctl status"
 
       - alert: CoordNodeBehind
-        expr: max by (job) (coord_applied_index) - on (job) group_right coord_applied_index > 1000
+        expr: coord_entries_behind > 1000
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -75,8 +75,8 @@ tests:
   - name: a slow follower is behind
     interval: 10s
     input_series:
-      - {series: 'coord_applied_index{job="coord", instance="n1"}', values: "0+400x20"}
-      - {series: 'coord_applied_index{job="coord", instance="n2"}', values: "0+100x20"}
+      - {series: 'coord_entries_behind{job="coord", instance="n1"}', values: "0x20"}
+      - {series: 'coord_entries_behind{job="coord", instance="n2"}', values: "0+300x20"}
     alert_rule_test:
       - eval_time: 200s
         alertname: CoordNodeBehind
@@ -116,3 +116,35 @@ tests:
             exp_annotations:
               summary: A standby of orders has failed or does not replicate
               description: "It gets no clients. For the cause, run: coordctl explain orders"
+
+  - name: failovers add up over their causes, but not over the nodes or a restart
+    interval: 1m
+    input_series:
+      - {series: 'coord_transitions_total{job="coord", instance="n1", group="payments", cause="witnessed"}', values: "0x20 1x20"}
+      - {series: 'coord_transitions_total{job="coord", instance="n1", group="payments", cause="unhealthy"}', values: "0x22 1x18"}
+      - {series: 'coord_transitions_total{job="coord", instance="n1", group="payments", cause="asserted"}', values: "0x24 1x16"}
+      - {series: 'coord_transitions_total{job="coord", instance="n1", group="orders", cause="expired"}', values: "0x20 2x20"}
+      - {series: 'coord_transitions_total{job="coord", instance="n2", group="orders", cause="expired"}', values: "0x20 2x2 0x17"}
+      - {series: 'coord_transitions_total{job="coord", instance="n1", group="orders", cause="switchover"}', values: "0+1x40"}
+      - {series: 'coord_vacancies_total{job="coord", instance="n1", group="alone"}', values: "0x20 3x20"}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: CoordFlapping}
+      - eval_time: 27m
+        alertname: CoordFlapping
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coord, group: payments}
+            exp_annotations:
+              summary: payments fails over repeatedly
+              description: "Its primaries keep crashing, failing their checks or losing their leases. For the causes, run: coordctl history payments"
+          - exp_labels: {severity: warning, job: coord, group: alone}
+            exp_annotations:
+              summary: alone fails over repeatedly
+              description: "Its primaries keep crashing, failing their checks or losing their leases. For the causes, run: coordctl history alone"
+
+  - name: all nodes disappear from service discovery
+    interval: 5s
+    input_series:
+      - {series: 'coord_quorum{job="coord", instance="n1"}', values: "1x4 stale"}
+    alert_rule_test:
+      - {eval_time: 20s, alertname: CoordNoMajority}
+      - {eval_time: 60s, alertname: CoordNoMajority, exp_alerts: *lost}

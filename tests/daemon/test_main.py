@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -91,8 +92,10 @@ def test_a_node_sends_ready_watchdog_and_stopping_to_systemd(
             stderr=subprocess.DEVNULL,
         ) as node:
             assert systemd.recv(200) == b"READY=1\nSTATUS=node n1 of cluster local"
-            assert systemd.recv(200) == b"WATCHDOG=1"
-            assert systemd.recv(200) == b"WATCHDOG=1"
+            for expected in (b"STATUS=node n1 of cluster local: leader", *[b"WATCHDOG=1"] * 2):
+                deadline = time.monotonic() + TIMEOUT_S
+                while systemd.recv(200) != expected:
+                    assert time.monotonic() < deadline
             node.send_signal(signal.SIGTERM)
             while systemd.recv(200) != b"STOPPING=1":
                 pass

@@ -77,6 +77,7 @@ class OneNode:
         self.leading = True
         self.draining = False
         self.quorum = True
+        self.waiting_for: tuple[NodeName, ...] = ()
         self.leader: OneNode | None = self
         self.heartbeats_max = 1 << 30
         self.heartbeats_refused = 0
@@ -219,6 +220,12 @@ class OneNode:
 
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         return self.silent
+
+    def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
+        return []
+
+    def since_quorum_ms(self) -> int:
+        return 12_000
 
     def compare_state(self) -> None:
         """There is no other node to compare with."""

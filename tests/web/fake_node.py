@@ -27,6 +27,7 @@ class FakeNode:
     state: State = field(default_factory=State)
     leading: bool = True
     draining: bool = False
+    waiting_for: tuple[NodeName, ...] = ()
     silent_ms: dict[NodeName, int] = field(default_factory=lambda: dict.fromkeys(NODES, 0))
     reports: list[peer_pb2.NodeReport] = field(default_factory=list)
     leases_ms: dict[Handle, int] = field(default_factory=dict)
@@ -60,6 +61,9 @@ class FakeNode:
 
     def nodes_silent_ms(self) -> dict[NodeName, int]:
         return self.silent_ms
+
+    def since_quorum_ms(self) -> int:
+        return self.silent_ms[NODES[1]]
 
     def is_unfit(self, session: Handle) -> bool:
         return False

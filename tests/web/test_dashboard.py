@@ -115,11 +115,24 @@ async def test_headline_reports_a_lost_quorum_and_a_lost_connection(serving, pag
         await expect(page.locator("h1")).to_have_text("n1 has no quorum")
         await expect(page.locator("#headline")).to_contain_text("for 1 min")
         await expect(page.locator(".lease").first).to_have_text("unknown")
+        await expect(page.locator("summary .who")).to_have_text("last known: gateway-1")
+        await expect(page.locator("tbody td").first).to_have_text("Was primary")
+        await expect(page.locator(".mark.ok")).to_have_count(0)
         await expect(page.get_by_role("link", name="n2")).to_have_attribute(
             "href", "http://n2:7201/"
         )
         await port.server.close()
         await expect(page.locator("h1")).to_have_text("No connection to n1")
+
+
+async def test_headline_names_the_node_that_a_first_start_waits_for(serving, page):
+    async with serving() as port:
+        port.api.set_status()
+        port.node.cut_off(for_ms=-1)
+        port.node.waiting_for = ("n3",)
+        await open_dashboard(page, port)
+        await expect(page.locator("h1")).to_have_text("n1 is waiting for n3")
+        await expect(page.locator("#groups"), "creating a group would fail").to_be_hidden()
 
 
 async def test_page_recovers_when_the_quorum_returns(serving, page):

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from coord.core.slo import OUTAGE_NAMES
 from coord.web.metrics import list_metrics
 from tests.requirements import find_program, require
 
@@ -37,6 +38,11 @@ def find_queries(node: Any) -> Iterator[str]:
 
 def test_alerts_fire_when_they_should() -> None:
     promtool("test", "rules", "alerts_test.yml")
+
+
+def test_alerts_select_every_unplanned_cause() -> None:
+    selectors = re.findall(r'cause=~?"(.*?)"', ALERTS.read_text())
+    assert set(selectors) == {"|".join(OUTAGE_NAMES)}
 
 
 def test_every_grafana_query_is_valid(tmp_path: Path) -> None:

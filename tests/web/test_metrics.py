@@ -10,6 +10,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from coord.core.events import Moved, Renewed, TakenOver
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId
+from coord.core.slo import OUTAGES
 from coord.core.state import Cause, GroupSpec, Move, Transition
 from coord.web.metrics import list_metrics
 
@@ -25,7 +26,7 @@ async def scrape(port: Any) -> dict[Any, float]:
     }
 
 
-def failover(cause: Cause = Cause.EXPIRED, index: int = 5, to: str = "b") -> Transition:
+def failover(cause: Cause = Cause.EXPIRED, index: int = 50, to: str = "b") -> Transition:
     return Transition(
         index=LogIndex(index),
         group=GroupName("payments"),
@@ -59,10 +60,25 @@ async def test_replayed_entries_are_not_counted(serving: Any) -> None:
         port.node.add_group("payments", "a", owner="a")
         port.node.engine = replace(port.node.engine, commit_index=LogIndex(1000))
         port.node.emit(Moved(failover()))
-        port.node.state.applied = LogIndex(1000)
-        port.node.emit(Moved(failover()))  # The replay's last batch.
-        port.node.emit(Moved(failover()))
+        for index in (900, 950, 1000):  # The replay's last batches.
+            port.node.state.applied = LogIndex(index)
+            port.node.emit(Moved(failover(index=index)))
+        port.node.emit(Moved(failover(index=1001)))
         assert (await scrape(port))["coord_transitions_total", "expired", "payments"] == 1
+
+
+@pytest.mark.parametrize("cause", sorted(OUTAGES))
+async def test_every_unplanned_cause_is_counted_from_zero(serving: Any, cause: Cause) -> None:
+    counter = ("coord_transitions_total", cause.name.lower(), "payments")
+    async with serving() as port:
+        port.node.add_group("payments", "a", "b", owner="a")
+        assert (await scrape(port))[counter] == 0
+        port.node.emit()
+        port.node.emit(Moved(failover(cause)), Moved(failover(cause, to="")))
+        port.node.state.history[GroupName("payments")] = (failover(cause),)
+        samples = await scrape(port)
+        assert samples[counter] == samples["coord_vacancies_total", "payments"] == 1
+        assert samples["coord_last_failover_seconds", "payments"] == 3.025
 
 
 async def test_group_metrics(serving: Any) -> None:
@@ -87,7 +103,7 @@ async def test_group_metrics(serving: Any) -> None:
 async def test_node_metrics(serving: Any) -> None:
     async with serving() as port:
         port.node.emit()
-        port.node.emit(Renewed(LogIndex(9), (1, 2, 3), (1, 1, 1), (4,)))
+        port.node.emit(Renewed(LogIndex(11), (1, 2, 3), (1, 1, 1), (4,)))
         port.server.metrics.count_stale_term()
         samples = await scrape(port)
         assert samples["coord_stale_terms_refused_total"] == 1

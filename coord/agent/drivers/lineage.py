@@ -242,7 +242,7 @@ def following(
     `local_writer`: its own server id or UUID, if it has been a replica since it was last primary.
     """
     if not primary:
-        return Decision(Action.WAIT, "no primary answers; see: coordctl explain")
+        return Decision(Action.WAIT, "no primary answers; see: coordctl status")
     if missing := record.confirmed - primary:
         return Decision(
             Action.WAIT,

@@ -8,6 +8,7 @@ from coord.api.v1 import admin_pb2
 from coord.cli.options import Command, Settings
 from coord.cli.output.errors import FAILED
 from coord.cli.output.render import format_time, pluralize, table, timezone_name
+from coord.cli.output.staleness import format_stale_notice
 from coord.cli.rpc.endpoints import connect
 from coord.core.audit import digest_of, find_broken_link
 from coord.core.state import AUDIT_KEPT
@@ -46,8 +47,11 @@ def audit(settings: Settings, limit: int, verify: bool) -> None:
     newest = digest_of(log[-1]).hex() if log else ""
     if settings.as_json:
         broken_index = None if broken is None else str(broken.index)
-        settings.show_json({"entries": len(log), "broken_at": broken_index, "digest": newest})
+        result = {"entries": len(log), "broken_at": broken_index, "digest": newest}
+        settings.show_json({**result, "stale": response.header.staleness.message})
     elif broken is None:
+        for line in format_stale_notice(response):
+            click.echo(line)
         entries = pluralize(len(log), "entry", "entries")
         click.echo(f"{entries}, none modified or missing. Latest digest: {newest}")
     else:

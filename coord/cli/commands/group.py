@@ -29,6 +29,7 @@ from coord.cli.output.render import (
 )
 from coord.cli.rpc.endpoints import connect
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
+from coord.wire.conditions import assess_group, staleness_of
 
 
 def setting_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -112,14 +113,7 @@ def list_groups(settings: Settings) -> None:
       coordctl group list -o json | jq -r '.groups[].name'
     """
     response = connect(settings).call(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
-    settings.show(
-        response,
-        lambda response: (
-            format_groups(response.groups)
-            if response.groups
-            else ["No groups yet. Create one: coordctl group create payments"]
-        ),
-    )
+    settings.show(response, lambda response: format_groups(response.groups, staleness_of(response)))
 
 
 @group.command()
@@ -138,14 +132,18 @@ def show(settings: Settings, group: str) -> None:
 
 def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
     group = response.group
-    for warning in group.warnings:
-        yield colorize(wrap(f" ! {warning}", indent="   "), WARN)
-    yield f"{colorize(group.name, bold=True)}: {format_owners(group)}"
-    if len(group.slots) == 1 and group.slots[0].owner:
-        slot = group.slots[0]
-        yield f"since {format_time(slot.granted_at)}, at {slot.owner_address or '?'}"
+    name, staleness = colorize(group.name, bold=True), staleness_of(response)
+    if staleness is None:
+        for warning in group.warnings:
+            yield colorize(wrap(f" ! {warning}", indent="   "), WARN)
+        yield f"{name}: {format_owners(group)}"
+        if len(group.slots) == 1 and group.slots[0].owner:
+            slot = group.slots[0]
+            yield f"since {format_time(slot.granted_at)}, at {slot.owner_address or '?'}"
+    else:
+        yield f"{name}: {assess_group(group, staleness).summary}"
     yield ""
-    yield from format_members(group.members)
+    yield from format_members(group.members, stale=staleness is not None)
     if group.appointments:
         yield ""
         yield from format_schedule(group.appointments)

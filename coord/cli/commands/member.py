@@ -10,6 +10,7 @@ from coord.cli.commands.drain import run_drain
 from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating
 from coord.cli.output.render import BAD, GOOD, WARN, Cell, format_duration, table
 from coord.cli.rpc.endpoints import connect
+from coord.wire.conditions import staleness_of
 from coord.wire.replication import decode_replication
 
 HEALTH_NAMES = {
@@ -40,7 +41,10 @@ def list_members(settings: Settings, group: str | None) -> None:
     if group:
         request = discovery_pb2.ListMembersRequest(group=group)
         response = cluster.call(request, discovery_pb2.ListMembersResponse)
-        settings.show(response, lambda response: format_members(response.members))
+        settings.show(
+            response,
+            lambda response: format_members(response.members, stale=bool(staleness_of(response))),
+        )
     else:
         all_groups = cluster.call(admin_pb2.ListGroupsRequest(), admin_pb2.ListGroupsResponse)
         settings.show(all_groups, format_members_by_group)
@@ -51,16 +55,23 @@ def format_members_by_group(response: admin_pb2.ListGroupsResponse) -> Iterator[
         if number:
             yield ""
         yield f"{group.name}:"
-        yield from format_members(group.members)
+        yield from format_members(group.members, stale=bool(staleness_of(response)))
 
 
-def format_members(all_members: Iterable[types_pb2.Member]) -> Iterator[str]:
-    rows = [_format_row(entry) for entry in all_members]
+def format_members(all_members: Iterable[types_pb2.Member], *, stale: bool) -> Iterator[str]:
+    rows = [_format_stale_row(entry) if stale else _format_row(entry) for entry in all_members]
     if not rows:
-        yield "No members. A service joins with coord.Member(...) or under coord-agent."
+        advice = "No members. A service joins with coord.Member(...) or under coord-agent."
+        yield "No members are known." if stale else advice
         return
     headers = ["MEMBER", "ROLE", "STATE", "ADDRESS", "ZONE", ">SILENT", ">LEASE LEFT", "HEALTH"]
     yield from table(headers, rows)
+
+
+def _format_stale_row(entry: types_pb2.Member) -> list[str | Cell]:
+    role = {types_pb2.ROLE_PRIMARY: "was primary", types_pb2.ROLE_STANDBY: "was standby"}
+    place = [entry.address or "-", entry.zone or "-"]
+    return [entry.id, role.get(entry.role, "-"), Cell("unknown", WARN), *place, "-", "-", "-"]
 
 
 def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
@@ -96,22 +107,6 @@ def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
         format_duration(entry.lease_left) if entry.HasField("lease_left") else "-",
         Cell(", ".join(notes), colour),
     ]
-
-
-def ineligibility_reason(entry: types_pb2.Member, group: types_pb2.Group) -> str:
-    """Return why a standby cannot take over, judging by its record; empty if it can."""
-    if entry.state != "live":
-        return entry.state
-    if entry.nofailover:
-        return "nofailover"
-    if entry.drained:
-        return "drained"
-    if entry.health == types_pb2.HEALTH_FAILED:
-        return "failed"
-    furthest = max((other.progress for other in group.members), default=0)
-    if group.spec.max_lag and furthest - entry.progress > group.spec.max_lag:
-        return "lags behind"
-    return entry.ineligible  # Empty from older nodes, for which the checks above remain.
 
 
 @member.command()

@@ -63,6 +63,10 @@ def _format_row(entry: types_pb2.Node) -> list[str | Cell]:
     ]
 
 
+def _start_command(name: str) -> str:
+    return f"coordd --config cluster.toml --node {name} (or: systemctl start coordd@{name})"
+
+
 def _address_options(*, required: bool) -> Callable[[F], F]:
     """Add the options for a node's addresses and zone."""
 
@@ -107,7 +111,7 @@ def add(
     request = admin_pb2.AddNodeRequest(name=name, observer=observer, **addresses, **change.fields)
     response = connect(settings).call(request, admin_pb2.AddNodeResponse)
     role = "is an observer" if observer else "will vote once it has caught up"
-    start = f"Start it with: coordd --config cluster.toml --node {name}"
+    start = f"Start it with: {_start_command(name)}"
     settings.show(response, lambda _: change.format_result(f"{name} was added and {role}. {start}"))
 
 
@@ -146,7 +150,7 @@ def replace(settings: Settings, /, name: str, change: ChangeOptions, **addresses
     """
     request = admin_pb2.AddNodeRequest(name=name, replace=True, **addresses, **change.fields)
     response = connect(settings).call(request, admin_pb2.AddNodeResponse)
-    start = f"Start it with an empty directory: coordd --config cluster.toml --node {name}"
+    start = f"Start it with an empty directory: {_start_command(name)}"
     settings.show(response, lambda _: change.format_result(f"{name} was replaced. {start}"))
 
 

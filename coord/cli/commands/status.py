@@ -1,12 +1,11 @@
 """`coordctl status`: cluster overview, most urgent information first."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_schedule
-from coord.cli.commands.member import ineligibility_reason
 from coord.cli.options import Command, Settings
 from coord.cli.output.render import (
     BAD,
@@ -24,6 +23,13 @@ from coord.cli.output.render import (
     wrap,
 )
 from coord.cli.rpc.endpoints import connect
+from coord.wire.conditions import (
+    Condition,
+    assess_cluster,
+    assess_group,
+    can_take_over,
+    staleness_of,
+)
 from coord.wire.replication import decode_replication
 
 SLOW_SYNC_MS = 50
@@ -34,6 +40,14 @@ MAX_SCHEDULED = 5
 """`coordctl agenda list` shows all scheduled operations."""
 LOW_DISK_BYTES = 1 << 30
 """A node stops when its disk is full. A journal grows by less than this overnight."""
+COLOURS = {
+    Condition.OK: GOOD,
+    Condition.WARNING: WARN,
+    Condition.IDLE: "",
+    Condition.NO_PRIMARY: BAD,
+    Condition.CRITICAL: BAD,
+    Condition.UNKNOWN: BAD,
+}
 
 
 @click.command(cls=Command)
@@ -41,7 +55,8 @@ LOW_DISK_BYTES = 1 << 30
 def status(settings: Settings) -> None:
     """Show an overview of the cluster: warnings, nodes and groups.
 
-    Also works without a quorum, and then shows the responding node's local view.
+    Also works without a majority. It then shows the responding node's last known state with its
+    age, and the state of every group is "unknown".
 
     \b
     Examples:
@@ -67,13 +82,13 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     yield format_headline(response)
     yield ""
     yield from format_nodes(response.nodes)
-    yield from format_timing(response)
+    staleness = staleness_of(response)
+    if staleness is None:
+        yield from format_timing(response)
     yield ""
-    if response.groups:
-        yield from format_groups(response.groups)
+    yield from format_groups(response.groups, staleness)
+    if staleness is None:
         yield from format_replication(response.groups)
-    else:
-        yield "No groups yet. Create one: coordctl group create payments"
     scheduled = [entry for group in response.groups for entry in group.appointments]
     if scheduled:
         scheduled.sort(key=lambda entry: (not entry.HasField("at"), entry.at.ToMilliseconds()))
@@ -87,10 +102,12 @@ def collect_warnings(response: admin_pb2.GetStatusResponse) -> list[tuple[str, s
         f"invariant violated: {violation}; see: coordctl verify"
         for violation in response.violations
     ]
-    omitted = len(response.warnings) - MAX_WARNINGS
+    staleness = staleness_of(response)  # `Settings.show` prints its message.
+    warnings = [text for text in response.warnings if not staleness or text != staleness.message]
+    omitted = len(warnings) - MAX_WARNINGS
     return [
         *((BAD, message) for message in urgent),
-        *((WARN, message) for message in response.warnings[:MAX_WARNINGS]),
+        *((WARN, message) for message in warnings[:MAX_WARNINGS]),
         *([(WARN, f"and {omitted} more: coordctl status -o json")] if omitted > 0 else []),
     ]
 
@@ -104,8 +121,12 @@ def format_headline(response: admin_pb2.GetStatusResponse) -> str:
         f"leader {leaders} (raft term {response.header.raft_term})" if leaders else "no leader",
         f"{owned} of {pluralize(len(response.groups), 'group')} with a primary",
     ]
-    healthy = response.quorum and up == len(response.nodes) and owned == len(response.groups)
-    name = colorize(response.cluster_name or "cluster", GOOD if healthy else BAD, bold=True)
+    if staleness := staleness_of(response):
+        parts[-1] = "primaries unknown"
+        if staleness.waiting_for:
+            parts[1:] = [f"waiting for {join_names(staleness.waiting_for)}"]
+    colour = COLOURS[assess_cluster(response)]
+    name = colorize(response.cluster_name or "cluster", colour, bold=True)
     return f"{name}: {', '.join(parts)}; log index {response.header.applied_index}"
 
 
@@ -150,42 +171,51 @@ def format_timing(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
         )
 
 
-def format_groups(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
+def format_groups(
+    all_groups: Sequence[types_pb2.Group], staleness: types_pb2.Staleness | None
+) -> Iterable[str]:
+    if not all_groups:
+        if staleness is not None:
+            return ["The groups are not known yet."]
+        return ["No groups yet. Create one: coordctl group create payments"]
     headers = [
         "GROUP",
-        "PRIMARY",
+        "PRIMARY" if staleness is None else "LAST PRIMARY",
         ">TERM",
         ">LEASE LEFT",
         ">STANDBYS OK",
         ">OBJECTIVE",
         "STATE",
     ]
-    return table(headers, [_format_group_row(group) for group in all_groups])
+    return table(headers, [_format_group_row(group, staleness) for group in all_groups])
 
 
-def _format_group_row(group: types_pb2.Group) -> list[str | Cell]:
+def _format_group_row(
+    group: types_pb2.Group, staleness: types_pb2.Staleness | None
+) -> list[str | Cell]:
     owners = [member for member in group.members if member.slots]
     # In a multi-slot group every member is a standby for the others.
     single_slot = len(group.slots) == 1
     standbys = [m for m in group.members if m.state != "left" and not (single_slot and m.slots)]
-    eligible = sum(not (member.unfit or ineligibility_reason(member, group)) for member in standbys)
+    eligible = sum(can_take_over(member, group) for member in standbys)
     primary: str | Cell
     if single_slot:
         primary = group.slots[0].owner or Cell("nobody", BAD, bold=True)
     else:
         primary = f"{pluralize(len(group.slots), 'slot')} on {pluralize(len(owners), 'member')}"
     lease = "-"
-    if owners:
+    if owners and staleness is None:
         soonest = min(owners, key=lambda member: milliseconds(member.lease_left))
         lease = f"{format_duration(soonest.lease_left)} of {format_duration(soonest.lease)}"
+    condition, summary = assess_group(group, staleness)
     return [
         Cell(group.name, bold=True),
         primary,
         str(max((slot.term for slot in group.slots), default=0) or "-"),
         lease,
-        Cell(f"{eligible} of {len(standbys)}", "" if eligible else WARN),
+        "-" if staleness else Cell(f"{eligible} of {len(standbys)}", "" if eligible else WARN),
         format_duration(group.spec.objective) if milliseconds(group.spec.objective) else "-",
-        format_state(group),
+        Cell(summary, COLOURS[condition]),
     ]
 
 
@@ -207,28 +237,3 @@ def format_replication(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
     if rows:
         yield ""
         yield from table(["MEMBER", "REPLICATION", "SYNC", ">TIMELINE", ">LAG", ">LAG TIME"], rows)
-
-
-def format_state(group: types_pb2.Group) -> Cell:
-    """Summarize the most important condition of a group."""
-    vacant = [slot for slot in group.slots if not slot.owner]
-    moving = [slot for slot in group.slots if slot.moving_to]
-    unhealthy = [member for member in group.members if member.slots and member.detail]
-    if group.deleting:
-        return Cell("being deleted", WARN)
-    if vacant:
-        reason = vacant[0].vacant_because or "never assigned"
-        summary = "no primary" if len(group.slots) == 1 else f"{len(vacant)} slots vacant"
-        return Cell(f"{summary}: {reason}", BAD)
-    if group.HasField("pause"):
-        return Cell(f"paused: {group.pause.reason or 'no reason given'}", WARN)
-    if moving:
-        to = moving[0].moving_to
-        return Cell(f"moving to {'the best standby' if to == '*' else to}", WARN)
-    if unhealthy:
-        return Cell(f"{unhealthy[0].id}: {unhealthy[0].detail}", WARN)
-    if unfit := [member.id for member in group.members if member.unfit]:
-        return Cell(f"unfit: {join_names(unfit)}", WARN)
-    if group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL:
-        return Cell("manual failover")
-    return Cell("ok", GOOD)

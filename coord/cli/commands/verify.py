@@ -35,7 +35,7 @@ def verify(settings: Settings, wait_ms: int | None) -> None:
     """Check that the invariants hold and that all nodes have the same state.
 
     \b
-    Exit codes: 0 verified; 1 violation found; 4 some nodes could not be compared.
+    Exit codes: 0 verified; 1 violation found; 4 no majority, or some nodes could not be compared.
 
     \b
     Examples:
@@ -54,7 +54,7 @@ def verify(settings: Settings, wait_ms: int | None) -> None:
             if wait_ms
             else verification.not_compared - verification.unreachable
         )
-        if verification.violations or not missing:
+        if verification.violations or not (missing or verification.stale):
             break
     if settings.as_json:
         settings.show_json(verification.to_json())
@@ -62,7 +62,7 @@ def verify(settings: Settings, wait_ms: int | None) -> None:
         for line in verification.format_lines():
             click.echo(line)
     click.get_current_context().exit(
-        1 if verification.violations else 4 if verification.not_compared else 0
+        1 if verification.violations else 0 if verification.complete else 4
     )
 
 
@@ -74,6 +74,8 @@ class Verification:
         self.nodes: set[str] = set()
         self.unreachable: set[str] = set()
         self.index = 0
+        self.stale = ""
+        """Why the last response may be out of date."""
         self._compared: set[str] = set()
         self._history_only: set[str] = set()
         """Nodes with no peer of the same version to compare the whole state with."""
@@ -87,7 +89,12 @@ class Verification:
         """Nodes that could not be compared with any other yet."""
         return self.nodes - self._compared if len(self.nodes) > 1 else set()
 
+    @property
+    def complete(self) -> bool:
+        return not self.not_compared and not self.stale
+
     def add_status(self, response: admin_pb2.GetStatusResponse) -> None:
+        self.stale = response.header.staleness.message
         for violation in response.violations:
             self._add_violation(violation)
         # A lagging node may answer this poll: its terms are stale, which is not a violation.
@@ -138,7 +145,8 @@ class Verification:
 
     def to_json(self) -> dict[str, object]:
         return {
-            "ok": not self.violations and not self.not_compared,
+            "ok": not self.violations and self.complete,
+            "stale": self.stale,
             "violations": self.violations,
             "log_index": self.index,
             "compared": sorted(self.nodes - self.not_compared),
@@ -150,14 +158,20 @@ class Verification:
         for violation in self.violations:
             yield colorize(wrap(f"BROKEN: {violation}", indent="  "), BAD, bold=True)
         if self.violations:
-            yield "Save a backup before doing anything else: coordctl backup save NAME"
+            command = "coordctl backup save NAME" + " --stale" * bool(self.stale)
+            yield f"Save a backup before doing anything else: {command}"
             return
+        if self.stale:
+            yield colorize(wrap(f"Not verified: {self.stale}.", indent="  "), BAD)
         agreed = sorted(self.nodes - self.not_compared - self._history_only)
-        yield colorize(f"No invariant violations at log index {self.index}.", GOOD)
+        if not self.stale:
+            yield colorize(f"No invariant violations at log index {self.index}.", GOOD)
         if len(agreed) > 1:
             yield f"Same state on {pluralize(len(agreed), 'node')}: {join_names(agreed)}."
         if partly := sorted(self._history_only - self.not_compared):
             yield f"Same history on {join_names(partly)}. Upgrade all nodes to compare full state."
         for name in sorted(self.not_compared):
-            reason = "unreachable" if name in self.unreachable else "no digest yet (try --wait 2m)"
+            reason = "no majority" if self.stale else "no digest yet (try --wait 2m)"
+            if name in self.unreachable:
+                reason = "unreachable"
             yield colorize(f"{name} could not be compared: {reason}.", WARN)

@@ -54,9 +54,29 @@ def print_error(error: CoordError, ctx: click.Context) -> None:
     """Print the error to stderr, followed by a suggested next command if there is one."""
     summary, hint = split_hint(error.message)
     hint = hint or error.facts.get("next") or next_command(error, ctx)
+    hint = with_connection_options(hint, ctx)
     click.echo(f"{colorize('error:', BAD, bold=True)} {summary or error.reason}", err=True)
     if hint:
         click.echo(f"{colorize('next:', WARN, bold=True)}  {hint}", err=True)
+
+
+def with_connection_options(hint: str, ctx: click.Context) -> str:
+    """Repeat the command line's connection options in a hint, so that it reaches the same cluster.
+
+    A token is not printed.
+    """
+    settings = ctx.obj
+    if settings is None or {"-e", "--endpoints", "--config", "--request-id"} & set(hint.split()):
+        return hint
+    words = ["coordctl"]
+    if "endpoints" in settings.explicit:
+        words += ["-e", ",".join(settings.endpoints)]
+    for name in ("config", "ca", "cert", "key"):
+        if name in settings.explicit:
+            words += [f"--{name}", str(getattr(settings, name))]
+    if "token" in settings.explicit:
+        words += ["--token", "TOKEN"]
+    return hint.replace("coordctl ", f"{shlex.join(words)} ", 1)
 
 
 def split_hint(message: str) -> tuple[str, str]:
@@ -76,7 +96,7 @@ def next_command(error: CoordError, ctx: click.Context) -> str:
             return retry_command(ctx.obj.args, error.facts.get("request_id", ""))
         case Unavailable():
             return "coordctl status"
-        case NotFound() if ctx.parent and ctx.parent.info_name == "node":
+        case NotFound() | AlreadyExists() if ctx.parent and ctx.parent.info_name == "node":
             return "coordctl node list"
         case NotFound() if member and group != "''":
             return f"coordctl member list {group}"

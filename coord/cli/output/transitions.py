@@ -4,11 +4,12 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from coord.api.v1 import types_pb2
 from coord.cli.output.render import GOOD, WARN, Cell, format_duration, table
+from coord.core.slo import OUTAGE_NAMES
 
 Transition = types_pb2.Transition
 
-OUTAGES = frozenset({"expired", "witnessed", "asserted"})
-"""Causes for which the old owner did not release voluntarily, so the delay was an outage."""
+OUTAGES = frozenset(OUTAGE_NAMES)
+"""The causes of unplanned failovers."""
 
 
 def format_movement(transition: Transition) -> str:

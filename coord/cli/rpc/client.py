@@ -30,6 +30,7 @@ from coord.errors import (
     settles_request,
 )
 from coord.terminal import terminal_width
+from coord.wire.conditions import staleness_of
 
 Response = TypeVar("Response", bound=Message)
 Result = TypeVar("Result")
@@ -143,7 +144,7 @@ class ClusterClient:
         progress: str = "",
         accept: Callable[[Response], bool] = lambda _: True,
     ) -> Response:
-        """Return the first response that `accept` approves, or else the first response received.
+        """Return the first current response that `accept` approves, or else the first received.
 
         `default_timeout_ms` applies unless --timeout was given. Pass `progress` for a request that
         waits for a cluster operation: on a terminal it is displayed with the elapsed time.
@@ -252,7 +253,7 @@ class ClusterClient:
                     )
                     try:
                         response = await self._call_node(channel, pending, response_type, attempt_s)
-                        if accept(response):
+                        if accept(response) and staleness_of(response) is None:
                             return response
                         fallback = fallback or response
                     except (Unavailable, OutcomeUnknown) as error:

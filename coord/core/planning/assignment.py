@@ -266,14 +266,20 @@ def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
     if slot.term == 0:
         return ""  # The first grant is not a failover.
     if group.spec.failover == FailoverMode.MANUAL:
-        return f"the group is in manual mode; run: coordctl failover {group.name} --to MEMBER"
+        return f"the group is in manual mode; run: {failover_command(group)}"
     limit = group.spec.max_failovers
     if limit and (count := recent_failovers(view.state, group, view.wall_ms)) >= limit:
         return (
             f"{count} failovers in {group.spec.flap_window_ms // 1000} s reached max_failovers; "
-            f"fix the cause, then run: coordctl failover {group.name} --to MEMBER"
+            f"fix the cause, then run: {failover_command(group)}"
         )
     return ""
+
+
+def failover_command(group: Group, slot: int | None = None, to: str = "MEMBER") -> str:
+    """The command by which an operator grants this slot. Without --slot it would move slot 0."""
+    command = f"coordctl failover {group.name} --to {to}"
+    return command if len(group.slots) == 1 else f"{command} --slot {'N' if slot is None else slot}"
 
 
 def why_blocked_by_restore(view: View, group: Group) -> str:

@@ -8,6 +8,7 @@ from coord.core.planning.assignment import (
     FULL,
     Choice,
     choose,
+    failover_command,
     is_paused,
     must_hold,
     rank_for,
@@ -163,7 +164,7 @@ def _propose_successor(view: View, group: Group) -> str:
         why = "; ".join(f"{m}: {text}" for m, text in sorted(ranking.rejections.items())[:4])
         return (
             f"no successor can be proposed: no member is eligible ({why}); start a healthy member, "
-            f"or see what would be lost: coordctl failover {group.name} --to MEMBER --dry-run"
+            f"or see what would be lost: {failover_command(group, vacant[0])} --dry-run"
         )
     if not why_blocked(view, group, slot, slot.vacant_cause):
         return ""
@@ -174,7 +175,7 @@ def _propose_successor(view: View, group: Group) -> str:
     losses = losses or "no known data loss"
     return (
         f"proposed successor is {best.member} ({losses}): "
-        f"coordctl failover {group.name} --to {best.member}"
+        f"{failover_command(group, vacant[0], best.member)}"
     )
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, MemberId, SlotIndex
-from coord.core.planning.assignment import choose, must_hold, rank_for
+from coord.core.planning.assignment import choose, failover_command, must_hold, rank_for
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
 from coord.core.planning.view import View
 from coord.core.replication import ReplicationState
@@ -108,7 +108,7 @@ def switchover(
     if owner is None:
         raise Conflict(
             f"slot {slot} of group '{name}' has no owner to switch over from; grant it "
-            f"with: coordctl failover {name} --to MEMBER",
+            f"with: {failover_command(group, slot)}",
             group=name,
         )
     if to == owner.member:
@@ -119,7 +119,7 @@ def switchover(
         if problem := _why_ineligible(view, group, slot, target):
             raise Conflict(
                 f"'{to}' cannot take over '{name}': {problem}; to force it: "
-                f"coordctl failover {name} --to {to}",
+                f"{failover_command(group, slot, to)}",
                 group=name,
                 member=to,
             )
@@ -137,7 +137,7 @@ def switchover(
     if report.replication and report.replication.state == ReplicationState.STOPPED:
         raise Conflict(
             f"'{to}' cannot take over '{name}': {why_unfit(group, report)}; to force it: "
-            f"coordctl failover {name} --to {to}",
+            f"{failover_command(group, slot, to)}",
             group=name,
             member=to,
         )

@@ -333,7 +333,8 @@ class PeerLinks:
         if peer not in self._disconnected and hello.epoch <= own.epoch:
             return (
                 f"node {self.name} has no peer named {peer}: add it to every cluster.toml or, if "
-                f"the cluster is already running, run: coordctl node add {peer}"
+                f"the cluster is already running, run: coordctl node add {peer} "
+                f"--peer HOST:PORT --api HOST:PORT --http HOST:PORT"
             )
         if self._tls is not None and not identifies_node(
             link.certified_names(), peer, self.node_wildcard

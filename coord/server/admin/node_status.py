@@ -21,16 +21,21 @@ def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
     """Every node of the cluster. One that has never reported has only its name."""
     reports = {report.node: report for report in coordinator.nodes()}
     silent_ms = coordinator.nodes_silent_ms()
-    leader = coordinator.header().leader
+    waiting = {report.node: report for report in coordinator.waiting_nodes()}
+    status = coordinator.status()
+    leader = coordinator.header().leader if status.quorum else None
     newest_index = max((report.applied_index for report in reports.values()), default=0)
     roles = {
         node.name: node.role.name.lower()
         for node in coordinator.state.roster.nodes
         if node.role is not NodeRole.VOTER
     }
-    disconnected = {peer.name for peer in coordinator.status().peers if not peer.connected}
+    disconnected = {peer.name for peer in status.peers if not peer.connected}
     nodes = []
-    for name in sorted({*silent_ms, *reports}):
+    for name in sorted({*silent_ms, *reports, *waiting}):
+        if name in waiting:
+            nodes.append(_report_to_proto(waiting[name], 0))
+            continue
         silence_ms = silent_ms.get(NodeName(name), -1)
         node = types_pb2.Node(name=name, role="unreachable")
         report = reports.get(name)
@@ -39,6 +44,8 @@ def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
             # Reports are up to a second old. Raft knows the leader sooner.
             if leader:
                 node.role = "leader" if name == leader else roles.get(NodeName(name), "follower")
+            elif node.role == "leader" and not status.quorum and not coordinator.waiting_for:
+                node.role = "former leader"
         if name in disconnected or (name != coordinator.name and not 0 <= silence_ms <= SILENT_MS):
             node.role = "unreachable"
         node.silent_for.CopyFrom(duration_to_proto(max(0, silence_ms)))
@@ -69,6 +76,7 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
         feature_level=report.feature_level,
         state_digest=checkpoint.digest.hex(),
         state_index=checkpoint.index,
+        waiting_for=report.waiting_for,
     )
 
 

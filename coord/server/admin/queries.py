@@ -15,7 +15,7 @@ from coord.core.invariants import check
 from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.ranking import NO_REPORT, Candidate, why_ineligible, why_unfit
 from coord.core.state import Group, State
-from coord.errors import NotFound
+from coord.errors import NotFound, Unavailable
 from coord.node.port import Coordinator, MemberFacts
 from coord.ports import Clock
 from coord.server.admin.configuration import config_warnings
@@ -34,6 +34,7 @@ from coord.wire.api import (
     member_to_proto,
     transition_to_proto,
 )
+from coord.wire.conditions import Condition, assess_cluster, assess_group
 from coord.wire.replication import encode_replication
 from coord.wire.schedule import appointments_to_proto
 
@@ -71,40 +72,41 @@ class Queries:
         coordinator = self._coordinator
         if request.compare_state:
             coordinator.compare_state()
-        groups = await self._all_groups()
+        groups = await self._all_groups(call.staleness)
         nodes = nodes_to_proto(coordinator)
         quorum = coordinator.status().quorum
         timing = self._timing_monitor.to_proto() if self._timing_monitor else None
         warnings = cluster_warnings(nodes, quorum=quorum) + list(timing.broken if timing else [])
-        warnings += [f"{group.name}: {warning}" for group in groups for warning in group.warnings]
-        warnings += config_warnings(coordinator)
-        return admin_pb2.GetStatusResponse(
+        if call.staleness is None:
+            warnings += [f"{group.name}: {text}" for group in groups for text in group.warnings]
+            warnings += config_warnings(coordinator)
+        else:
+            warnings.insert(0, call.staleness.message)
+        response = admin_pb2.GetStatusResponse(
             header=self._headers.now(),
             cluster_name=coordinator.state.settings.cluster_name,
             nodes=nodes,
             groups=groups,
-            warnings=[call.warning, *warnings] if call.warning else warnings,
+            warnings=warnings,
             quorum=quorum,
             epoch=coordinator.state.roster.epoch,
             timing=timing,
             violations=[*await self._check_invariants(), *find_divergences(coordinator)],
         )
+        response.condition = Condition.UNKNOWN if call.staleness else assess_cluster(response)
+        return response
 
     async def GetGroup(
         self, request: admin_pb2.GetGroupRequest, call: Call
     ) -> admin_pb2.GetGroupResponse:
-        message = self.group_to_proto(find_group(self._coordinator.state, request.name))
-        if call.warning:
-            message.warnings.insert(0, call.warning)
+        group = find_group(self._coordinator.state, request.name)
+        message = self.group_to_proto(group, call.staleness)
         return admin_pb2.GetGroupResponse(header=self._headers.now(), group=message)
 
     async def ListGroups(
         self, request: admin_pb2.ListGroupsRequest, call: Call
     ) -> admin_pb2.ListGroupsResponse:
-        groups = await self._all_groups()
-        if call.warning:
-            for group in groups:
-                group.warnings.insert(0, call.warning)
+        groups = await self._all_groups(call.staleness)
         return admin_pb2.ListGroupsResponse(header=self._headers.now(), groups=groups)
 
     async def ListMembers(
@@ -114,7 +116,9 @@ class Queries:
         members = members_to_proto(state, find_group(state, request.group), self._coordinator.facts)
         return discovery_pb2.ListMembersResponse(header=self._headers.now(), members=members)
 
-    def group_to_proto(self, group: Group) -> types_pb2.Group:
+    def group_to_proto(
+        self, group: Group, staleness: types_pb2.Staleness | None = None
+    ) -> types_pb2.Group:
         """A group with its members, scheduled operations, failover times and warnings."""
         state = self._coordinator.state
         message = self._group_cache.to_proto(state, group)
@@ -123,15 +127,23 @@ class Queries:
         if state.appointments:
             message.appointments.extend(appointments_to_proto(state, now_ms, group.name))
         message.delays.CopyFrom(delays_to_proto(state, group))
-        proposal = ""
+        if staleness is None:
+            message.warnings.extend(self._group_warnings(group, message, now_ms))
+        else:
+            # The other warnings may no longer be true, and their remedies need a majority.
+            message.warnings.append(staleness.message)
+        message.condition, message.summary = assess_group(message, staleness)
+        return message
+
+    def _group_warnings(self, group: Group, message: types_pb2.Group, now_ms: int) -> list[str]:
+        state, proposal = self._coordinator.state, ""
         vacant = any(slot.owner == NO_SESSION for slot in group.slots)
         # A dry run's group is not in the state, so the planner cannot explain it.
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal
-        message.warnings.extend(group_warnings(state, group, message.members, now_ms, proposal))
-        return message
+        return group_warnings(state, group, message.members, now_ms, proposal)
 
-    async def _all_groups(self) -> list[types_pb2.Group]:
+    async def _all_groups(self, staleness: types_pb2.Staleness | None) -> list[types_pb2.Group]:
         groups, items = [], 0
         for name in sorted(self._coordinator.state.groups):
             if items >= ITEMS_PER_STEP:
@@ -139,7 +151,7 @@ class Queries:
                 await asyncio.sleep(0)
             group = self._coordinator.state.groups.get(name)
             if group is not None:
-                groups.append(self.group_to_proto(group))
+                groups.append(self.group_to_proto(group, staleness))
                 items += len(group.slots) + len(groups[-1].members)
         return groups
 
@@ -153,6 +165,8 @@ class Queries:
     async def Explain(
         self, request: admin_pb2.ExplainRequest, call: Call
     ) -> admin_pb2.ExplainResponse:
+        if call.staleness is not None:
+            raise Unavailable(call.staleness.message)
         group = find_group(self._coordinator.state, request.group)
         view = self._coordinator.leader_view()
         if request.member:

@@ -9,7 +9,8 @@ from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core.ids import NO_SESSION
-from coord.core.planning.assignment import FAILOVERS, recent_failovers
+from coord.core.planning.assignment import failover_command, recent_failovers
+from coord.core.slo import last_failover
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
 from coord.server.admin.drills import recorded_drills
 from coord.wire.api import duration_from_proto
@@ -71,9 +72,8 @@ def _vacancy_warnings(state: State, group: Group, wall_ms: int, proposal: str) -
         if proposal:
             warnings.append(proposal)
         elif group.spec.failover == FailoverMode.MANUAL:
-            warnings.append(
-                f"failover is manual; choose with: coordctl failover {group.name} --to MEMBER"
-            )
+            command = failover_command(group, group.slots.index(vacant[0]))
+            warnings.append(f"failover is manual; choose with: {command}")
     limit, window_ms = group.spec.max_failovers, group.spec.flap_window_ms
     if limit:
         recent = recent_failovers(state, group, wall_ms)
@@ -115,9 +115,7 @@ def _health_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
 
 def _objective_warnings(state: State, group: Group) -> list[str]:
     """Considers only the last failover, since older ones may have had other settings."""
-    last = next(
-        (t for t in reversed(state.history.get(group.name, ())) if t.cause in FAILOVERS), None
-    )
+    last = last_failover(state.history.get(group.name, ()))
     if last is None or not 0 < group.spec.objective_ms < last.delay_ms:
         return []
     return [
@@ -142,9 +140,14 @@ def _drill_warnings(state: State, group: Group, wall_ms: int) -> list[str]:
 def cluster_warnings(nodes: Sequence[types_pb2.Node], *, quorum: bool) -> list[str]:
     """Warnings about the coord nodes themselves."""
     warnings = []
-    if not quorum:
+    # A new cluster needs all its nodes, and has no leases.
+    is_new = any(n.waiting_for for n in nodes) and not any(n.applied_index for n in nodes)
+    if not quorum and not is_new:
         warnings.append("no majority of nodes answers: no slot can be granted and leases expire")
     for node in nodes:
+        if node.waiting_for:
+            missing = ", ".join(node.waiting_for)
+            warnings.append(f"node {node.name} is waiting for {missing} to connect (first start)")
         if node.role == "unreachable":
             silence_ms = duration_from_proto(node.silent_for)
             if 0 < silence_ms < 1000:

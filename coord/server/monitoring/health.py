@@ -2,7 +2,7 @@
 
     "" and each API service    the node serves calls and is not stopping
     "coord.quorum"             the node is in contact with a majority
-    "coord.leader"             the node is the Raft leader
+    "coord.leader"             the node is the Raft leader, and in contact with a majority
 
 The status is computed from the node's current state for each request, so it cannot go stale.
 """
@@ -41,7 +41,7 @@ class HealthService(health_pb2_grpc.HealthServicer):  # type: ignore[misc]
         elif service == "coord.quorum":
             serving = node.status().quorum
         elif service == "coord.leader":
-            serving = node.leading
+            serving = node.leading and node.status().quorum
         else:
             return Status.SERVICE_UNKNOWN
         return Status.SERVING if serving else Status.NOT_SERVING

@@ -2,7 +2,8 @@
 
 Some calls need what only the leader knows, such as each member's last heartbeat or the expected
 successor. Any node accepts them and forwards them transparently, and the leader runs the same
-handlers. If no leader answers, status reads fall back to this node's state and carry a warning.
+handlers. If no leader answers, status reads fall back to this node's state. Every read from a
+state that may be out of date says so in its header.
 """
 
 import asyncio
@@ -13,8 +14,17 @@ from typing import Any, Final
 from google.protobuf import message_factory
 from google.protobuf.message import Message
 
-from coord.api.v1 import admin_pb2, discovery_pb2
-from coord.errors import CoordError, NotLeader, OutcomeUnknown, Rejected, Unavailable, cause_text
+from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
+from coord.errors import (
+    CoordError,
+    NotFound,
+    NotLeader,
+    OutcomeUnknown,
+    Rejected,
+    Unavailable,
+    cause_text,
+)
+from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
 from coord.server.rpc.admission import Admission
 from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
@@ -22,6 +32,7 @@ from coord.server.rpc.cache import ReplyCache
 from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms
 from coord.server.rpc.interceptor import Serve
 from coord.server.rpc.validation import is_change, malformed_error, parse, validate_request
+from coord.wire.conditions import NO_LEADER_WARNING
 
 LEADER_METHODS: Final = frozenset(
     {
@@ -65,6 +76,8 @@ class Call:
     """A read may get a reply that was computed since then. None: now."""
     warning: str = ""
     """Set if this node answers in place of an unreachable leader."""
+    staleness: types_pb2.Staleness | None = None
+    """For a read: why this node's state may be out of date."""
     request_ids: list[str] = field(default_factory=list)
     """The ids of this call's commands, added by `CommandSubmitter.common_fields`."""
 
@@ -129,8 +142,8 @@ class Dispatcher:
         if not allows_stale:
             raise failure
         warning = (
-            f"no leader answers: showing the state of node {self._coordinator.name}, which may be "
-            f"stale ({failure.message})"
+            f"{NO_LEADER_WARNING}: showing the state of node {self._coordinator.name}, which may "
+            f"be stale ({failure.message})"
         )
         return await self._run_locally(method, request, replace(call, warning=warning))
 
@@ -139,7 +152,8 @@ class Dispatcher:
         return await self._coordinator.call_leader(method, raw, actor=call.actor)
 
     async def _run_locally(self, method: str, request: Message, call: Call) -> bytes:
-        return await self._run_or_share(self._handle, method, request, call)
+        handle = self._handle_read if method in READ_METHODS else self._handle
+        return await self._run_or_share(handle, method, request, call)
 
     async def _run_or_share(
         self, compute: Compute, method: str, request: Message, call: Call
@@ -150,6 +164,24 @@ class Dispatcher:
         key = (compute, call.warning, method, request.SerializeToString())
         arrived_s = self._admission.clock.engine_s() if call.arrived_s is None else call.arrived_s
         return await self._replies.get(key, arrived_s, lambda: compute(method, request, call))
+
+    async def _handle_read(self, method: str, request: Message, call: Call) -> bytes:
+        staleness = measure_freshness(self._coordinator).to_proto()
+        if staleness is None and call.warning:
+            staleness = types_pb2.Staleness(cause="no_leader", message=call.warning)
+        try:
+            response: Any = await self._handlers[method](
+                request, replace(call, staleness=staleness)
+            )
+        except NotFound:
+            if staleness is None:
+                raise
+            # It may have been created since.
+            raise Unavailable(staleness.message) from None
+        if staleness is not None:
+            response.header.staleness.CopyFrom(staleness)
+        reply: bytes = response.SerializeToString()
+        return reply
 
     async def _handle(self, method: str, request: Message, call: Call) -> bytes:
         """Runs the handler here. Its checks can fail although the command was applied, in this

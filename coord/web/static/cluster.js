@@ -16,39 +16,47 @@ export function applyEvent(event) {
   for (const name of event.gone) cluster.groups.delete(name);
   for (const group of event.groups) cluster.groups.set(group.name, group);
   cluster.transitions = event.transitions ?? cluster.transitions;
-  cluster.latest = event;
+  // A node that has never had a status sends only its own freshness.
+  cluster.latest = { nodes: [], warnings: [], violations: [], leases: {}, ...event };
   cluster.at = performance.now();
   cluster.lostAt = 0;
   return new Set(event.groups.map((group) => group.name));
 }
 
-// Whether the data is current. A node without a quorum has only old state.
-export const isCurrent = () => !cluster.lostAt && Boolean(cluster.latest?.quorum);
+// Whether the data is current. It is not without a quorum, or after a failed update.
+export const isCurrent = () =>
+  !cluster.lostAt &&
+  Boolean(cluster.latest?.quorum) &&
+  !cluster.latest.trouble &&
+  cluster.latest.condition !== "unknown";
 
 export const live = (group) => group.members.filter((member) => member.role !== "ROLE_UNSPECIFIED");
 export const owners = (group) => group.members.filter((member) => member.slots.length);
 export const vacant = (group) => group.slots.filter((slot) => !slot.owner);
 
-export function stateOf(group) {
-  const vacantSlots = vacant(group);
-  if (vacantSlots.length && !live(group).length && vacantSlots.every((slot) => slot.term === "0"))
-    return "idle";
-  if (vacantSlots.length) return "bad";
-  return group.warnings.length || group.pause || group.deleting ? "warn" : "ok";
-}
+const STATES = { ok: "ok", warning: "warn", idle: "idle", no_primary: "bad", critical: "bad" };
+
+// The CSS state for a condition, which the node derives in coord/wire/conditions.py.
+export const stateFor = (condition) => (isCurrent() && STATES[condition]) || "unknown";
+export const stateOf = (group) => stateFor(group.condition);
 
 export function summarize(group) {
-  if (stateOf(group) === "idle") return "waiting for its first member";
+  if (stateOf(group) === "unknown")
+    return group.condition === "unknown" ? group.summary : "unknown: this page is out of date";
+  if (stateOf(group) === "idle") return group.summary;
   const [first, ...more] = group.warnings;
   if (first) return more.length ? `${first}, and ${more.length} more` : first;
-  const moving = group.slots.find((slot) => slot.moving_to);
-  if (moving) return `switching over to ${moving.moving_to.replace("*", "the best standby")}`;
+  if (stateOf(group) !== "ok") return group.summary;
   if (group.spec.slots > 1) return plural(live(group).length, "member");
-  return `${plural(live(group).length - owners(group).length, "standby", "standbys")} ready`;
+  const ready = live(group).filter((member) => !member.slots.length && !member.ineligible);
+  return `${plural(ready.length, "standby", "standbys")} ready`;
 }
 
+export const isUnplanned = (transition) =>
+  cluster.latest.failover_causes.includes(transition.cause);
+
 const isFailover = (transition) =>
-  transition.cause === "expired" && transition.moves.some((move) => move.new_owner);
+  isUnplanned(transition) && transition.moves.some((move) => move.new_owner);
 
 // The latest failover of one group or, without an argument, of all.
 export const lastFailover = (group) =>

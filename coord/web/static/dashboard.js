@@ -1,7 +1,8 @@
 // Entry point of the dashboard: subscribes to /events and renders the headline and the nodes. These
 // modules are served as they are, without a framework or a build step.
 
-import { isCurrent, cluster, applyEvent, live, lastFailover, stateOf } from "./cluster.js";
+import { isCurrent, cluster, applyEvent, live, lastFailover } from "./cluster.js";
+import { stateFor, stateOf } from "./cluster.js";
 import { elapsed, updateElapsed, find, html, mark, ms, plural, compact } from "./elements.js";
 import { formatElapsed, formatSize, formatDuration, warnings } from "./elements.js";
 import { showFailovers } from "./failovers.js";
@@ -30,8 +31,18 @@ const noQuorumHeadline = (latest) => ({
   text: [
     "It has had no contact with a majority of the nodes ",
     latest.cut_off_ms < 0 ? "since it started" : ["for ", elapsed(cluster.at - latest.cut_off_ms)],
-    ". Showing its last known state: primaries may have changed since.",
+    ". Showing its last known state: primaries may have stopped or changed since.",
   ],
+});
+
+const firstStartHeadline = (latest) => ({
+  title: `${latest.node} is waiting for ${latest.waiting_for.join(", ")}`,
+  text: "This is its first start. It takes part once every other node has connected to it.",
+});
+
+const staleHeadline = (latest) => ({
+  title: `${latest.node} has no current state`,
+  text: "Showing its last known state: primaries may have stopped or changed since.",
 });
 
 function connectedHeadline(latest, all, vacantGroups) {
@@ -91,12 +102,12 @@ function showHeadline() {
   const messages = latest ? clusterWarnings(latest) : [];
   let headline;
   if (cluster.lostAt) headline = disconnectedHeadline(latest);
-  else
-    headline = latest.quorum
-      ? connectedHeadline(latest, groups, vacantGroups)
-      : noQuorumHeadline(latest);
-  let state = messages.length || groups.some((group) => stateOf(group) === "warn") ? "warn" : "ok";
-  if (!isCurrent() || vacantGroups.length) state = "bad";
+  else if (latest.waiting_for.length) headline = firstStartHeadline(latest);
+  else if (!latest.quorum) headline = noQuorumHeadline(latest);
+  else if (!isCurrent()) headline = staleHeadline(latest);
+  else headline = connectedHeadline(latest, groups, vacantGroups);
+  let state = isCurrent() ? stateFor(latest.condition) : "bad";
+  if (state === "ok" && messages.length) state = "warn"; // About the node that serves this page.
   const h1 = find("headline").querySelector("h1");
   // Screen readers announce every assignment, so set the title only when it changes.
   if (h1.textContent !== headline.title) h1.textContent = headline.title;
@@ -113,10 +124,7 @@ function showHeadline() {
   find("link").className = isCurrent() ? "ok" : "bad";
   find("cluster").textContent = latest?.cluster_name ?? "";
   if (cluster.lostAt) find("link").textContent = "Not connected";
-  else
-    find("link").textContent = isCurrent()
-      ? `Live from ${latest.node}`
-      : `${latest.node} has no quorum`;
+  else find("link").textContent = isCurrent() ? `Live from ${latest.node}` : headline.title;
 }
 
 // ---- nodes ----
@@ -128,6 +136,7 @@ function nodeItem(node) {
   const facts = unreachable
     ? [node.http ? ["silent for ", elapsed(cluster.at - ms(node.silent_for))] : "never seen"]
     : [
+        node.role === "waiting" && `waiting for ${node.waiting_for.join(", ")}`,
         lag > BEHIND_ENTRIES && `${plural(lag, "entry", "entries")} behind`,
         ms(node.sync) > 0 && `fsync ${formatDuration(ms(node.sync))}`,
         `${formatSize(Number(node.free_bytes))} free`,
@@ -137,15 +146,17 @@ function nodeItem(node) {
     node.zone !== "" && `zone ${node.zone}`,
     node.name === cluster.latest.node && "this node",
   ]);
+  let state = lag > BEHIND_ENTRIES || !isCurrent() || node.role === "waiting" ? "warn" : "ok";
+  if (unreachable) state = "bad";
   return html(
     "li",
-    mark(unreachable ? "bad" : lag > BEHIND_ENTRIES ? "warn" : "ok"),
+    mark(cluster.lostAt ? "unknown" : state),
     html(
       "div",
       html(
         "p",
         html("strong", node.name),
-        node.role === "leader" && html("span.tag", "leader"),
+        node.role === "leader" && isCurrent() && html("span.tag", "leader"),
         html("span.dim", place.join(", ")),
       ),
       html(
@@ -195,6 +206,9 @@ function markDisconnected() {
   if (cluster.lostAt) return;
   cluster.lostAt = cluster.at || performance.now();
   showHeadline();
+  if (!cluster.latest) return;
+  showNodes();
+  showGroups([]);
 }
 
 function connect() {

@@ -40,6 +40,7 @@ const MARKS = {
     "waiting",
     "M8 2.5a5.5 5.5 0 1 0 0 11 5.5 5.5 0 0 0 0-11ZM8 4a4 4 0 1 1 0 8 4 4 0 0 1 0-8Z",
   ],
+  unknown: ["unknown", "M3 7h10v2H3Z"],
 };
 
 export function mark(state) {

@@ -1,6 +1,6 @@
 // Charts of past failovers: when each happened, and how long its phases took.
 
-import { cluster } from "./cluster.js";
+import { cluster, isUnplanned } from "./cluster.js";
 import { find, html, ms, plural, formatDuration, svg, timestamp } from "./elements.js";
 
 const LISTED_MAX = 12;
@@ -26,7 +26,7 @@ export function showFailovers() {
       columns(all),
       legend(
         listed.some((transition) => objectiveMs(transition) > 0),
-        all.some((transition) => transition.cause !== "expired"),
+        all.some((transition) => !isUnplanned(transition)),
       ),
       html(
         "ol.plain",
@@ -42,13 +42,13 @@ export function showFailovers() {
 const objectiveMs = (transition) => ms(cluster.groups.get(transition.group)?.spec.objective);
 
 // Returns the chart's scale in ms: the longest failover, capped at four times the median, so that
-// one that waited minutes for an operator does not flatten the rest. The median is of lease
-// expiries if there are any, since planned switchovers take almost no time.
+// one that waited minutes for an operator does not flatten the rest. The median is of unplanned
+// ones if there are any, since planned switchovers take almost no time.
 function scaleOf(all) {
   const totalsOf = (some) => some.map((transition) => ms(transition.total)).sort((a, b) => a - b);
   const totals = totalsOf(all);
-  const expiries = totalsOf(all.filter((transition) => transition.cause === "expired"));
-  const typical = expiries.length ? expiries : totals;
+  const unplanned = totalsOf(all.filter(isUnplanned));
+  const typical = unplanned.length ? unplanned : totals;
   const median = typical[typical.length >> 1] ?? 0;
   return Math.max(1, Math.min(totals.at(-1) ?? 0, 4 * median));
 }
@@ -79,11 +79,12 @@ function columns(all) {
       `${transition.group}, ${formatDuration(ms(transition.total))}: `,
       transition.evidence || transition.cause,
     );
-    if (ms(transition.total) < scale / 20)
+    if (!isUnplanned(transition))
       return svg("g.column", title, svg("rect.planned", { x, y: ground + 4, width: 6, height: 3 }));
     let top = ground;
     const phases = Object.keys(PHASES).map((phase) => {
-      const height = Math.min(top, (ms(transition[phase]) / scale) * (ground - 4));
+      const least = phase === "detect" ? 2 : 0; // A witness's report takes only milliseconds.
+      const height = Math.min(top, Math.max(least, (ms(transition[phase]) / scale) * (ground - 4)));
       top -= height;
       return svg(`rect.${phase}`, { x, y: top, width: 6, height });
     });

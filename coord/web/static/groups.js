@@ -1,6 +1,6 @@
 // The list of groups: sorted by urgency, with search and keyboard navigation.
 
-import { cluster, summarize, stateOf } from "./cluster.js";
+import { cluster, isCurrent, summarize, stateOf } from "./cluster.js";
 import { find, html } from "./elements.js";
 import { Row } from "./row.js";
 
@@ -8,16 +8,19 @@ const ROWS_AT_FIRST = 24; // Enough to see what is wrong; the rest is a click or
 const OPEN_AT_ONCE = 2; // With at most this many groups, all start expanded.
 const FEW = 5; // With at most this many groups, the search box is hidden.
 
-const URGENCY = { bad: 0, warn: 1, idle: 2, ok: 3 };
+const URGENCY = { bad: 0, unknown: 1, warn: 1, idle: 2, ok: 3 };
 const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });
 const byUrgency = (a, b) => URGENCY[stateOf(a)] - URGENCY[stateOf(b)] || byName(a, b);
 
 const rows = new Map();
 let attentionOnly = false;
 let showAll = false;
+let wasCurrent = true;
 
 // `changed`: names of the groups that are new or different.
 export function showGroups(changed) {
+  if (wasCurrent !== isCurrent()) changed = cluster.groups.keys();
+  wasCurrent = isCurrent();
   for (const name of rows.keys()) if (!cluster.groups.has(name)) rows.delete(name);
   const first = !rows.size;
   for (const name of changed) {
@@ -58,7 +61,7 @@ function arrange() {
     rows.get(group.name).searchText.includes(query),
   );
   const visible = showAll || query ? found : found.slice(0, ROWS_AT_FIRST);
-  find("groups").hidden = false;
+  find("groups").hidden = !all.length && !isCurrent();
   find("groups").classList.toggle("few", all.length <= FEW);
   find("attention").hidden = !needAttention.length || needAttention.length === all.length;
   find("attention").textContent = `${needAttention.length} need attention`;

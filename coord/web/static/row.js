@@ -1,7 +1,8 @@
 // One group's row: a summary line and its expandable details.
 
 import { groupActions, memberActions } from "./actions.js";
-import { cluster, live, lastFailover, owners, summarize, stateOf, vacant } from "./cluster.js";
+import { cluster, isCurrent, live, lastFailover, owners, vacant } from "./cluster.js";
+import { summarize, stateOf } from "./cluster.js";
 import {
   html,
   mark,
@@ -51,8 +52,9 @@ export class Row {
 
   // Fetches the details of an expanded group. The text is the same as in `coordctl explain`.
   async explain() {
-    if (!this.element.open || cluster.lostAt) return;
+    if (!this.element.open) return;
     const group = this.group;
+    if (!isCurrent()) return this.fill({ summary: [], verdicts: [], successor: "" }, null);
     if (!this.filled) this.fill({ summary: [], verdicts: [], successor: "" }, []);
     const name = encodeURIComponent(this.name);
     const [explanation, drills] = await Promise.all([
@@ -63,7 +65,7 @@ export class Row {
       })),
       fetchJson(`/v1/drills/${name}`).catch(() => ({ drills: [] })),
     ]);
-    if (this.group === group) this.fill(explanation, drills.drills);
+    if (this.group === group && isCurrent()) this.fill(explanation, drills.drills);
   }
 
   fill(explanation, drills) {
@@ -104,6 +106,10 @@ const searchTerms = (group) => [
 
 function primary(group) {
   const owning = owners(group);
+  if (!isCurrent()) {
+    const last = group.spec.slots > 1 ? plural(owning.length, "owner") : owning[0]?.id;
+    return html("span.who", `last known: ${last ?? "nobody"}`);
+  }
   if (group.spec.slots > 1) return shares(group, owning);
   if (owning.length) return [html("span.who", owning[0].id), lease(group, owning[0])];
   return html("span.who.nobody", stateOf(group) === "idle" ? "nobody yet" : "nobody");
@@ -187,6 +193,8 @@ function memberRow(group, member, explanation) {
 }
 
 function roleOf(group, member) {
+  if (!isCurrent() && live(group).includes(member))
+    return member.slots.length ? "Was primary" : "Was standby";
   if (member.slots.length && group.spec.slots > 1) return plural(member.slots.length, "slot");
   if (member.slots.length) return html("strong", "Primary");
   return { left: "Left", lost: "Lost" }[member.state] ?? "Standby";
@@ -234,7 +242,7 @@ function facts(group, newest, drills) {
   const leased = group.members.find((member) => member.lease);
   const automatic = spec.failover !== "FAILOVER_MODE_MANUAL";
   const back = spec.failback === "FAILBACK_WHEN_HEALTHY" ? "when healthy" : "never";
-  const [drill] = drills;
+  const drill = drills?.[0];
   return [
     group.slots.length === 1 &&
       html("div.narrow", html("dt", "Term"), html("dd", group.slots[0].term)),
@@ -244,6 +252,6 @@ function facts(group, newest, drills) {
     newest && fact("Last failover", formatDuration(ms(newest.total))),
     ms(spec.objective) > 0 && fact("Objective", `at most ${formatDuration(ms(spec.objective))}`),
     drill && fact("Last drill", drill.passed ? "passed, " : "failed, ", timestamp(drill.at)),
-    !drill && fact("Drills", "none yet"),
+    drills?.length === 0 && fact("Drills", "none yet"),
   ];
 }

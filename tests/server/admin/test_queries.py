@@ -52,6 +52,29 @@ async def test_a_follower_forwards_reads_to_the_leader(serving: Any, one_node: A
             assert refused.value.code() == grpc.StatusCode.NOT_FOUND
 
 
+async def test_a_cut_off_leader_labels_its_reads_and_explains_nothing(serving: Any) -> None:
+    async with serving() as env:
+        env.node.create("payments")
+        env.node.quorum = False
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
+        assert (status.condition, status.nodes[0].role) == ("unknown", "former leader")
+        assert status.header.staleness.age.seconds == 12
+        for call in (
+            env.admin.Explain(admin_pb2.ExplainRequest(group="payments")),
+            env.admin.GetGroup(admin_pb2.GetGroupRequest(name="created-since")),
+        ):
+            with pytest.raises(grpc.aio.AioRpcError, match="majority") as refused:
+                await call
+            assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
+
+
+async def test_a_node_that_is_catching_up_labels_its_history(serving: Any) -> None:
+    async with serving() as env:
+        env.node.reports[1].applied_index = env.node.state.applied + 5000
+        header = (await env.admin.ListTransitions(admin_pb2.ListTransitionsRequest())).header
+        assert (header.staleness.cause, header.staleness.entries_behind) == ("catching_up", 5000)
+
+
 async def test_without_a_leader_reads_return_local_state_with_a_warning(
     serving: Any,
 ) -> None:
@@ -59,10 +82,13 @@ async def test_without_a_leader_reads_return_local_state_with_a_warning(
         env.node.create("payments")
         env.node.leading, env.node.leader, env.node.quorum = False, None, False
         status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
-        assert status.warnings[0].startswith("no leader answers: showing the state of node n1")
+        assert "n1 has had no contact with a majority of the nodes for 12.0 s" in status.warnings[0]
         assert "no majority" in status.warnings[1]
         [group] = (await env.admin.ListGroups(admin_pb2.ListGroupsRequest())).groups
-        assert group.warnings[0].startswith("no leader answers")
+        assert (group.condition, group.warnings) == ("unknown", status.warnings[:1])
+        env.node.quorum = True
+        status = await env.admin.GetStatus(admin_pb2.GetStatusRequest())
+        assert status.warnings[0].startswith("no leader answers: showing the state of node n1")
         with pytest.raises(grpc.aio.AioRpcError) as refused:
             await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="payments"))
         assert refused.value.code() == grpc.StatusCode.UNAVAILABLE

@@ -1,0 +1,24 @@
+"""Keeps the line that `systemctl status` shows for a node current."""
+
+import asyncio
+from dataclasses import replace
+
+from coord.node.freshness import measure_freshness
+from coord.node.port import Coordinator
+from coord.system import ServiceManager
+
+INTERVAL_S = 1.0
+
+
+async def report_status(manager: ServiceManager, coordinator: Coordinator, cluster: str) -> None:
+    """Runs until cancelled."""
+    reported = ""
+    while True:
+        # Without the age, which would change the line every second.
+        problem = replace(measure_freshness(coordinator), cut_off_ms=0).stale_reason
+        role = "leader" if coordinator.leading else "follower"
+        line = f"node {coordinator.name} of cluster {cluster}: {problem or role}"
+        if line != reported:
+            manager.notify(STATUS=line)
+            reported = line
+        await asyncio.sleep(INTERVAL_S)

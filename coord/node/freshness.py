@@ -1,0 +1,97 @@
+"""Measures how current this node's copy of the cluster state is.
+
+The API, the probes, DNS, the metrics, the dashboard and systemd's status line all use this.
+"""
+
+from dataclasses import dataclass
+
+from coord.api.v1 import types_pb2
+from coord.core.ids import NodeName
+from coord.node.port import Coordinator
+from coord.wire.api import duration_to_proto
+
+BEHIND_ENTRIES = 200
+"""A node further behind is stale. Renewals add up to 40 entries per second, so this is at least
+five seconds; a healthy node is only a few entries behind."""
+
+NEVER = -1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Freshness:
+    node: NodeName
+    quorum: bool
+    """Whether the node has had recent contact with a majority."""
+    cut_off_ms: int
+    """Time since the quorum was lost; 0 with a quorum; NEVER if it has had none since startup."""
+    behind: int
+    """Log entries that others have applied and this node has not."""
+    waiting_for: tuple[NodeName, ...]
+    """At the node's first start: the nodes that have not connected yet."""
+    draining: bool
+
+    @property
+    def cause(self) -> str:
+        """As in the API's `Staleness`; "" if the state is current."""
+        if self.waiting_for:
+            return "first_start"
+        if not self.quorum:
+            return "no_majority"
+        return "catching_up" if self.behind > BEHIND_ENTRIES else ""
+
+    @property
+    def stale_reason(self) -> str:
+        """Why this node's state is stale, or "" if it is current."""
+        match self.cause:
+            case "first_start":
+                return f"first start: waiting for {', '.join(self.waiting_for)} to connect"
+            case "no_majority":
+                return f"no contact with a majority of the nodes{_format_since(self.cut_off_ms)}"
+            case "catching_up":
+                return f"catching up: {self.behind} log entries behind"
+            case _:
+                return ""
+
+    def to_proto(self) -> types_pb2.Staleness | None:
+        """None if the state is current."""
+        if not self.cause:
+            return None
+        if self.waiting_for:
+            message = (
+                f"node {self.node} is at its first start and waiting for "
+                f"{', '.join(self.waiting_for)}: a new node needs all others to connect once. "
+                f"Start them; if they are running, see the nodes' logs"
+            )
+        else:
+            verb = "is" if self.quorum else "has had"
+            message = (
+                f"node {self.node} {verb} {self.stale_reason}. Its state may be stale: primaries "
+                f"may have stopped or changed"
+            )
+        return types_pb2.Staleness(
+            cause=self.cause,
+            message=message,
+            age=duration_to_proto(self.cut_off_ms) if self.cut_off_ms > 0 else None,
+            entries_behind=self.behind,
+            waiting_for=self.waiting_for,
+        )
+
+
+def measure_freshness(coordinator: Coordinator) -> Freshness:
+    status = coordinator.status()
+    applied = coordinator.header().applied_index
+    newest = max([status.commit_index, *(node.applied_index for node in coordinator.nodes())])
+    return Freshness(
+        node=coordinator.name,
+        quorum=status.quorum,
+        cut_off_ms=0 if status.quorum else coordinator.since_quorum_ms(),
+        behind=max(0, newest - applied),
+        waiting_for=coordinator.waiting_for,
+        draining=coordinator.draining,
+    )
+
+
+def _format_since(cut_off_ms: int) -> str:
+    if cut_off_ms == NEVER:
+        return " since it started"
+    return f" for {cut_off_ms / 1000:.1f} s" if cut_off_ms else ""

@@ -1,0 +1,129 @@
+"""Derives the condition of a group and of the cluster from the API's messages.
+
+The nodes, `coordctl`, the dashboard and the metrics all use these functions, so that they agree.
+They also work on responses from older nodes, which lack `staleness` and `condition`.
+"""
+
+from enum import StrEnum
+from typing import NamedTuple
+
+from google.protobuf.message import Message
+
+from coord.api.v1 import admin_pb2, types_pb2
+
+NO_LEADER_WARNING = "no leader answers"
+"""Begins the warning of a node that answers in place of the leader. Older nodes send only this."""
+STALE_SUMMARIES = {
+    "first_start": "first start",
+    "no_majority": "no majority",
+    "catching_up": "catching up",
+    "no_leader": "no leader",
+}
+
+
+class Condition(StrEnum):
+    OK = "ok"
+    WARNING = "warning"
+    IDLE = "idle"
+    """Of a group: it has never had a primary, and has no member."""
+    NO_PRIMARY = "no_primary"
+    CRITICAL = "critical"
+    """Of the cluster."""
+    UNKNOWN = "unknown"
+
+
+class Assessment(NamedTuple):
+    condition: Condition
+    summary: str
+
+
+def staleness_of(response: Message) -> types_pb2.Staleness | None:
+    """Why a response may be out of date; None if it is current."""
+    header = getattr(response, "header", None)
+    if header is not None and header.HasField("staleness"):
+        staleness: types_pb2.Staleness = header.staleness
+        return staleness
+    match response:
+        case admin_pb2.GetStatusResponse():
+            warnings = response.warnings
+        case admin_pb2.GetGroupResponse():
+            warnings = response.group.warnings
+        case admin_pb2.ListGroupsResponse() if response.groups:
+            warnings = response.groups[0].warnings
+        case _:
+            return None
+    if warnings and warnings[0].startswith(NO_LEADER_WARNING):
+        return types_pb2.Staleness(cause="no_leader", message=warnings[0])
+    if warnings and isinstance(response, admin_pb2.GetStatusResponse) and not response.quorum:
+        return types_pb2.Staleness(cause="no_majority", message=warnings[0])
+    return None
+
+
+def assess_group(group: types_pb2.Group, staleness: types_pb2.Staleness | None) -> Assessment:
+    """The group's condition, with the most important reason for it."""
+    if staleness is not None:
+        cause = STALE_SUMMARIES.get(staleness.cause, staleness.cause)
+        return Assessment(Condition.UNKNOWN, f"unknown: {cause}")
+    vacant = [slot for slot in group.slots if not slot.owner]
+    if vacant and not group.deleting:
+        if not any(slot.term for slot in group.slots) and not any(m.role for m in group.members):
+            return Assessment(Condition.IDLE, "waiting for its first member")
+        summary = "no primary" if group.spec.slots <= 1 else f"{len(vacant)} slots vacant"
+        reason = vacant[0].vacant_because or "never assigned"
+        return Assessment(Condition.NO_PRIMARY, f"{summary}: {reason}")
+    if warning := _main_warning(group):
+        return Assessment(Condition.WARNING, warning)
+    manual = group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL
+    return Assessment(Condition.OK, "manual failover" if manual else "ok")
+
+
+def _main_warning(group: types_pb2.Group) -> str:
+    if group.deleting:
+        return "being deleted"
+    if group.HasField("pause"):
+        return f"paused: {group.pause.reason or 'no reason given'}"
+    if to := next((slot.moving_to for slot in group.slots if slot.moving_to), ""):
+        return f"moving to {'the best standby' if to == '*' else to}"
+    if owner := next((member for member in group.members if member.slots and member.detail), None):
+        return f"{owner.id}: {owner.detail}"
+    if unfit := [member.id for member in group.members if member.unfit]:
+        return f"unfit: {', '.join(unfit)}"
+    if degraded := [m.id for m in group.members if m.health == types_pb2.HEALTH_DEGRADED]:
+        return f"degraded: {', '.join(degraded)}"
+    # A warning continues with its consequence or its remedy.
+    return group.warnings[0].partition(";")[0].partition(": ")[0] if group.warnings else ""
+
+
+def can_take_over(member: types_pb2.Member, group: types_pb2.Group) -> bool:
+    """Whether this member would be granted a slot, and is fit to serve it."""
+    if member.state != "live" or member.ineligible or member.unfit:
+        return False
+    # Older nodes do not set `ineligible`.
+    if member.nofailover or member.drained or member.health == types_pb2.HEALTH_FAILED:
+        return False
+    max_lag = group.spec.max_lag
+    return not max_lag or max(m.progress for m in group.members) - member.progress <= max_lag
+
+
+def assess_cluster(status: admin_pb2.GetStatusResponse) -> Condition:
+    if staleness_of(status) is not None:
+        return Condition.UNKNOWN
+    groups = {
+        group.name: group.condition or assess_group(group, None).condition
+        for group in status.groups
+    }
+    if status.violations or Condition.NO_PRIMARY in groups.values():
+        return Condition.CRITICAL
+    own_warnings = any(warning.partition(": ")[0] not in groups for warning in status.warnings)
+    if own_warnings or Condition.WARNING in groups.values():
+        return Condition.WARNING
+    return Condition.OK
+
+
+def set_conditions(status: admin_pb2.GetStatusResponse) -> None:
+    """Fills in the conditions that `status` lacks."""
+    staleness = staleness_of(status)
+    for group in status.groups:
+        if not group.condition:
+            group.condition, group.summary = assess_group(group, staleness)
+    status.condition = status.condition or assess_cluster(status)
