@@ -60,6 +60,14 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_worst_stall_seconds": ("Longest stall of this node in the last ten minutes.", ()),
     "coord_diverged_nodes": ("Nodes whose replicated state differs from the others'.", ()),
     "coord_feature_level": ("Active feature level; 0 until all nodes support level 3.", ()),
+    "coord_certificate_expiry_timestamp_seconds": (
+        "When this node's certificate (node), an intermediate (chain) or its CA (ca) expires.",
+        ("certificate",),
+    ),
+    "coord_certificate_reload_failed": (
+        "1 if the certificate files are unusable and the previous ones stay in use, else 0.",
+        (),
+    ),
     "coord_streams": ("Open member streams on this node.", ()),
     "coord_node_silent_seconds": ("Time since the last message from a peer.", ("node",)),
     "coord_heartbeats_committed_total": ("Heartbeats that renewed a lease.", ()),
@@ -351,6 +359,9 @@ def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
             yield "coord_stalls", (), report.stalls
             yield "coord_worst_stall_seconds", (), report.worst_stall_ms / 1000
             yield "coord_streams", (), report.streams
+            yield "coord_certificate_reload_failed", (), bool(report.certificate_problem)
+            for kind, end_s in sorted(report.certificates_expire_s.items()):
+                yield "coord_certificate_expiry_timestamp_seconds", (kind,), end_s
             yield "coord_diverged_nodes", (), len(report.divergences)
     for node, silent_ms in coordinator.nodes_silent_ms().items():
         if node != coordinator.name:

@@ -126,6 +126,28 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
           description: "A node without room for its journal stops. Free some space."
 
+      - alert: CoordCertificateExpiresSoon
+        expr: coord_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "After that, no new connection to the node succeeds. For the remedy, run: coordctl status"
+
+      - alert: CoordCertificateExpiring
+        expr: coord_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than two days left"
+          description: "After that, no new connection to the node succeeds. For the remedy, run: coordctl status"
+
+      - alert: CoordCertificateReloadFails
+        expr: coord_certificate_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its certificate files"
+          description: "It keeps the previous ones, but would not start again. For the cause, run: coordctl status"
+
       - alert: CoordStateDiverged
         expr: max by (job) (coord_diverged_nodes) > 0
         labels: {severity: critical}

@@ -3,6 +3,38 @@ rule_files: [alerts.yml]
 evaluation_interval: 5s
 
 tests:
+  - name: a CA nears its end while the node's own certificate is far from it
+    interval: 1m
+    input_series:
+      - {series: 'coord_certificate_expiry_timestamp_seconds{job="coord", instance="n1", certificate="node"}', values: "9000000x10"}
+      - {series: 'coord_certificate_expiry_timestamp_seconds{job="coord", instance="n1", certificate="ca"}', values: "1814520x4 86400x5"}
+      - {series: 'coord_certificate_reload_failed{job="coord", instance="n1"}', values: "1x10"}
+      - {series: 'coord_certificate_reload_failed{job="coord", instance="n2"}', values: "0 1 0x8"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: CoordCertificateExpiresSoon}
+      - eval_time: 3m
+        alertname: CoordCertificateExpiresSoon
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coord, instance: n1, certificate: ca}
+            exp_annotations:
+              summary: The ca certificate of n1 expires in 20d 23h 59m 0s
+              description: &expiry "After that, no new connection to the node succeeds. For the remedy, run: coordctl status"
+      - {eval_time: 3m, alertname: CoordCertificateExpiring}
+      - eval_time: 6m
+        alertname: CoordCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coord, instance: n1, certificate: ca}
+            exp_annotations:
+              summary: The ca certificate of n1 has less than two days left
+              description: *expiry
+      - eval_time: 6m
+        alertname: CoordCertificateReloadFails
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coord, instance: n1}
+            exp_annotations:
+              summary: n1 cannot use its certificate files
+              description: "It keeps the previous ones, but would not start again. For the cause, run: coordctl status"
+
   - name: a group loses its primary, and a node that is cut off does not notice
     interval: 5s
     input_series:

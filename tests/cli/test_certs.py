@@ -125,3 +125,25 @@ def test_node_certificate_is_the_fallback_for_a_missing_client_certificate(
         (CERTS / name).unlink()
     result = coordctl("--config", "cluster.toml", "status")
     assert result.exit_code == 0, result.output
+
+
+def test_a_rotation_cannot_skip_a_step(coordctl) -> None:
+    coordctl("certs", "init")
+    coordctl("certs", "issue", "anna", "--client")
+    first = (CERTS / "ca.key").read_bytes()
+    assert "no old CA" in coordctl("certs", "retire").stderr
+    assert coordctl("certs", "rotate").exit_code == 0
+    assert "not finished" in coordctl("certs", "rotate").stderr
+    assert "anna" in coordctl("certs", "retire").stderr
+    assert coordctl("certs", "renew").exit_code == 2
+    assert coordctl("certs", "renew", "--all").exit_code == 0
+    assert coordctl("certs", "retire").exit_code == 0
+    assert (CERTS / "ca.crt").read_text().count("BEGIN") == 1
+    assert [key.read_bytes() for key in CERTS.glob("previous/*.key")] == [first]
+
+
+def test_a_key_of_another_certificate_is_named(coordctl, secured_node) -> None:
+    options = TLS_OPTIONS.replace("anna.key", "n1.key").split()
+    result = coordctl("-e", secured_node.endpoint, *options, "status", "--timeout", "1s")
+    assert result.exit_code == 4
+    assert "`key` does not belong to `cert`" in result.stderr

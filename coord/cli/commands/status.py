@@ -130,9 +130,23 @@ def format_headline(response: admin_pb2.GetStatusResponse) -> str:
     return f"{name}: {', '.join(parts)}; log index {response.header.applied_index}"
 
 
-def format_nodes(all_nodes: Iterable[types_pb2.Node]) -> Iterator[str]:
+def format_nodes(all_nodes: Sequence[types_pb2.Node]) -> Iterator[str]:
     headers = ["NODE", "ROLE", ">BEHIND", ">SYNC", ">JOURNAL", ">FREE", ">STREAMS", ">UP", "STALLS"]
-    return table(headers, [_format_node_row(node) for node in all_nodes])
+    yield from table(headers, [_format_node_row(node) for node in all_nodes])
+    yield from format_certificates(all_nodes)
+
+
+def format_certificates(all_nodes: Iterable[types_pb2.Node]) -> Iterator[str]:
+    """Format the first expiry of the certificates that the nodes depend on, if they use TLS."""
+    ends = [
+        (end.ToDatetime(), node.name, kind)
+        for node in all_nodes
+        for kind, end in node.certificates_expire.items()
+    ]
+    if ends:
+        end, name, kind = min(ends)
+        whose = {"ca": f"the CA of {name}", "chain": f"an intermediate of {name}"}.get(kind, name)
+        yield f"First certificate to expire: {whose}, on {end:%F}"
 
 
 def _format_node_row(node: types_pb2.Node) -> list[str | Cell]:

@@ -17,6 +17,7 @@ from coord.cli.options import Settings
 from coord.cli.rpc.channels import ChannelPool
 from coord.cli.rpc.client import ClusterClient
 from coord.client.channel import TLS_SCHEMES, Tls, endpoints_or_default
+from coord.client.tls_files import TlsFiles
 from coord.config import Config, load
 from coord.config.schema import Client
 from coord.errors import ConfigError
@@ -40,9 +41,12 @@ def create_client(settings: Settings, *, timeout_ms: int | None = None) -> Clust
     credentials: grpc.ChannelCredentials | None = None
     if tls:
         try:
-            credentials = tls.credentials()
+            files = TlsFiles.read(tls.ca, tls.cert, tls.key)
         except OSError as error:
             raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from None
+        if problem := files.find_problem():
+            click.echo(f"warning: the TLS files will not work: {problem}", err=True)
+        credentials = files.credentials()
     return ClusterClient(
         ChannelPool(endpoints, credentials),
         timeout_ms=timeout_ms or settings.timeout,

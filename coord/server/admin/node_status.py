@@ -9,6 +9,7 @@ from coord.core.ids import NodeName
 from coord.core.nodes import NodeRole
 from coord.node.port import Coordinator
 from coord.node.state_check import divergences, explain
+from coord.server.admin.certificates import expiry_to_proto
 from coord.store.v1 import peer_pb2
 from coord.wire.api import duration_to_proto
 
@@ -77,6 +78,8 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
         state_digest=checkpoint.digest.hex(),
         state_index=checkpoint.index,
         waiting_for=report.waiting_for,
+        certificates_expire=expiry_to_proto(report),
+        certificate_problem=report.certificate_problem,
     )
 
 

@@ -18,6 +18,7 @@ from coord.core.state import Group, State
 from coord.errors import NotFound, Unavailable
 from coord.node.port import Coordinator, MemberFacts
 from coord.ports import Clock
+from coord.server.admin.certificates import certificate_warnings
 from coord.server.admin.configuration import config_warnings
 from coord.server.admin.drills import recorded_drills
 from coord.server.admin.node_status import find_divergences, nodes_to_proto
@@ -77,6 +78,7 @@ class Queries:
         quorum = coordinator.status().quorum
         timing = self._timing_monitor.to_proto() if self._timing_monitor else None
         warnings = cluster_warnings(nodes, quorum=quorum) + list(timing.broken if timing else [])
+        warnings += certificate_warnings(nodes, self._clock.wall_ms())
         if call.staleness is None:
             warnings += [f"{group.name}: {text}" for group in groups for text in group.warnings]
             warnings += config_warnings(coordinator)
