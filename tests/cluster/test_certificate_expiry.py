@@ -1,14 +1,15 @@
 """A real node reports when its certificates expire, and why it ignores new files."""
 
 import asyncio
+import json
 import signal
 import ssl
 
 import aiohttp
 
 import coord
-from coord.cli.commands.status import format_status
 from coord.daemon.local import LocalCluster
+from tests.cluster.test_security import coordctl
 from tests.pki import authority, leaf
 
 SECURITY = 'ca = "ca.pem"\ncert = "n1.pem"\nkey = "n1.pem"'
@@ -37,7 +38,11 @@ async def test_expiry_and_unusable_files_show_in_status_and_metrics(tmp_path):
         end = middle.certificate.not_valid_after_utc
         [warning] = [warning for warning in status.warnings if "certificate" in warning]
         assert warning.startswith(f"an intermediate certificate of node n1 expires on {end:%F}")
-        assert f"an intermediate of n1, on {end:%F}" in "\n".join(format_status(status))
+        options = ("--cert", str(own), "--key", str(own))
+        _, text = await coordctl(cluster, "status", *options)
+        assert f"an intermediate of n1, on {end:%F}" in text
+        _, text = await coordctl(cluster, "status", "-ojson", *options)
+        assert json.loads(text)["nodes"][0]["certificates_expire"]["chain"] == f"{end:%FT%T}Z"
 
         own.write_bytes(node.pem + middle.pem + middle.key)
         cluster.nodes["n1"].process.send_signal(signal.SIGHUP)

@@ -169,8 +169,7 @@ def sanitize(message: Message) -> None:
     for field, value in message.ListFields():
         if field.type == field.TYPE_MESSAGE:
             if isinstance(value, MutableMapping):
-                for key in [key for key in value if not (key + str(value[key])).isprintable()]:
-                    value[printable(key)] = printable(value.pop(key))
+                _sanitize_map(value)
             else:
                 for part in value if is_repeated(field) else [value]:
                     sanitize(part)
@@ -179,6 +178,17 @@ def sanitize(message: Message) -> None:
                 value[:] = [printable(text) for text in value]
             elif not value.isprintable():
                 setattr(message, field.name, printable(value))
+
+
+def _sanitize_map(entries: MutableMapping[str, str | Message]) -> None:
+    for key, value in list(entries.items()):
+        if isinstance(value, Message):
+            sanitize(value)
+            if not key.isprintable():
+                del entries[key]
+        elif not (key + str(value)).isprintable():
+            del entries[key]
+            entries[printable(key)] = printable(value)
 
 
 def printable(text: str) -> str:
