@@ -26,7 +26,7 @@ def read_access_rules(tables: list[Table], security: Security) -> tuple[Access, 
             table.warn(
                 "name",
                 f"'{access.name}' cannot authenticate: it has no token, and certificates are off",
-                "create a token with `coordctl token`, or remove require_client_cert = false",
+                "create a token with `coordctl token NAME`, or remove require_client_cert = false",
             )
         rules[access.name] = access
     return tuple(rules.values())
@@ -62,7 +62,7 @@ def _read_rule(table: Table) -> Access:
         table.error(
             "token",
             'must be "sha256:" and 64 hex digits: do not put the token itself in this file',
-            "`coordctl token` prints a token and its digest",
+            "`coordctl token NAME` prints a token and its digest",
         )
     table.finish()
     return Access(name=name, role=role, groups=groups, token_sha256=digest[1] if digest else "")

@@ -2,7 +2,8 @@
 # as in prometheus.yml.
 #
 # All nodes report the same groups, so the rules take the `max` over them. They use only nodes that
-# have a majority, because the state of a node that is cut off is stale.
+# have a majority, because the state of a node that is cut off is stale. CoordNoMajority also fires
+# if no node can be scraped.
 groups:
   - name: coord
     rules:

@@ -202,3 +202,17 @@ def test_a_failure_while_waiting_for_the_effect_does_not_deny_the_change(
     node.responses["Drain"] = [drained, *[Unavailable("no leader")] * 5]
     node.responses["GetStatus"] = Unavailable("no leader")
     assert coordctl(*args.split(), "--timeout", "400ms").exit_code == 5
+
+
+def test_a_current_answer_is_preferred_to_a_stale_one(coordctl, node, second_node) -> None:
+    stale = admin_pb2.ListGroupsResponse(header={"staleness": {"cause": "x", "message": "cut off"}})
+    node.responses["ListGroups"] = stale
+    both = f"{node.endpoint},{second_node.endpoint}"
+    assert "payments" in coordctl("group", "list", "-e", both).stdout
+    assert coordctl("group", "list").stdout == "!! cut off\nThe groups are not known yet.\n"
+
+
+def test_an_older_nodes_stale_answer_is_recognized_by_its_warning(coordctl, node) -> None:
+    group = {"name": "g", "slots": [{"owner": "a"}], "warnings": ["no leader answers: ..."]}
+    node.responses["ListGroups"] = admin_pb2.ListGroupsResponse(groups=[group])
+    assert coordctl("group", "list").stdout.endswith("unknown: no leader\n")

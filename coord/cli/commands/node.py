@@ -50,6 +50,11 @@ def format_nodes(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
 
 def _format_row(entry: types_pb2.Node) -> list[str | Cell]:
     unreachable = entry.role == "unreachable"
+    figures = [
+        str(entry.applied_index),
+        format_size(entry.rss_bytes),
+        format_duration(entry.silent_for),
+    ]
     return [
         Cell(entry.name, bold=entry.role == "leader"),
         Cell(entry.role, BAD if unreachable else "", bold=entry.role == "leader"),
@@ -57,9 +62,7 @@ def _format_row(entry: types_pb2.Node) -> list[str | Cell]:
         entry.http or "-",
         entry.zone or "-",
         entry.version or "-",
-        str(entry.applied_index),
-        format_size(entry.rss_bytes),
-        format_duration(entry.silent_for),
+        *(figures if entry.version else ["-"] * 3),  # Without a version it has never reported.
     ]
 
 

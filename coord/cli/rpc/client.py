@@ -92,7 +92,10 @@ class PendingRequest:
             )
         if errors:
             kind = TooMuch if all(isinstance(e, TooMuch) for e in errors) else Unavailable
-            return kind("; ".join(dict.fromkeys(map(str, errors))))
+            messages = list(map(str, errors))
+            if len(self.errors) > 1:  # The other nodes have been tried.
+                messages = [text.removesuffix(": try another node") for text in messages]
+            return kind("; ".join(dict.fromkeys(messages)))
         by_reason: dict[str, list[str]] = {}
         for endpoint, error in self.errors.items():
             by_reason.setdefault(str(error), []).append(endpoint)

@@ -77,9 +77,10 @@ class Queries:
         nodes = nodes_to_proto(coordinator)
         quorum = coordinator.status().quorum
         timing = self._timing_monitor.to_proto() if self._timing_monitor else None
-        warnings = cluster_warnings(nodes, quorum=quorum) + list(timing.broken if timing else [])
+        warnings = cluster_warnings(nodes, quorum=quorum)
         warnings += certificate_warnings(nodes, self._clock.wall_ms())
         if call.staleness is None:
+            warnings += timing.broken if timing else []
             warnings += [f"{group.name}: {text}" for group in groups for text in group.warnings]
             warnings += config_warnings(coordinator)
         else:

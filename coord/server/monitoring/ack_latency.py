@@ -36,7 +36,8 @@ class AckLatency:
             since_s = self._clock.engine_s() - self._pending[2]
             if since_s < TIMEOUT_S:
                 return
-            self._record(since_s)
+            if self._coordinator.status().quorum:  # An outage says nothing about latency.
+                self._record(since_s)
         self._pending = session, sequence, self._clock.engine_s()
 
     def _on_events(self, events: Sequence[Event]) -> None:

@@ -151,10 +151,15 @@ def find_violations(config: Config, coordinator: Coordinator, measured: Measurem
     heartbeat_ms = timing.heartbeat_ms or lease_ms // 3
     step_down_ms = holder_deadline_ms(0, lease_ms, timing.max_clock_drift_ppm)
     if heartbeat_ms + measured.ack_ms >= step_down_ms:
+        # The default has no effect on a group that sets its own lease.
+        own = next((name for name, spec in groups if spec.lease_ms == lease_ms), "")
+        remedy = "raise timing.lease_default, then run: coordctl config apply"
+        if own:
+            remedy = f"raise the lease: coordctl group set {own} --lease DURATION"
         violations.append(
             f"as measured, heartbeat {heartbeat_ms} + ack {ceil(measured.ack_ms)} ms must be < "
             f"lease - drift {step_down_ms} ms, so that healthy primaries keep their roles; the "
-            f"nodes are overloaded, or change timing.lease_default"
+            f"nodes are overloaded, or {remedy}"
         )
     if measured.elections >= ELECTIONS_WARNING:
         violations.append(

@@ -77,6 +77,7 @@ function connectedHeadline(latest, all, vacantGroups) {
 // sorted first.
 function clusterWarnings(latest) {
   const ownWarning = (warning) => cluster.groups.has(warning.split(": ")[0]);
+  const inHeadline = !latest.quorum && latest.header?.staleness?.message;
   const behind = plural(latest.behind, "entry", "entries");
   return compact([
     latest.violations,
@@ -84,7 +85,7 @@ function clusterWarnings(latest) {
     !cluster.lostAt && latest.draining && `${latest.node} is about to stop`,
     latest.behind > BEHIND_ENTRIES &&
       `${latest.node} is catching up: ${behind} behind, so this page may be out of date`,
-    latest.warnings.filter((warning) => !ownWarning(warning)),
+    latest.warnings.filter((warning) => !ownWarning(warning) && warning !== inHeadline),
   ]).filter(Boolean);
 }
 

@@ -1,5 +1,6 @@
 """The warnings for each state of a group or node."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -156,3 +157,11 @@ def test_a_standby_that_lags_too_much_does_not_count(node: Any) -> None:
         join(node, name)
         node.member_reports[node.state.session_of("g", name).handle] = Report(progress=progress)
     assert warnings(node) == ["no standby is eligible: if the primary fails, no member takes over"]
+
+
+def test_failover_advice_names_the_vacant_slot(one_node: Any) -> None:
+    node = one_node()
+    node.create("g", slots=2, failover=FailoverMode.MANUAL)
+    group = node.state.groups["g"]
+    group = replace(group, slots=(replace(group.slots[0], owner=1), group.slots[1]))
+    assert group_warnings(node.state, group, [], 0)[-1].endswith("--to MEMBER --slot 1")

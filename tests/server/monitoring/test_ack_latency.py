@@ -51,3 +51,15 @@ def test_a_lost_heartbeat_is_recorded_with_its_waiting_time(one_node: Any) -> No
     node.clock.ms += int(TIMEOUT_S * 1000)
     acks.sample(session, 2)
     assert samples == [TIMEOUT_S]
+
+
+def test_waiting_without_a_majority_is_not_latency(one_node: Any) -> None:
+    node, samples = one_node(), list[float]()
+    acks = AckLatency(node, node.clock)
+    acks.on_ack = samples.append
+    session, _ = member(node)
+    acks.sample(session, 1)
+    node.quorum = False
+    node.clock.ms += int(TIMEOUT_S * 1000)
+    acks.sample(session, 2)
+    assert not samples
