@@ -99,8 +99,9 @@ async def test_a_missing_certificate_is_waited_for_only_after_the_first_start(
 async def test_a_certificate_from_the_future_is_waited_for(single, tmp_path, monkeypatch):
     monkeypatch.setattr(startup, "WAIT_S", 0)
     certs.create_authority(tmp_path / "certs")
-    monkeypatch.setattr(certs, "_now", lambda: datetime.now(UTC) + timedelta(days=30))
-    certs.issue(tmp_path / "certs", "n1", hosts=["127.0.0.1"])
+    with monkeypatch.context() as patch:
+        patch.setattr(certs, "current_time", lambda: datetime.now(UTC) + timedelta(days=30))
+        certs.issue(tmp_path / "certs", "n1", hosts=["127.0.0.1"])
     with pytest.raises(Unavailable, match="clock is set"):
         await start_node(single(TLS), "n1")
 
