@@ -15,7 +15,14 @@ from tests.requirements import find_program
 from tests.web.test_deploy import DEPLOY, GRAFANA, find_queries
 from tools.harness.secure_cluster import SecureCluster
 
-GROUP = '[[group]]\nname = "payments"\nlease = "30s"\nobjective = "60s"\n'
+GROUPS = """
+[[group]]
+name = "payments"
+lease = "30s"
+objective = "60s"
+[[group]]
+name = "unused"
+"""
 TIMEOUT_S = 60
 MACHINE_ALERTS = {
     "CoordDiskNearlyFull",
@@ -80,7 +87,7 @@ async def until(call, text, expected):
 
 
 async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):
-    cluster = SecureCluster(tmp_path, GROUP, require_client_cert=True, pages="token")
+    cluster = SecureCluster(tmp_path, GROUPS, require_client_cert=True, pages="token")
     certs = cluster.certs
     tls = coord.Tls(ca=cluster.ca, cert=certs / "member.crt", key=certs / "member.key")
     panels = {
@@ -93,7 +100,7 @@ async def test_targets_alerts_and_panels_with_and_without_a_majority(tmp_path):
                 member = coord.Member("payments", name, endpoints=cluster.endpoints, tls=tls)
                 await members.enter_async_context(member)
             await until(call, "up", ["1"] * 3)
-            await until(call, "coord_standbys", ["1"] * 3)
+            await until(call, 'coord_standbys{group="payments"}', ["1"] * 3)
             await until(call, "count(count_over_time(coord_quorum[1m]) > 2)", ["3"])
             await until(call, f'ALERTS{{alertname!~"{"|".join(MACHINE_ALERTS)}"}}', [])
             [group] = (await call("rules"))["groups"]
