@@ -1,0 +1,1 @@
+"""The Spin model of failsafe mode, and the command that checks it."""
