@@ -132,6 +132,8 @@ class Grant:
     to: Handle
     forced: bool = False
     """An operator named this member although it is drained or `nofailover`."""
+    former_stopped: bool = False
+    """In failsafe mode: an operator declares every earlier primary dead."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -354,6 +356,30 @@ class Configure:
     at_ms: WallMs = WallMs(0)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReportFailsafe:
+    """A member's registration and progress in failsafe mode; see `FailsafeReport` in the API."""
+
+    request_id: str
+    handle: Handle
+    incarnation: str
+    address: str = ""
+    certificate: bytes = b""
+    acknowledged: LogIndex = LogIndex(0)
+    lowest_term: Term = Term(0)
+    tested: LogIndex = LogIndex(0)
+    unreachable: tuple[MemberId, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EndFailsafeWait:
+    """The failsafe limit of the group's former primary has passed. A leader proposes it once it has
+    waited for `Failsafe.former_wait_ms`. Ignored unless `term` is still the former term."""
+
+    group: GroupName
+    term: Term
+
+
 Command: TypeAlias = (
     Found
     | Barrier
@@ -375,5 +401,7 @@ Command: TypeAlias = (
     | SetHeirs
     | SetNodes
     | RaiseLevel
+    | ReportFailsafe
+    | EndFailsafeWait
     | Configure
 )

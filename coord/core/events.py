@@ -87,6 +87,13 @@ class GroupChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class FailsafeChanged:
+    """The group's `Failsafe` record changed, and with it the roles of all its members."""
+
+    group: GroupName
+
+
+@dataclass(frozen=True, slots=True)
 class Moved:
     """A transition was added to the history."""
 
@@ -117,6 +124,7 @@ Event: TypeAlias = (
     | ReleaseAsked
     | SlotsChanged
     | GroupChanged
+    | FailsafeChanged
     | Moved
     | TakenOver
     | NodesChanged

@@ -23,6 +23,7 @@ PPM = 1_000_000
 STALL_STEP_MIN_MS, STALL_STEP_MAX_MS = 50, 250
 IDLE_TICK_MAX_MS = 100
 
+OUTAGES_KEPT = 16
 STALLS_KEPT = 100
 STALL_WINDOW_MS = 600_000
 """Only stalls within this period are reported."""
@@ -62,6 +63,8 @@ class LeaseClock:
         self.now_ms = MonoMs(0)
         self._stalls: deque[tuple[MonoMs, int]] = deque(maxlen=STALLS_KEPT)
         """The time and duration of each recent stall of this node."""
+        self._outages: deque[tuple[MonoMs, float]] = deque(maxlen=OUTAGES_KEPT)
+        """The end and the duration of each recent period in which this node knew no leader."""
         # One dictionary per wait duration, ordered by renewal time. Entries arrive in log order, so
         # moving a renewed session to the end keeps the order.
         self._waits: dict[int, dict[Handle, tuple[MonoMs, LogIndex]]] = {}
@@ -94,6 +97,16 @@ class LeaseClock:
     def stalls_ms(self) -> list[int]:
         """The durations of this node's stalls in the last ten minutes."""
         return [ms for at_ms, ms in self._stalls if self.now_ms - at_ms < STALL_WINDOW_MS]
+
+    def outage_ended(self, duration_ms: float) -> None:
+        self._outages.append((self.now_ms, duration_ms))
+
+    def grace_until_ms(self, ttl_ms: int, drift_ppm: int) -> MonoMs:
+        """Until when a session in failsafe mode must not expire, so that its member has a whole
+        lease to reconnect after an outage. A mere election does not count: it would delay a
+        failover whose primary died together with the leader."""
+        ends = [at_ms for at_ms, duration_ms in self._outages if duration_ms > ttl_ms / 3]
+        return MonoMs(ends[-1] + expiry_wait_ms(ttl_ms, drift_ppm) if ends else 0)
 
     def opened(
         self, handle: Handle, index: LogIndex, held_ms: MonoMs, ttl_ms: int, drift_ppm: int

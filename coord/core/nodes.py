@@ -19,10 +19,10 @@ from enum import IntEnum
 
 from coord.core.ids import NodeName
 
-FEATURE_LEVEL = 4
+FEATURE_LEVEL = 5
 """The highest feature level that this version supports. 1: the nodes are those in the configuration
 file. 2: membership changes. 3: `State.feature_level`, and the rules and fields that depend on
-it. 4: the settings can change (`Configure`)."""
+it. 4: the settings can change (`Configure`). 5: failsafe mode."""
 RECORDED_LEVEL = 3
 """The lowest level that `RaiseLevel` can record. Nodes below it cannot decode that command."""
 REMOVED_KEPT = 1000

@@ -152,6 +152,11 @@ class GroupSpec:
         "Results are shown and recorded with transitions, but never cause a failover. An empty "
         "value disables probes.",
     )
+    failsafe_ms: int = _setting(
+        0,
+        "The primary continues for up to this long without the nodes, while every possible "
+        "successor promises it not to take over. It needs one slot. 0 turns failsafe mode off.",
+    )
 
 
 class SettingKind(Enum):

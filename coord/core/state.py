@@ -264,6 +264,50 @@ class Lineage:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Successor:
+    """A member that a primary in failsafe mode has to ask for promises."""
+
+    member: MemberId
+    session: Handle = NO_SESSION
+    """The session that registered it. The entry outlasts that session."""
+    incarnation: str = ""
+    """At most one process at a time has this value (see `coord.client.failsafe.incarnation`)."""
+    address: str = ""
+    certificate: bytes = b""
+    promise_ms: int = 0
+    """The length of the promises that it asks for as primary."""
+    since: LogIndex = LogIndex(0)
+    """The version of the set that added this incarnation."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Failsafe:
+    """The state of a group's failsafe mode. `coord.core.failsafe` has the rules."""
+
+    version: LogIndex = LogIndex(0)
+    """The log index of the last change of the successors or the limit."""
+    confirmed: LogIndex = LogIndex(0)
+    """Every primary that may be running uses this version or a later one."""
+    successors: tuple[Successor, ...] = ()
+    limit_ms: int = 0
+    """The longest limit that the owner may be using."""
+    armed: bool = False
+    """The owner may extend its lease with promises."""
+    former_term: Term = Term(0)
+    """An earlier primary with this term or a lower one may still be running. 0: none can be."""
+    former_member: MemberId = MemberId("")
+    """That primary. Empty if it is not known, or there are several."""
+    former_wait_ms: int = 0
+    """It has stopped once a leader has waited this long."""
+    former_promise_ms: int = 0
+    """The length of the promises that it asks for."""
+    tested: LogIndex = LogIndex(0)
+    """The version whose successors the owner has tested its links to."""
+    unreachable: tuple[MemberId, ...] = ()
+    """The successors that did not answer."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
     name: GroupName
     spec: GroupSpec = field(default_factory=GroupSpec)
@@ -287,6 +331,8 @@ class Group:
     from_file: GroupSpec | None = field(default=None, repr=False)
     """The spec that a configuration file last gave it; values that differ were set by a command.
     From feature level 4. Read it with `fsm.admin.spec_from_file`."""
+    failsafe: Failsafe | None = field(default=None, repr=False)
+    """Present while the rules of failsafe mode apply, which outlasts `spec.failsafe_ms`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -322,6 +368,8 @@ LINEAGE_LEVEL = 3
 """From this feature level, `Group.lineage` and `Slot.forced` are recorded."""
 CONFIGURE_LEVEL = 4
 """From this feature level, `Configure` is accepted and `Group.from_file` is recorded."""
+FAILSAFE_LEVEL = 5
+"""From this feature level, a group may have `failsafe_ms`."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""

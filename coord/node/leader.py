@@ -30,7 +30,7 @@ from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
-from coord.core.state import Group, Settings, State
+from coord.core.state import FAILSAFE_LEVEL, Group, Settings, State
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
@@ -45,6 +45,9 @@ deadline sends them as soon as it knows the leader."""
 RETRY_MS = 500
 """Commands that a new leader depends on are proposed again at this interval. The first attempt is
 dropped if the disk is too full or a leadership transfer is in progress."""
+LEVEL_WAIT_MS = 3000
+"""How long the leader of a cluster without sessions waits for the feature level that a configured
+group needs, so that the group exists when the first member joins."""
 EARLY_MAX = 1000
 """Heartbeat batches kept while a new leader catches up: a few seconds' worth from each node."""
 RENEW_MAX = 20_000
@@ -98,6 +101,9 @@ class Leader:
         self._leases = leases
         self._settings = settings
         self._groups = groups
+        self._groups_missing = False
+        """Some configured group has not been created yet."""
+        self._groups_proposed: tuple[Group, ...] = ()
         self._wall_ms = wall_ms
         self._raft_term = 0
         self._batch = RenewalBatch()
@@ -133,6 +139,7 @@ class Leader:
             self._raft_term = leadership.raft_term
             self.phase = Phase.CATCHING_UP
             self._collected = set()
+            self._deadline_ms = now_ms + LEVEL_WAIT_MS
             return [peer.name for peer in self._engine.status().peers if peer.connected]
         if self.phase is Phase.CATCHING_UP and state.applied >= leadership.noop_index > 0:
             if self._bootstrap(state, now_ms):
@@ -171,13 +178,22 @@ class Leader:
     def _bootstrap(self, state: State, now_ms: int) -> bool:
         """Proposes the cluster settings and new configured groups. True: not applied yet."""
         new = [group for group in self._groups if group.name not in state.seeded]
-        if state.settings.cluster_id and not new:
-            return False
-        at_ms = WallMs(self._wall_ms())
-        self._propose_with_retry(
-            Found(settings=self._settings, groups=tuple(new), at_ms=at_ms), now_ms
-        )
-        return True
+        # An older node would create a group in failsafe mode without that setting.
+        supported = state.feature_level >= FAILSAFE_LEVEL
+        ready = tuple(group for group in new if supported or not group.spec.failsafe_ms)
+        self._groups_missing = bool(new)
+        if ready or not state.settings.cluster_id:
+            if ready != self._groups_proposed:
+                self._groups_proposed, self._retry_ms = ready, 0
+            at_ms = WallMs(self._wall_ms())
+            command = Found(settings=self._settings, groups=ready, at_ms=at_ms)
+            self._propose_with_retry(command, now_ms)
+            return True
+        if new and not state.sessions and now_ms < self._deadline_ms:
+            self._retry_ms = 0
+            self._raise_level(state, now_ms)
+            return True
+        return False
 
     # ---- inputs ----
 
@@ -373,6 +389,8 @@ class Leader:
             self._propose_renewals(state)
         if self.phase is not Phase.ACTIVE:
             return
+        if self._groups_missing and state.feature_level >= FAILSAFE_LEVEL:
+            self._bootstrap(state, now_ms)
         # A request or an expiry may end an owner's session: log its last progress first.
         if self._progress.pending and (self._requests or self._leases.due()):
             self._record_progress(state)

@@ -10,7 +10,7 @@ from any of the three means that the process must stop.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from math import ceil
+from math import ceil, inf
 
 from coord.core.events import Answered, Ended, Event, Opened, Passed, Renewed
 from coord.core.fsm.machine import apply, update_digest
@@ -110,6 +110,8 @@ class Replica:
         self._heartbeats = HeartbeatBuffer()
         self._pending = PendingRequests()
         self._leader_name: NodeName | None = None
+        self._leaderless_ms = -inf
+        """Since when no leader is known. How long this node was down is unknown."""
         self._inbox: list[tuple[NodeName, peer_pb2.Talk]] = []
         self._outbox: list[tuple[NodeName, peer_pb2.Envelope]] = []
         self._failed: list[tuple[str, CoordError]] = []
@@ -230,6 +232,10 @@ class Replica:
         self.leases.read(self._clock.node_ms())
         leadership = self._engine.leadership()
         if leadership.leader != self._leader_name:
+            if leadership.leader is None:
+                self._leaderless_ms = now_ms
+            elif self._leader_name is None:
+                self.leases.outage_ended(now_ms - self._leaderless_ms)
             self._leader_name = leadership.leader
             self._requeue_heartbeats(now_ms)
         for peer in self.leader.update_phase(leadership, self.state, now_ms):

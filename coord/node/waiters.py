@@ -10,6 +10,7 @@ from coord.core.events import (
     Answered,
     Ended,
     Event,
+    FailsafeChanged,
     Opened,
     Passed,
     Refused,
@@ -160,6 +161,8 @@ class Waiters:
             match event:
                 case SlotsChanged(group, slots):
                     changed |= self._affected(state, group, slots)
+                case FailsafeChanged(group):
+                    changed |= self._by_group.get(group, {})
                 case Opened(session) if session.id in self._streams:
                     self._opened(session)
                 case _:

@@ -254,7 +254,7 @@ inline take_up(p) {
     :: d_step { held[p] || owner == p && attached -> \
         stop(p); if :: owner == p -> vacate() :: else fi } \
     /* The successor set. */ \
-    :: d_step { enforced && enabled_ && joins && !since[p] && ID_IS_FREE(p) && HAS_SESSION(p) -> \
+    :: d_step { enforced && joins && !since[p] && ID_IS_FREE(p) && HAS_SESSION(p) -> \
         joins--; register(p) } \
     :: d_step { removals && since[p] && owner != p -> \
         removals--; since[p] = 0; version++; settle() } \

@@ -22,11 +22,12 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from coord.api.v1 import failsafe_pb2 as coord_dot_api_dot_v1_dot_failsafe__pb2
 from coord.api.v1 import types_pb2 as coord_dot_api_dot_v1_dot_types__pb2
 from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19\x63oord/api/v1/member.proto\x12\x0c\x63oord.api.v1\x1a\x18\x63oord/api/v1/types.proto\x1a\x1egoogle/protobuf/duration.proto\"\xb4\x01\n\x0eSessionRequest\x12\"\n\x04open\x18\x01 \x01(\x0b\x32\x12.coord.api.v1.OpenH\x00\x12$\n\x05\x62\x65\x61ts\x18\x02 \x01(\x0b\x32\x13.coord.api.v1.BeatsH\x00\x12*\n\x08released\x18\x03 \x01(\x0b\x32\x16.coord.api.v1.ReleasedH\x00\x12$\n\x05\x63lose\x18\x04 \x01(\x0b\x32\x13.coord.api.v1.CloseH\x00\x42\x06\n\x04kind\"\xb4\x03\n\x0fSessionResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12&\n\x06opened\x18\x02 \x01(\x0b\x32\x14.coord.api.v1.OpenedH\x00\x12/\n\x0bopen_failed\x18\x03 \x01(\x0b\x32\x18.coord.api.v1.OpenFailedH\x00\x12\"\n\x04\x61\x63ks\x18\x04 \x01(\x0b\x32\x12.coord.api.v1.AcksH\x00\x12$\n\x05roles\x18\x05 \x01(\x0b\x32\x13.coord.api.v1.RolesH\x00\x12;\n\x11release_requested\x18\x06 \x01(\x0b\x32\x1e.coord.api.v1.ReleaseRequestedH\x00\x12&\n\x06\x63losed\x18\x07 \x01(\x0b\x32\x14.coord.api.v1.ClosedH\x00\x12*\n\x08redirect\x18\x08 \x01(\x0b\x32\x16.coord.api.v1.RedirectH\x00\x12\x37\n\x0f\x64rill_requested\x18\t \x01(\x0b\x32\x1c.coord.api.v1.DrillRequestedH\x00\x42\x06\n\x04kind\"\xde\x02\n\x04Open\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x12\n\nrequest_id\x18\x03 \x01(\t\x12\x13\n\x0bincarnation\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\x12\x0c\n\x04zone\x18\x06 \x01(\t\x12\x0e\n\x06region\x18\x07 \x01(\t\x12\x10\n\x08priority\x18\x08 \x01(\x05\x12\x0e\n\x06weight\x18\t \x01(\r\x12\x10\n\x08\x63\x61pacity\x18\n \x01(\r\x12\x12\n\nnofailover\x18\x0b \x01(\x08\x12.\n\x06labels\x18\x0c \x03(\x0b\x32\x1e.coord.api.v1.Open.LabelsEntry\x12\x14\n\x0cresume_token\x18\r \x01(\x0c\x12\x0f\n\x07witness\x18\x0e \x01(\t\x12\x11\n\tdrillable\x18\x0f \x01(\x08\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xc6\x01\n\x06Opened\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12(\n\x05lease\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12,\n\theartbeat\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0cresume_token\x18\x06 \x01(\x0c\x12\x1b\n\x13max_clock_drift_ppm\x18\x07 \x01(\r\"`\n\nOpenFailed\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x12\n\nrequest_id\x18\x05 \x01(\t\"*\n\x05\x42\x65\x61ts\x12!\n\x05\x62\x65\x61ts\x18\x01 \x03(\x0b\x32\x12.coord.api.v1.Beat\"\xf1\x01\n\x04\x42\x65\x61t\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12$\n\x06health\x18\x03 \x01(\x0e\x32\x14.coord.api.v1.Health\x12\x0e\n\x06\x64\x65tail\x18\x04 \x01(\t\x12\x15\n\x08progress\x18\x05 \x01(\x04H\x00\x88\x01\x01\x12%\n\x05taken\x18\x06 \x03(\x0b\x32\x16.coord.api.v1.SlotTerm\x12\x12\n\nroles_mark\x18\x07 \x01(\x06\x12.\n\x0breplication\x18\x08 \x01(\x0b\x32\x19.coord.api.v1.ReplicationB\x0b\n\t_progress\"&\n\x08SlotTerm\x12\x0c\n\x04slot\x18\x01 \x01(\r\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\'\n\x04\x41\x63ks\x12\x1f\n\x04\x61\x63ks\x18\x01 \x03(\x0b\x32\x11.coord.api.v1.Ack\"+\n\x03\x41\x63k\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x10\n\x08sequence\x18\x02 \x01(\x04\"\x82\x01\n\x05Roles\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\r\n\x05index\x18\x02 \x01(\x04\x12%\n\x05owned\x18\x03 \x03(\x0b\x32\x16.coord.api.v1.SlotTerm\x12!\n\x05slots\x18\x04 \x03(\x0b\x32\x12.coord.api.v1.Slot\x12\x0c\n\x04mark\x18\x05 \x01(\x06\"\x8d\x01\n\x10ReleaseRequested\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12)\n\tslot_term\x18\x02 \x01(\x0b\x32\x16.coord.api.v1.SlotTerm\x12*\n\x07timeout\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0e\n\x06reason\x18\x04 \x01(\t\"a\n\x08Released\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12*\n\nslot_terms\x18\x02 \x03(\x0b\x32\x16.coord.api.v1.SlotTerm\x12\x15\n\rstepping_down\x18\x03 \x01(\x08\"\x1b\n\x05\x43lose\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\";\n\x06\x43losed\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\r\n\x05\x63\x61use\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\"\x1d\n\x08Redirect\x12\x11\n\tendpoints\x18\x01 \x03(\t\"q\n\x0e\x44rillRequested\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12+\n\x08\x64uration\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x10\n\x08\x64rill_id\x18\x04 \x01(\t\"\xa4\x01\n\x10HeartbeatRequest\x12 \n\x04open\x18\x01 \x01(\x0b\x32\x12.coord.api.v1.Open\x12 \n\x04\x62\x65\x61t\x18\x02 \x01(\x0b\x32\x12.coord.api.v1.Beat\x12(\n\x08released\x18\x03 \x01(\x0b\x32\x16.coord.api.v1.Released\x12\"\n\x05\x63lose\x18\x04 \x01(\x0b\x32\x13.coord.api.v1.Close\"\xe6\x01\n\x11HeartbeatResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12$\n\x06opened\x18\x02 \x01(\x0b\x32\x14.coord.api.v1.Opened\x12\x1e\n\x03\x61\x63k\x18\x03 \x01(\x0b\x32\x11.coord.api.v1.Ack\x12\"\n\x05roles\x18\x04 \x01(\x0b\x32\x13.coord.api.v1.Roles\x12\x39\n\x11release_requested\x18\x05 \x03(\x0b\x32\x1e.coord.api.v1.ReleaseRequested\"?\n\x0eWitnessRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x0e\n\x06secret\x18\x03 \x01(\x0c\"N\n\x0fWitnessResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12\r\n\x05\x65nded\x18\x02 \x01(\x08\"\xcc\x01\n\x0cHeirsRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12)\n\tslot_term\x18\x02 \x01(\x0b\x32\x16.coord.api.v1.SlotTerm\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\t\x12\r\n\x05heirs\x18\x04 \x03(\t\x12\x12\n\nrequest_id\x18\x05 \x01(\t\x12&\n\x07lineage\x18\x06 \x01(\x0b\x32\x15.coord.api.v1.Lineage\x12\x15\n\rreplaces_data\x18\x07 \x01(\t\x12\x12\n\nsession_id\x18\x08 \x01(\x0c\"o\n\x07Lineage\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x10\n\x08sequence\x18\x02 \x01(\x03\x12\x0e\n\x06writer\x18\x03 \x01(\t\x12\x10\n\x08position\x18\x04 \x01(\t\x12\x11\n\tconfirmed\x18\x05 \x01(\t\x12\x0f\n\x07settled\x18\x06 \x03(\t\"\xa6\x01\n\rHeirsResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\t\x12\r\n\x05heirs\x18\x03 \x03(\t\x12&\n\x07lineage\x18\x04 \x01(\x0b\x32\x15.coord.api.v1.Lineage\x12\x12\n\nowner_term\x18\x05 \x01(\x03\x12\x0e\n\x06\x66orced\x18\x06 \x01(\x08\x32\xb3\x02\n\rMemberService\x12J\n\x07Session\x12\x1c.coord.api.v1.SessionRequest\x1a\x1d.coord.api.v1.SessionResponse(\x01\x30\x01\x12L\n\tHeartbeat\x12\x1e.coord.api.v1.HeartbeatRequest\x1a\x1f.coord.api.v1.HeartbeatResponse\x12\x46\n\x07Witness\x12\x1c.coord.api.v1.WitnessRequest\x1a\x1d.coord.api.v1.WitnessResponse\x12@\n\x05Heirs\x12\x1a.coord.api.v1.HeirsRequest\x1a\x1b.coord.api.v1.HeirsResponseB3\n\x0c\x63oord.api.v1B\x0bMemberProtoP\x01Z\x14\x63oord/api/v1;coordv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19\x63oord/api/v1/member.proto\x12\x0c\x63oord.api.v1\x1a\x1b\x63oord/api/v1/failsafe.proto\x1a\x18\x63oord/api/v1/types.proto\x1a\x1egoogle/protobuf/duration.proto\"\xe6\x01\n\x0eSessionRequest\x12\"\n\x04open\x18\x01 \x01(\x0b\x32\x12.coord.api.v1.OpenH\x00\x12$\n\x05\x62\x65\x61ts\x18\x02 \x01(\x0b\x32\x13.coord.api.v1.BeatsH\x00\x12*\n\x08released\x18\x03 \x01(\x0b\x32\x16.coord.api.v1.ReleasedH\x00\x12$\n\x05\x63lose\x18\x04 \x01(\x0b\x32\x13.coord.api.v1.CloseH\x00\x12\x30\n\x08\x66\x61ilsafe\x18\x05 \x01(\x0b\x32\x1c.coord.api.v1.FailsafeReportH\x00\x42\x06\n\x04kind\"\xb4\x03\n\x0fSessionResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12&\n\x06opened\x18\x02 \x01(\x0b\x32\x14.coord.api.v1.OpenedH\x00\x12/\n\x0bopen_failed\x18\x03 \x01(\x0b\x32\x18.coord.api.v1.OpenFailedH\x00\x12\"\n\x04\x61\x63ks\x18\x04 \x01(\x0b\x32\x12.coord.api.v1.AcksH\x00\x12$\n\x05roles\x18\x05 \x01(\x0b\x32\x13.coord.api.v1.RolesH\x00\x12;\n\x11release_requested\x18\x06 \x01(\x0b\x32\x1e.coord.api.v1.ReleaseRequestedH\x00\x12&\n\x06\x63losed\x18\x07 \x01(\x0b\x32\x14.coord.api.v1.ClosedH\x00\x12*\n\x08redirect\x18\x08 \x01(\x0b\x32\x16.coord.api.v1.RedirectH\x00\x12\x37\n\x0f\x64rill_requested\x18\t \x01(\x0b\x32\x1c.coord.api.v1.DrillRequestedH\x00\x42\x06\n\x04kind\"\xde\x02\n\x04Open\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x12\n\nrequest_id\x18\x03 \x01(\t\x12\x13\n\x0bincarnation\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\x12\x0c\n\x04zone\x18\x06 \x01(\t\x12\x0e\n\x06region\x18\x07 \x01(\t\x12\x10\n\x08priority\x18\x08 \x01(\x05\x12\x0e\n\x06weight\x18\t \x01(\r\x12\x10\n\x08\x63\x61pacity\x18\n \x01(\r\x12\x12\n\nnofailover\x18\x0b \x01(\x08\x12.\n\x06labels\x18\x0c \x03(\x0b\x32\x1e.coord.api.v1.Open.LabelsEntry\x12\x14\n\x0cresume_token\x18\r \x01(\x0c\x12\x0f\n\x07witness\x18\x0e \x01(\t\x12\x11\n\tdrillable\x18\x0f \x01(\x08\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xc6\x01\n\x06Opened\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12(\n\x05lease\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12,\n\theartbeat\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0cresume_token\x18\x06 \x01(\x0c\x12\x1b\n\x13max_clock_drift_ppm\x18\x07 \x01(\r\"`\n\nOpenFailed\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x12\n\nrequest_id\x18\x05 \x01(\t\"*\n\x05\x42\x65\x61ts\x12!\n\x05\x62\x65\x61ts\x18\x01 \x03(\x0b\x32\x12.coord.api.v1.Beat\"\xf1\x01\n\x04\x42\x65\x61t\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12$\n\x06health\x18\x03 \x01(\x0e\x32\x14.coord.api.v1.Health\x12\x0e\n\x06\x64\x65tail\x18\x04 \x01(\t\x12\x15\n\x08progress\x18\x05 \x01(\x04H\x00\x88\x01\x01\x12%\n\x05taken\x18\x06 \x03(\x0b\x32\x16.coord.api.v1.SlotTerm\x12\x12\n\nroles_mark\x18\x07 \x01(\x06\x12.\n\x0breplication\x18\x08 \x01(\x0b\x32\x19.coord.api.v1.ReplicationB\x0b\n\t_progress\"&\n\x08SlotTerm\x12\x0c\n\x04slot\x18\x01 \x01(\r\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\'\n\x04\x41\x63ks\x12\x1f\n\x04\x61\x63ks\x18\x01 \x03(\x0b\x32\x11.coord.api.v1.Ack\"+\n\x03\x41\x63k\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x10\n\x08sequence\x18\x02 \x01(\x04\"\xb1\x01\n\x05Roles\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\r\n\x05index\x18\x02 \x01(\x04\x12%\n\x05owned\x18\x03 \x03(\x0b\x32\x16.coord.api.v1.SlotTerm\x12!\n\x05slots\x18\x04 \x03(\x0b\x32\x12.coord.api.v1.Slot\x12\x0c\n\x04mark\x18\x05 \x01(\x06\x12-\n\x08\x66\x61ilsafe\x18\x06 \x01(\x0b\x32\x1b.coord.api.v1.FailsafeRoles\"\x8d\x01\n\x10ReleaseRequested\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12)\n\tslot_term\x18\x02 \x01(\x0b\x32\x16.coord.api.v1.SlotTerm\x12*\n\x07timeout\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0e\n\x06reason\x18\x04 \x01(\t\"a\n\x08Released\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12*\n\nslot_terms\x18\x02 \x03(\x0b\x32\x16.coord.api.v1.SlotTerm\x12\x15\n\rstepping_down\x18\x03 \x01(\x08\"\x1b\n\x05\x43lose\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\";\n\x06\x43losed\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\r\n\x05\x63\x61use\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\"\x1d\n\x08Redirect\x12\x11\n\tendpoints\x18\x01 \x03(\t\"q\n\x0e\x44rillRequested\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12+\n\x08\x64uration\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x10\n\x08\x64rill_id\x18\x04 \x01(\t\"\xa4\x01\n\x10HeartbeatRequest\x12 \n\x04open\x18\x01 \x01(\x0b\x32\x12.coord.api.v1.Open\x12 \n\x04\x62\x65\x61t\x18\x02 \x01(\x0b\x32\x12.coord.api.v1.Beat\x12(\n\x08released\x18\x03 \x01(\x0b\x32\x16.coord.api.v1.Released\x12\"\n\x05\x63lose\x18\x04 \x01(\x0b\x32\x13.coord.api.v1.Close\"\xe6\x01\n\x11HeartbeatResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12$\n\x06opened\x18\x02 \x01(\x0b\x32\x14.coord.api.v1.Opened\x12\x1e\n\x03\x61\x63k\x18\x03 \x01(\x0b\x32\x11.coord.api.v1.Ack\x12\"\n\x05roles\x18\x04 \x01(\x0b\x32\x13.coord.api.v1.Roles\x12\x39\n\x11release_requested\x18\x05 \x03(\x0b\x32\x1e.coord.api.v1.ReleaseRequested\"?\n\x0eWitnessRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06member\x18\x02 \x01(\t\x12\x0e\n\x06secret\x18\x03 \x01(\x0c\"N\n\x0fWitnessResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12\r\n\x05\x65nded\x18\x02 \x01(\x08\"\xcc\x01\n\x0cHeirsRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12)\n\tslot_term\x18\x02 \x01(\x0b\x32\x16.coord.api.v1.SlotTerm\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\t\x12\r\n\x05heirs\x18\x04 \x03(\t\x12\x12\n\nrequest_id\x18\x05 \x01(\t\x12&\n\x07lineage\x18\x06 \x01(\x0b\x32\x15.coord.api.v1.Lineage\x12\x15\n\rreplaces_data\x18\x07 \x01(\t\x12\x12\n\nsession_id\x18\x08 \x01(\x0c\"o\n\x07Lineage\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x10\n\x08sequence\x18\x02 \x01(\x03\x12\x0e\n\x06writer\x18\x03 \x01(\t\x12\x10\n\x08position\x18\x04 \x01(\t\x12\x11\n\tconfirmed\x18\x05 \x01(\t\x12\x0f\n\x07settled\x18\x06 \x03(\t\"\xa6\x01\n\rHeirsResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.coord.api.v1.ResponseHeader\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\t\x12\r\n\x05heirs\x18\x03 \x03(\t\x12&\n\x07lineage\x18\x04 \x01(\x0b\x32\x15.coord.api.v1.Lineage\x12\x12\n\nowner_term\x18\x05 \x01(\x03\x12\x0e\n\x06\x66orced\x18\x06 \x01(\x08\x32\xb3\x02\n\rMemberService\x12J\n\x07Session\x12\x1c.coord.api.v1.SessionRequest\x1a\x1d.coord.api.v1.SessionResponse(\x01\x30\x01\x12L\n\tHeartbeat\x12\x1e.coord.api.v1.HeartbeatRequest\x1a\x1f.coord.api.v1.HeartbeatResponse\x12\x46\n\x07Witness\x12\x1c.coord.api.v1.WitnessRequest\x1a\x1d.coord.api.v1.WitnessResponse\x12@\n\x05Heirs\x12\x1a.coord.api.v1.HeirsRequest\x1a\x1b.coord.api.v1.HeirsResponseB3\n\x0c\x63oord.api.v1B\x0bMemberProtoP\x01Z\x14\x63oord/api/v1;coordv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,56 +37,56 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'\n\014coord.api.v1B\013MemberProtoP\001Z\024coord/api/v1;coordv1'
   _globals['_OPEN_LABELSENTRY']._loaded_options = None
   _globals['_OPEN_LABELSENTRY']._serialized_options = b'8\001'
-  _globals['_SESSIONREQUEST']._serialized_start=102
-  _globals['_SESSIONREQUEST']._serialized_end=282
-  _globals['_SESSIONRESPONSE']._serialized_start=285
-  _globals['_SESSIONRESPONSE']._serialized_end=721
-  _globals['_OPEN']._serialized_start=724
-  _globals['_OPEN']._serialized_end=1074
-  _globals['_OPEN_LABELSENTRY']._serialized_start=1029
-  _globals['_OPEN_LABELSENTRY']._serialized_end=1074
-  _globals['_OPENED']._serialized_start=1077
-  _globals['_OPENED']._serialized_end=1275
-  _globals['_OPENFAILED']._serialized_start=1277
-  _globals['_OPENFAILED']._serialized_end=1373
-  _globals['_BEATS']._serialized_start=1375
-  _globals['_BEATS']._serialized_end=1417
-  _globals['_BEAT']._serialized_start=1420
-  _globals['_BEAT']._serialized_end=1661
-  _globals['_SLOTTERM']._serialized_start=1663
-  _globals['_SLOTTERM']._serialized_end=1701
-  _globals['_ACKS']._serialized_start=1703
-  _globals['_ACKS']._serialized_end=1742
-  _globals['_ACK']._serialized_start=1744
-  _globals['_ACK']._serialized_end=1787
-  _globals['_ROLES']._serialized_start=1790
-  _globals['_ROLES']._serialized_end=1920
-  _globals['_RELEASEREQUESTED']._serialized_start=1923
-  _globals['_RELEASEREQUESTED']._serialized_end=2064
-  _globals['_RELEASED']._serialized_start=2066
-  _globals['_RELEASED']._serialized_end=2163
-  _globals['_CLOSE']._serialized_start=2165
-  _globals['_CLOSE']._serialized_end=2192
-  _globals['_CLOSED']._serialized_start=2194
-  _globals['_CLOSED']._serialized_end=2253
-  _globals['_REDIRECT']._serialized_start=2255
-  _globals['_REDIRECT']._serialized_end=2284
-  _globals['_DRILLREQUESTED']._serialized_start=2286
-  _globals['_DRILLREQUESTED']._serialized_end=2399
-  _globals['_HEARTBEATREQUEST']._serialized_start=2402
-  _globals['_HEARTBEATREQUEST']._serialized_end=2566
-  _globals['_HEARTBEATRESPONSE']._serialized_start=2569
-  _globals['_HEARTBEATRESPONSE']._serialized_end=2799
-  _globals['_WITNESSREQUEST']._serialized_start=2801
-  _globals['_WITNESSREQUEST']._serialized_end=2864
-  _globals['_WITNESSRESPONSE']._serialized_start=2866
-  _globals['_WITNESSRESPONSE']._serialized_end=2944
-  _globals['_HEIRSREQUEST']._serialized_start=2947
-  _globals['_HEIRSREQUEST']._serialized_end=3151
-  _globals['_LINEAGE']._serialized_start=3153
-  _globals['_LINEAGE']._serialized_end=3264
-  _globals['_HEIRSRESPONSE']._serialized_start=3267
-  _globals['_HEIRSRESPONSE']._serialized_end=3433
-  _globals['_MEMBERSERVICE']._serialized_start=3436
-  _globals['_MEMBERSERVICE']._serialized_end=3743
+  _globals['_SESSIONREQUEST']._serialized_start=131
+  _globals['_SESSIONREQUEST']._serialized_end=361
+  _globals['_SESSIONRESPONSE']._serialized_start=364
+  _globals['_SESSIONRESPONSE']._serialized_end=800
+  _globals['_OPEN']._serialized_start=803
+  _globals['_OPEN']._serialized_end=1153
+  _globals['_OPEN_LABELSENTRY']._serialized_start=1108
+  _globals['_OPEN_LABELSENTRY']._serialized_end=1153
+  _globals['_OPENED']._serialized_start=1156
+  _globals['_OPENED']._serialized_end=1354
+  _globals['_OPENFAILED']._serialized_start=1356
+  _globals['_OPENFAILED']._serialized_end=1452
+  _globals['_BEATS']._serialized_start=1454
+  _globals['_BEATS']._serialized_end=1496
+  _globals['_BEAT']._serialized_start=1499
+  _globals['_BEAT']._serialized_end=1740
+  _globals['_SLOTTERM']._serialized_start=1742
+  _globals['_SLOTTERM']._serialized_end=1780
+  _globals['_ACKS']._serialized_start=1782
+  _globals['_ACKS']._serialized_end=1821
+  _globals['_ACK']._serialized_start=1823
+  _globals['_ACK']._serialized_end=1866
+  _globals['_ROLES']._serialized_start=1869
+  _globals['_ROLES']._serialized_end=2046
+  _globals['_RELEASEREQUESTED']._serialized_start=2049
+  _globals['_RELEASEREQUESTED']._serialized_end=2190
+  _globals['_RELEASED']._serialized_start=2192
+  _globals['_RELEASED']._serialized_end=2289
+  _globals['_CLOSE']._serialized_start=2291
+  _globals['_CLOSE']._serialized_end=2318
+  _globals['_CLOSED']._serialized_start=2320
+  _globals['_CLOSED']._serialized_end=2379
+  _globals['_REDIRECT']._serialized_start=2381
+  _globals['_REDIRECT']._serialized_end=2410
+  _globals['_DRILLREQUESTED']._serialized_start=2412
+  _globals['_DRILLREQUESTED']._serialized_end=2525
+  _globals['_HEARTBEATREQUEST']._serialized_start=2528
+  _globals['_HEARTBEATREQUEST']._serialized_end=2692
+  _globals['_HEARTBEATRESPONSE']._serialized_start=2695
+  _globals['_HEARTBEATRESPONSE']._serialized_end=2925
+  _globals['_WITNESSREQUEST']._serialized_start=2927
+  _globals['_WITNESSREQUEST']._serialized_end=2990
+  _globals['_WITNESSRESPONSE']._serialized_start=2992
+  _globals['_WITNESSRESPONSE']._serialized_end=3070
+  _globals['_HEIRSREQUEST']._serialized_start=3073
+  _globals['_HEIRSREQUEST']._serialized_end=3277
+  _globals['_LINEAGE']._serialized_start=3279
+  _globals['_LINEAGE']._serialized_end=3390
+  _globals['_HEIRSRESPONSE']._serialized_start=3393
+  _globals['_HEIRSRESPONSE']._serialized_end=3559
+  _globals['_MEMBERSERVICE']._serialized_start=3562
+  _globals['_MEMBERSERVICE']._serialized_end=3869
 # @@protoc_insertion_point(module_scope)

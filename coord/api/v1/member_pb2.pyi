@@ -1,3 +1,4 @@
+from coord.api.v1 import failsafe_pb2 as _failsafe_pb2
 from coord.api.v1 import types_pb2 as _types_pb2
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf.internal import containers as _containers
@@ -8,16 +9,18 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SessionRequest(_message.Message):
-    __slots__ = ("open", "beats", "released", "close")
+    __slots__ = ("open", "beats", "released", "close", "failsafe")
     OPEN_FIELD_NUMBER: _ClassVar[int]
     BEATS_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     CLOSE_FIELD_NUMBER: _ClassVar[int]
+    FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     open: Open
     beats: Beats
     released: Released
     close: Close
-    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beats: _Optional[_Union[Beats, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ...) -> None: ...
+    failsafe: _failsafe_pb2.FailsafeReport
+    def __init__(self, open: _Optional[_Union[Open, _Mapping]] = ..., beats: _Optional[_Union[Beats, _Mapping]] = ..., released: _Optional[_Union[Released, _Mapping]] = ..., close: _Optional[_Union[Close, _Mapping]] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeReport, _Mapping]] = ...) -> None: ...
 
 class SessionResponse(_message.Message):
     __slots__ = ("header", "opened", "open_failed", "acks", "roles", "release_requested", "closed", "redirect", "drill_requested")
@@ -163,18 +166,20 @@ class Ack(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class Roles(_message.Message):
-    __slots__ = ("session_id", "index", "owned", "slots", "mark")
+    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     MARK_FIELD_NUMBER: _ClassVar[int]
+    FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     index: int
     owned: _containers.RepeatedCompositeFieldContainer[SlotTerm]
     slots: _containers.RepeatedCompositeFieldContainer[_types_pb2.Slot]
     mark: int
-    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ...) -> None: ...
+    failsafe: _failsafe_pb2.FailsafeRoles
+    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ...) -> None: ...
 
 class ReleaseRequested(_message.Message):
     __slots__ = ("session_id", "slot_term", "timeout", "reason")

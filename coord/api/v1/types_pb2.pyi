@@ -132,7 +132,7 @@ class NodeAddress(_message.Message):
     def __init__(self, name: _Optional[str] = ..., api: _Optional[str] = ...) -> None: ...
 
 class GroupSpec(_message.Message):
-    __slots__ = ("slots", "lease", "failover", "failback", "failback_hold", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window", "start_grace", "hold", "release_timeout", "max_moves", "objective", "drill_every", "resume", "probe")
+    __slots__ = ("slots", "lease", "failover", "failback", "failback_hold", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window", "start_grace", "hold", "release_timeout", "max_moves", "objective", "drill_every", "resume", "probe", "failsafe")
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     FAILOVER_FIELD_NUMBER: _ClassVar[int]
@@ -151,6 +151,7 @@ class GroupSpec(_message.Message):
     DRILL_EVERY_FIELD_NUMBER: _ClassVar[int]
     RESUME_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
+    FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     slots: int
     lease: _duration_pb2.Duration
     failover: FailoverMode
@@ -169,7 +170,8 @@ class GroupSpec(_message.Message):
     drill_every: _duration_pb2.Duration
     resume: bool
     probe: str
-    def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume: bool = ..., probe: _Optional[str] = ...) -> None: ...
+    failsafe: _duration_pb2.Duration
+    def __init__(self, slots: _Optional[int] = ..., lease: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failover: _Optional[_Union[FailoverMode, str]] = ..., failback: _Optional[_Union[Failback, str]] = ..., failback_hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[_Union[ZonePreference, str]] = ..., max_failovers: _Optional[int] = ..., flap_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_grace: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_moves: _Optional[int] = ..., objective: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., drill_every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Slot(_message.Message):
     __slots__ = ("index", "term", "owner", "owner_address", "granted_at", "moving_to", "vacant_because", "vacant_since", "moving_since")

@@ -6,7 +6,7 @@ The messages here are stored in the replicated state and cannot be reworded (see
 from collections.abc import Collection
 from dataclasses import replace
 
-from coord.core import schedule
+from coord.core import failsafe, schedule
 from coord.core.commands import (
     DeleteGroup,
     DropAppointment,
@@ -66,6 +66,14 @@ def validate_spec(spec: GroupSpec, settings: Settings) -> list[str]:
             f"an objective of {spec.objective_ms} ms cannot be met with a lease of {lease_ms} ms: "
             f"a crashed primary's lease has to run out first",
         ),
+        (
+            not spec.failsafe_ms or spec.slots == 1,
+            f"failsafe needs a group with one slot, not {spec.slots}",
+        ),
+        (
+            not 0 < spec.failsafe_ms <= lease_ms,
+            f"failsafe must be longer than the lease of {lease_ms} ms, not {spec.failsafe_ms} ms",
+        ),
         (spec.release_timeout_ms > 0, "release_timeout must be above 0"),
         (
             PROBES.fullmatch(spec.probe) is not None,
@@ -113,9 +121,24 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
             f"group '{name}' was changed meanwhile (generation {group.generation}, not "
             f"{command.generation}); read it again and repeat the change",
         )
+    if problem := why_not_updatable(group, command.spec):
+        return rejected("Conflict", problem)
     update_group(txn, group, command.spec, spec_from_file(group, state.seeded))
     txn.audit(command.actor, "group set", name)
     return Outcome(generation=group.generation + 1)
+
+
+def why_not_updatable(group: Group, spec: GroupSpec) -> str:
+    """Why the group cannot get this valid spec yet. Empty if it can."""
+    if group.failsafe is not None and spec.slots > 1:
+        return (
+            f"group '{group.name}' cannot get more slots while failsafe mode is in force; first "
+            f"run `coordctl group set {group.name} --failsafe 0s`, which takes effect once the "
+            f"primary has acknowledged it"
+        )
+    if spec.failsafe_ms and len(group.slots) > 1:
+        return f"group '{group.name}' still has {len(group.slots)} slots; shrink it to one first"
+    return ""
 
 
 def spec_from_file(group: Group, seeded: Collection[GroupName]) -> GroupSpec:
@@ -138,6 +161,12 @@ def update_group(txn: Transaction, group: Group, spec: GroupSpec, from_file: Gro
         from_file=from_file if txn.state.feature_level >= CONFIGURE_LEVEL else None,
     )
     txn.group_changed(group.name)
+    if spec.failsafe_ms != group.spec.failsafe_ms:
+        _change_failsafe_limit(txn, group.name)
+
+
+def _change_failsafe_limit(txn: Transaction, name: GroupName) -> None:
+    txn.put_failsafe(name, failsafe.limit_changed(txn.state.groups[name], txn.index))
 
 
 def create_group(txn: Transaction, name: GroupName, spec: GroupSpec, from_file: GroupSpec) -> None:
@@ -150,10 +179,12 @@ def create_group(txn: Transaction, name: GroupName, spec: GroupSpec, from_file: 
     )
     txn.state.members[name] = {}
     txn.group_changed(name)
+    if spec.failsafe_ms:
+        _change_failsafe_limit(txn, name)
 
 
 def delete_group(txn: Transaction, command: DeleteGroup) -> Outcome:
-    """Marks the group as deleted. It is removed as soon as it has no live session."""
+    """Marks the group as deleted. It is removed as soon as no member can be working in it."""
     group = txn.state.groups.get(command.name)
     if group is None:
         return rejected("NotFound", f"there is no group '{command.name}'")
@@ -211,11 +242,15 @@ def set_drain(txn: Transaction, command: SetDrain) -> Outcome:
 
 def remove_member(txn: Transaction, command: RemoveMember) -> Outcome:
     member = txn.state.members.get(command.group, {}).get(command.member)
-    if member is None:
+    record = txn.state.groups[command.group].failsafe if command.group in txn.state.groups else None
+    # A successor can outlast its member record.
+    if member is None and not (record and failsafe.find(record, command.member)):
         return rejected("NotFound", f"group '{command.group}' has no member '{command.member}'")
     members = txn.state.mutable_members(command.group)
-    if member.session == NO_SESSION:
-        del members[command.member]
+    if member is None or member.session == NO_SESSION:
+        members.pop(command.member, None)
+        if record is not None:
+            txn.put_failsafe(command.group, failsafe.removed(record, command.member, txn.index))
     else:
         members[command.member] = replace(member, removing=True, queued=None)
     txn.group_changed(command.group)

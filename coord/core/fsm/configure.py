@@ -80,6 +80,10 @@ def _check_valid(state: State, command: Configure, new: Settings) -> Outcome | N
                 f"group '{name}' would become invalid: {'; '.join(problems)}; change it in the "
                 f"file, or first with: coordctl group set {name}",
             )
+    for wanted in command.groups:
+        group = state.groups.get(wanted.name)
+        if group and (problem := admin.why_not_updatable(group, wanted.spec)):
+            return rejected("Conflict", problem)
     longest = longest_lease(state)
     if longest and new.lease_max_ms < min(longest.ttl_ms, state.settings.lease_max_ms):
         return rejected(

@@ -29,6 +29,7 @@ from coord.core.commands import (
     Configure,
     DeleteGroup,
     DropAppointment,
+    EndFailsafeWait,
     EndQuiet,
     Found,
     KeepAppointment,
@@ -41,6 +42,7 @@ from coord.core.commands import (
     Refuse,
     RemoveMember,
     Renew,
+    ReportFailsafe,
     SetDrain,
     SetHeirs,
     SetNodes,
@@ -48,7 +50,7 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
-from coord.core.fsm import admin, configure, restore, transfers
+from coord.core.fsm import admin, failsafe, configure, restore, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition
@@ -188,5 +190,7 @@ _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
     EndQuiet: restore.end_quiet,
     SetNodes: admin.set_nodes,
     RaiseLevel: _raise_level,
+    ReportFailsafe: failsafe.report,
+    EndFailsafeWait: failsafe.end_wait,
     Configure: configure.configure,
 }

@@ -18,9 +18,10 @@ The old cluster must be stopped, or it would go on granting slots.
 
 from dataclasses import replace
 
+from coord.core import failsafe
 from coord.core.commands import EndQuiet
 from coord.core.fsm.transaction import Transaction
-from coord.core.ids import TERM_COUNTER_BITS, LogIndex, WallMs
+from coord.core.ids import TERM_COUNTER_BITS, LogIndex, Term, WallMs
 from coord.core.leases import expiry_wait_ms
 from coord.core.nodes import Roster
 from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, Settings, State
@@ -86,6 +87,11 @@ def restore_state(
             members[member.id] = replace(member, queued=None)
     for session in list(new.sessions.values()):
         txn.end(session, Cause.RESTORED)
+    for before in state.groups.values():
+        if before.failsafe is not None:
+            first_term = Term(epoch << TERM_COUNTER_BITS)
+            record = failsafe.restored(before.failsafe, new, first_term, drift_ppm)
+            txn.put_failsafe(before.name, record)
     txn.audit("", "restore", cluster_id, f"from a backup of '{former.cluster_id}'")
     txn.finish()
     new.groups = {group.name: _drop_stale_data(group) for group in new.groups.values()}

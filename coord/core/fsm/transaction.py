@@ -8,10 +8,10 @@ them back once, with one transition per group.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from coord.core import history
+from coord.core import failsafe, history
 from coord.core.audit import append_entry
 from coord.core.commands import Reasoning
-from coord.core.events import Ended, Event, GroupChanged, Moved, Opened, SlotsChanged
+from coord.core.events import Ended, Event, FailsafeChanged, GroupChanged, Moved, Opened, SlotsChanged
 from coord.core.ids import (
     NO_SESSION,
     TERM_COUNTER_BITS,
@@ -30,6 +30,7 @@ from coord.core.state import (
     MOVES_RECORDED,
     Audit,
     Cause,
+    Failsafe,
     Member,
     Move,
     Opening,
@@ -98,6 +99,8 @@ class Transaction:
                 vacant_request=old.release if keep_request else None,
             ),
         )
+        if record := self.state.groups[group].failsafe:
+            self.put_failsafe(group, failsafe.vacated(record))
 
     def grant(
         self, group: GroupName, slot: SlotIndex, session: Session, *, forced: bool = False
@@ -117,7 +120,17 @@ class Transaction:
                 forced=forced and state.feature_level >= LINEAGE_LEVEL,
             ),
         )
+        if record := state.groups[group].failsafe:
+            self.put_failsafe(group, replace(record, armed=True))
         return term
+
+    def put_failsafe(self, name: GroupName, record: Failsafe) -> None:
+        group = self.state.groups[name]
+        settled = failsafe.settle(record, group.spec)
+        if settled != group.failsafe:
+            self.state.groups[name] = replace(group, failsafe=settled)
+            self.events.append(FailsafeChanged(name))
+            self.group_changed(name)
 
     # ---- sessions ----
 
@@ -174,6 +187,8 @@ class Transaction:
         state.handles.pop(session.id, None)
         state.renewed.pop(session.handle, None)
         group = state.groups[session.group]
+        if group.failsafe is not None:
+            self._end_in_failsafe(group.failsafe, session, cause)
         for index, slot in enumerate(self.slots(session.group)):
             if slot.owner == session.handle:
                 self.vacate(session.group, SlotIndex(index), cause)
@@ -198,6 +213,17 @@ class Transaction:
             self.successors[session.handle] = self.open(queued).handle
         else:
             self._forget_departed(session.group)
+
+    def _end_in_failsafe(self, record: Failsafe, session: Session, cause: Cause) -> None:
+        slot = self.slots(session.group)[0]
+        if slot.owner == session.handle and cause in (Cause.EXPIRED, Cause.RESTORED):
+            record = failsafe.owner_expired(record, session, slot.term)
+        # While a former primary may be running, a member that leaves is kept: when it returns, it
+        # may be the only one that can take over.
+        left = cause == Cause.CLOSED and not record.former_term
+        if left or self.state.members[session.group][session.member].removing:
+            record = failsafe.removed(record, session.member, self.index)
+        self.put_failsafe(session.group, record)
 
     def _forget_departed(self, group: GroupName) -> None:
         """Drops the oldest members without a session, so that members which pick a new ID at every
@@ -238,7 +264,7 @@ class Transaction:
             self._record_transition(group, before, slots)
         for group in self._changed_groups:
             changed = self.state.groups.get(group)
-            if changed is not None and changed.deleting and not self._has_sessions(group):
+            if changed is not None and changed.deleting and not self._is_in_use(group):
                 self.forget_group(group)
             self.events.append(GroupChanged(group))
         return self.events
@@ -255,7 +281,10 @@ class Transaction:
         for id_ in [one.id for one in appointments.values() if one.group == group]:
             del appointments[id_]
 
-    def _has_sessions(self, group: GroupName) -> bool:
+    def _is_in_use(self, group: GroupName) -> bool:
+        """Whether a member may still work in it, so that no new group may have its name."""
+        if (record := self.state.groups[group].failsafe) and record.former_term:
+            return True
         return any(m.session != NO_SESSION for m in self.state.members.get(group, {}).values())
 
     def _record_transition(

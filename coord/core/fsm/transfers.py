@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 
+from coord.core import failsafe
 from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning, SetHeirs, Transfer
 from coord.core.events import ReleaseAsked
 from coord.core.fsm.transaction import Transaction, rejected
@@ -144,6 +145,10 @@ def _grant(txn: Transaction, grant: Grant, owned: dict[GroupName, Counter[Handle
         return None
     if not grant.forced and not is_eligible(txn.state, to):
         return None
+    if failsafe.why_ineligible(txn.state, to, asserted=grant.former_stopped):
+        return None
+    if grant.former_stopped and group.failsafe is not None:
+        txn.put_failsafe(group.name, failsafe.former_stopped(group.failsafe))
     if to.capacity and txn.state.feature_level >= GRANT_RULES_LEVEL:
         # Two concurrent decisions may each have counted on the same spare capacity.
         if group.name not in owned:
@@ -160,10 +165,11 @@ def is_eligible(state: State, session: Session) -> bool:
 
 
 def why_ineligible_by_state(
-    state: State, session: Session, load: int = 0, *, forced: bool = False
+    state: State, session: Session, load: int = 0, *, forced: bool = False, asserted: bool = False
 ) -> str:
     """The part of `ranking.why_ineligible` that apply can check, for a session that has `load`
-    slots. With `forced`, only the rules that an operator cannot override."""
+    slots. With `forced`, only the rules that an operator cannot override. With `asserted`,
+    the operator also declares every earlier primary dead."""
     member = state.members[session.group][session.member]
     if session.refused:
         return f"its session is refused ({session.refused})"
@@ -171,6 +177,8 @@ def why_ineligible_by_state(
         return "it is being removed"
     if at_capacity(session, load):
         return f"it is at its capacity of {session.capacity}"
+    if reason := failsafe.why_ineligible(state, session, asserted=asserted):
+        return reason
     if forced:
         return ""
     if member.drained:

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from coord.core.commands import Command, Ending, EndQuiet, Reasoning, Refuse, SetPause, Transfer
+from coord.core.commands import Command, EndFailsafeWait, Ending, EndQuiet, Reasoning, Refuse, SetPause, Transfer
 from coord.core.events import (
     Ended,
     Event,
@@ -27,7 +27,7 @@ from coord.core.events import (
     SlotsChanged,
     TakenOver,
 )
-from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex
+from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term
 from coord.core.planning import moves
 from coord.core.planning.assignment import OPERATOR_CAUSES, Choice, choose, is_paused, must_hold
 from coord.core.planning.drain_order import DrainQueue
@@ -128,6 +128,8 @@ class Planner:
         """The last pass left expired sessions for the next one."""
         self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
         self._quiet_until_ms: MonoMs | None = None
+        self._former_since_ms: dict[GroupName, tuple[Term, MonoMs]] = {}
+        """Each group's former term in failsafe mode, and when this leader first saw it."""
 
     # ---- input ----
 
@@ -209,6 +211,7 @@ class Planner:
             if group is None:
                 self._decided_ms.pop(name, None)
                 self._timers.pop(name, None)
+                self._former_since_ms.pop(name, None)
                 continue
             if (decided_ms := self._decided_ms.get(name)) is not None:
                 if now_ms < decided_ms + RETRY_MS:
@@ -252,6 +255,11 @@ class Planner:
         for handle, index in view.leases.due():
             session = view.state.sessions[handle]
             name = session.group
+            if view.state.groups[name].failsafe is not None:
+                grace_ms = view.leases.grace_until_ms(session.ttl_ms, session.drift_ppm)
+                if now_ms < grace_ms:
+                    self._wake_at(grace_ms, name)
+                    continue
             if name not in owners:
                 owners[name] = {slot.owner for slot in view.state.groups[name].slots}
             if handle in owners[name]:
@@ -357,6 +365,8 @@ class Planner:
 
     def _plan_group(self, view: View, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms
+        if ended := self._plan_end_failsafe_wait(view, group):
+            return ended
         if group.pause is not None and group.pause.until_ms:
             if not is_paused(group, view.wall_ms):
                 command = SetPause(
@@ -380,6 +390,21 @@ class Planner:
         if recheck_ms is not None:
             self._wake_at(MonoMs(now_ms + recheck_ms), group.name)
         return [Decision(*decision)] if decision else []
+
+    def _plan_end_failsafe_wait(self, view: View, group: Group) -> list[Decision]:
+        """Declares the former primary stopped, once this leader has itself waited for its limit."""
+        record, now_ms = group.failsafe, view.leases.now_ms
+        if record is None or not record.former_term:
+            self._former_since_ms.pop(group.name, None)
+            return []
+        term, since_ms = self._former_since_ms.get(group.name, (Term(0), now_ms))
+        if term != record.former_term:
+            term, since_ms = self._former_since_ms[group.name] = (record.former_term, now_ms)
+        if now_ms < since_ms + record.former_wait_ms:
+            self._wake_at(MonoMs(since_ms + record.former_wait_ms), group.name)
+            return []
+        message = f"{group.name}: the failsafe limit of its former primary has passed"
+        return [Decision(EndFailsafeWait(group=group.name, term=term), message)]
 
     def _fill_vacant(self, view: View, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms

@@ -64,10 +64,12 @@ def _why_ineligible(view: View, group: Group, slot: SlotIndex, session: Session)
     return rank_for(view, group, [slot]).rejections.get(session.member, "")
 
 
-def _check_grantable(view: View, group: Group, slot: SlotIndex, target: Session) -> None:
+def _check_grantable(
+    view: View, group: Group, slot: SlotIndex, target: Session, *, asserted: bool = False
+) -> None:
     """Raises Conflict if a rule that an operator cannot override forbids the grant."""
     load = count_slots(view.state, group, [slot])[target.handle]
-    problem = why_ineligible_by_state(view.state, target, load, forced=True)
+    problem = why_ineligible_by_state(view.state, target, load, forced=True, asserted=asserted)
     if group.deleting:
         raise Conflict(f"group '{group.name}' is being deleted", group=group.name)
     if problem:
@@ -177,7 +179,7 @@ def failover(
         if not _awaits_override(view, group, owner):
             raise Conflict(f"'{to}' is already the primary of '{name}'", group=name, member=to)
         now = False  # It releases the slot, and is granted it again by force.
-    _check_grantable(view, group, slot, target)
+    _check_grantable(view, group, slot, target, asserted=now)
     if not now:
         _check_hold(view, group, slot)
     losses = list_losses(view, group, slot, target, owner, now)
@@ -201,6 +203,7 @@ def failover(
             judged_owner=current.owner,
             to=target.handle,
             forced=True,
+            former_stopped=now and group.failsafe is not None,
         )
     ]
     if owner is not None:
@@ -264,5 +267,10 @@ def list_losses(
         losses.append(
             f"{owner.member} sent a heartbeat {silent_ms} ms ago and may still act as primary "
             f"for {view.leases.left_ms(owner.handle)} ms: only resources that check terms are safe"
+        )
+    if now and (record := group.failsafe) and (record.armed or record.former_term):
+        losses.append(
+            "in failsafe mode, an earlier primary that is still running continues until one of "
+            "the members that it asks for promises learns of the new term"
         )
     return losses

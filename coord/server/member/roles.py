@@ -13,6 +13,7 @@ from coord.api.v1 import member_pb2
 from coord.core.ids import GroupName, Handle, SlotIndex
 from coord.core.state import Group, Session, Slot, State
 from coord.node.port import Coordinator
+from coord.server.member import failsafe
 from coord.wire.api import duration_to_proto, slot_to_proto
 
 LISTED_SLOTS_MAX: Final = 16
@@ -43,6 +44,9 @@ class RoleEncoder:
             for number in slots.owned.get(session.handle, ()):
                 add(slot=number, term=group_slots[number].term)
             message.slots.extend(slots.public_slots)
+            if slots.group.failsafe is not None:
+                state = self._coordinator.state
+                message.failsafe.CopyFrom(failsafe.roles_to_proto(state, slots.group, session))
         return message
 
     def pending_releases(self, session: Session) -> list[member_pb2.ReleaseRequested]:

@@ -19,10 +19,10 @@ from typing import Any, Final
 
 import grpc.aio
 
-from coord.api.v1 import member_pb2, member_pb2_grpc
+from coord.api.v1 import failsafe_pb2, member_pb2, member_pb2_grpc
 from coord.core.ids import NO_SESSION, SessionId
 from coord.core.state import Session
-from coord.errors import CoordError, InvalidArgument, SessionLost, TooMuch
+from coord.errors import CoordError, InvalidArgument, PermissionDenied, SessionLost, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
@@ -261,6 +261,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         elif request.HasField("released"):
             session = SessionId(request.released.session_id)
             await self._await_release(self._sessions.release(request.released), session, outbox)
+        elif request.HasField("failsafe"):
+            await self._report_failsafe(request.failsafe)
         else:
             session = SessionId(request.close.session_id)
             await self._await_release(self._sessions.close(session), session, outbox)
@@ -316,6 +318,15 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
                 self._registry.attach(outbox, opened)
         except CoordError as error:
             outbox.queue_open_failed(request, error)
+
+    async def _report_failsafe(self, report: failsafe_pb2.FailsafeReport) -> None:
+        """The member repeats its report until its roles show the effect."""
+        try:
+            await self._sessions.report_failsafe(report)
+        except (InvalidArgument, PermissionDenied) as error:
+            log.warning("refused a member's failsafe report", extra={"why": error.message})
+        except CoordError:
+            pass
 
     async def _await_release(
         self, operation: Coroutine[Any, Any, None], session: SessionId, outbox: Outbox

@@ -1,11 +1,11 @@
-"""Turns members' requests into commands: open, release, close, witness reports and heirs."""
+"""Turns members' requests into commands: open, release, close, reports and heirs."""
 
 import hashlib
 import hmac
 from dataclasses import replace
 from typing import Final
 
-from coord.api.v1 import member_pb2
+from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.core.commands import Ending, Open, Release, SetHeirs, Transfer
 from coord.core.fsm.transfers import SESSIONS_MAX
 from coord.core.ids import (
@@ -29,6 +29,7 @@ from coord.errors import (
 )
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
+from coord.server.member.failsafe import report_from_proto
 from coord.server.member.ownership import check_owner, owned_session, required_identity
 from coord.server.rpc.auth import current_caller
 from coord.wire.api import NUMBER_MAX, SESSION_ID_BYTES, opening_from_proto
@@ -141,6 +142,14 @@ class SessionCommands:
         """Ends the session of a member that has stopped work. Raises as `release`."""
         handle = (await self._require_session(session)).handle
         await self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
+
+    async def report_failsafe(self, report: failsafe_pb2.FailsafeReport) -> None:
+        """Raises as `release`."""
+        session = await self._require_session(SessionId(report.session_id))
+        request_id = f"member/{self._rng.token(12).hex()}"
+        command = report_from_proto(self._coordinator.state, session, report, request_id)
+        if command is not None:
+            await self._coordinator.submit(command, timeout_ms=session.ttl_ms)
 
     async def end_by_witness(self, request: member_pb2.WitnessRequest) -> bool:
         """Ends a session because its witness reports that the member's process has exited.

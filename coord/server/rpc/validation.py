@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from coord.api.v1 import member_pb2
+from coord.core.failsafe import SUCCESSORS_MAX
 from coord.core.spec import SLOTS_MAX
 from coord.errors import InvalidArgument
 from coord.wire.api import LABELS_MAX, LATEST_MS, NUMBER_MAX, TEXT_MAX
@@ -31,6 +32,7 @@ _ENTRIES_MAX: Final = {
     "Released.slot_terms": SLOTS_MAX,
     "HeirsRequest.heirs": HEIRS_MAX,
     "Lineage.settled": 10_000,
+    "FailsafeReport.unreachable": SUCCESSORS_MAX,
     "ApplyConfigRequest.groups": 10_000,
     "Appointment.within": 32,
     "Appointment.blocked": 32,

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure")
+    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure", "report_failsafe", "end_failsafe_wait")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     BARRIER_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -29,6 +29,8 @@ class Command(_message.Message):
     SET_NODES_FIELD_NUMBER: _ClassVar[int]
     RAISE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     CONFIGURE_FIELD_NUMBER: _ClassVar[int]
+    REPORT_FAILSAFE_FIELD_NUMBER: _ClassVar[int]
+    END_FAILSAFE_WAIT_FIELD_NUMBER: _ClassVar[int]
     found: Found
     barrier: Barrier
     open: Open
@@ -50,7 +52,9 @@ class Command(_message.Message):
     set_nodes: SetNodes
     raise_level: RaiseLevel
     configure: Configure
-    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ...) -> None: ...
+    report_failsafe: ReportFailsafe
+    end_failsafe_wait: EndFailsafeWait
+    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ...) -> None: ...
 
 class RaiseLevel(_message.Message):
     __slots__ = ("level",)
@@ -153,20 +157,22 @@ class Release(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ...) -> None: ...
 
 class Grant(_message.Message):
-    __slots__ = ("group", "slot", "judged_term", "judged_owner", "to", "forced")
+    __slots__ = ("group", "slot", "judged_term", "judged_owner", "to", "forced", "former_stopped")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SLOT_FIELD_NUMBER: _ClassVar[int]
     JUDGED_TERM_FIELD_NUMBER: _ClassVar[int]
     JUDGED_OWNER_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
     FORCED_FIELD_NUMBER: _ClassVar[int]
+    FORMER_STOPPED_FIELD_NUMBER: _ClassVar[int]
     group: str
     slot: int
     judged_term: int
     judged_owner: int
     to: int
     forced: bool
-    def __init__(self, group: _Optional[str] = ..., slot: _Optional[int] = ..., judged_term: _Optional[int] = ..., judged_owner: _Optional[int] = ..., to: _Optional[int] = ..., forced: bool = ...) -> None: ...
+    former_stopped: bool
+    def __init__(self, group: _Optional[str] = ..., slot: _Optional[int] = ..., judged_term: _Optional[int] = ..., judged_owner: _Optional[int] = ..., to: _Optional[int] = ..., forced: bool = ..., former_stopped: bool = ...) -> None: ...
 
 class Reasoning(_message.Message):
     __slots__ = ("group", "cause", "detect_ms", "decide_ms", "evidence", "actor", "verdicts")
@@ -435,3 +441,33 @@ class Configure(_message.Message):
     actor: str
     at_ms: int
     def __init__(self, request_id: _Optional[str] = ..., settings: _Optional[_Union[_record_pb2.Settings, _Mapping]] = ..., previous: _Optional[_Union[_record_pb2.Settings, _Mapping]] = ..., groups: _Optional[_Iterable[_Union[ConfiguredGroup, _Mapping]]] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
+
+class ReportFailsafe(_message.Message):
+    __slots__ = ("request_id", "handle", "incarnation", "address", "certificate", "acknowledged", "lowest_term", "tested", "unreachable")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    HANDLE_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
+    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
+    LOWEST_TERM_FIELD_NUMBER: _ClassVar[int]
+    TESTED_FIELD_NUMBER: _ClassVar[int]
+    UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
+    request_id: str
+    handle: int
+    incarnation: str
+    address: str
+    certificate: bytes
+    acknowledged: int
+    lowest_term: int
+    tested: int
+    unreachable: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, request_id: _Optional[str] = ..., handle: _Optional[int] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., acknowledged: _Optional[int] = ..., lowest_term: _Optional[int] = ..., tested: _Optional[int] = ..., unreachable: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class EndFailsafeWait(_message.Message):
+    __slots__ = ("group", "term")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    term: int
+    def __init__(self, group: _Optional[str] = ..., term: _Optional[int] = ...) -> None: ...

@@ -22,7 +22,7 @@ class Settings(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., epoch: _Optional[int] = ..., lease_default_ms: _Optional[int] = ..., lease_max_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ...) -> None: ...
 
 class GroupSpec(_message.Message):
-    __slots__ = ("slots", "lease_ms", "failover", "failback", "failback_hold_ms", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window_ms", "start_grace_ms", "hold_ms", "release_timeout_ms", "max_moves", "objective_ms", "drill_every_ms", "resume", "probe")
+    __slots__ = ("slots", "lease_ms", "failover", "failback", "failback_hold_ms", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window_ms", "start_grace_ms", "hold_ms", "release_timeout_ms", "max_moves", "objective_ms", "drill_every_ms", "resume", "probe", "failsafe_ms")
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     FAILOVER_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,7 @@ class GroupSpec(_message.Message):
     DRILL_EVERY_MS_FIELD_NUMBER: _ClassVar[int]
     RESUME_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
+    FAILSAFE_MS_FIELD_NUMBER: _ClassVar[int]
     slots: int
     lease_ms: int
     failover: int
@@ -59,7 +60,8 @@ class GroupSpec(_message.Message):
     drill_every_ms: int
     resume: bool
     probe: str
-    def __init__(self, slots: _Optional[int] = ..., lease_ms: _Optional[int] = ..., failover: _Optional[int] = ..., failback: _Optional[int] = ..., failback_hold_ms: _Optional[int] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[int] = ..., max_failovers: _Optional[int] = ..., flap_window_ms: _Optional[int] = ..., start_grace_ms: _Optional[int] = ..., hold_ms: _Optional[int] = ..., release_timeout_ms: _Optional[int] = ..., max_moves: _Optional[int] = ..., objective_ms: _Optional[int] = ..., drill_every_ms: _Optional[int] = ..., resume: bool = ..., probe: _Optional[str] = ...) -> None: ...
+    failsafe_ms: int
+    def __init__(self, slots: _Optional[int] = ..., lease_ms: _Optional[int] = ..., failover: _Optional[int] = ..., failback: _Optional[int] = ..., failback_hold_ms: _Optional[int] = ..., by_progress: bool = ..., max_lag: _Optional[int] = ..., zone_preference: _Optional[int] = ..., max_failovers: _Optional[int] = ..., flap_window_ms: _Optional[int] = ..., start_grace_ms: _Optional[int] = ..., hold_ms: _Optional[int] = ..., release_timeout_ms: _Optional[int] = ..., max_moves: _Optional[int] = ..., objective_ms: _Optional[int] = ..., drill_every_ms: _Optional[int] = ..., resume: bool = ..., probe: _Optional[str] = ..., failsafe_ms: _Optional[int] = ...) -> None: ...
 
 class ReleaseRequest(_message.Message):
     __slots__ = ("to", "cause", "reason", "actor", "asked_index", "asked_at_ms", "forced")
@@ -282,7 +284,7 @@ class Transition(_message.Message):
     def __init__(self, index: _Optional[int] = ..., group: _Optional[str] = ..., at_ms: _Optional[int] = ..., cause: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., move_count: _Optional[int] = ..., detect_ms: _Optional[int] = ..., decide_ms: _Optional[int] = ..., acknowledged_ms: _Optional[int] = ..., evidence: _Optional[str] = ..., actor: _Optional[str] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file")
+    __slots__ = ("name", "spec", "generation", "slots", "pause", "deleting", "created_at_ms", "data", "heirs", "progress", "lineage", "from_file", "failsafe")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -295,6 +297,7 @@ class Group(_message.Message):
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     LINEAGE_FIELD_NUMBER: _ClassVar[int]
     FROM_FILE_FIELD_NUMBER: _ClassVar[int]
+    FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -307,7 +310,52 @@ class Group(_message.Message):
     progress: int
     lineage: Lineage
     from_file: GroupSpec
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ...) -> None: ...
+    failsafe: Failsafe
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., deleting: bool = ..., created_at_ms: _Optional[int] = ..., data: _Optional[str] = ..., heirs: _Optional[_Iterable[str]] = ..., progress: _Optional[int] = ..., lineage: _Optional[_Union[Lineage, _Mapping]] = ..., from_file: _Optional[_Union[GroupSpec, _Mapping]] = ..., failsafe: _Optional[_Union[Failsafe, _Mapping]] = ...) -> None: ...
+
+class Successor(_message.Message):
+    __slots__ = ("member", "session", "incarnation", "address", "certificate", "promise_ms", "since")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
+    PROMISE_MS_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    member: str
+    session: int
+    incarnation: str
+    address: str
+    certificate: bytes
+    promise_ms: int
+    since: int
+    def __init__(self, member: _Optional[str] = ..., session: _Optional[int] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., certificate: _Optional[bytes] = ..., promise_ms: _Optional[int] = ..., since: _Optional[int] = ...) -> None: ...
+
+class Failsafe(_message.Message):
+    __slots__ = ("version", "confirmed", "successors", "limit_ms", "armed", "former_term", "former_member", "former_wait_ms", "former_promise_ms", "tested", "unreachable")
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSORS_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_MS_FIELD_NUMBER: _ClassVar[int]
+    ARMED_FIELD_NUMBER: _ClassVar[int]
+    FORMER_TERM_FIELD_NUMBER: _ClassVar[int]
+    FORMER_MEMBER_FIELD_NUMBER: _ClassVar[int]
+    FORMER_WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    FORMER_PROMISE_MS_FIELD_NUMBER: _ClassVar[int]
+    TESTED_FIELD_NUMBER: _ClassVar[int]
+    UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
+    version: int
+    confirmed: int
+    successors: _containers.RepeatedCompositeFieldContainer[Successor]
+    limit_ms: int
+    armed: bool
+    former_term: int
+    former_member: str
+    former_wait_ms: int
+    former_promise_ms: int
+    tested: int
+    unreachable: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, version: _Optional[int] = ..., confirmed: _Optional[int] = ..., successors: _Optional[_Iterable[_Union[Successor, _Mapping]]] = ..., limit_ms: _Optional[int] = ..., armed: bool = ..., former_term: _Optional[int] = ..., former_member: _Optional[str] = ..., former_wait_ms: _Optional[int] = ..., former_promise_ms: _Optional[int] = ..., tested: _Optional[int] = ..., unreachable: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Lineage(_message.Message):
     __slots__ = ("term", "sequence", "writer", "position", "confirmed", "settled")

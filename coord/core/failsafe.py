@@ -1,0 +1,184 @@
+"""The coordinator's rules for failsafe mode, as functions of a group's `Failsafe` record.
+
+In failsafe mode a primary outlasts its lease for as long as every other member of the successor set
+promises it not to take over (`coord.client.failsafe`). The coordinator's part is to grant the slot
+only to a member that such a primary has to ask. That member waits until its promises have ended.
+
+- A successor is *confirmed* once every primary that may be running knows of it: the owner has
+  acknowledged a version of the set that contains it, or no primary can be extending its lease.
+- An owner whose session expires may still be running. It is the *former primary* until a confirmed
+  successor reports that its promises have ended, the failsafe limit has passed, or an operator
+  declares it dead.
+
+tools/model/failsafe.pml is a model of these rules. The messages of `why_ineligible` can be stored
+in the replicated state and cannot be reworded (see `coord.core.fsm`).
+"""
+
+from dataclasses import replace
+
+from coord.core.ids import NO_SESSION, LogIndex, MemberId, Term
+from coord.core.leases import expiry_wait_ms
+from coord.core.state import Failsafe, Group, GroupSpec, Session, State, Successor
+
+SUCCESSORS_MAX = 16
+"""The primary needs a promise from each of them, and every change is sent to all of them."""
+
+
+def find(record: Failsafe, member: MemberId) -> Successor | None:
+    return next((entry for entry in record.successors if entry.member == member), None)
+
+
+def is_registered(record: Failsafe, session: Session) -> bool:
+    """Whether this session has reported its incarnation."""
+    return any(entry.session == session.handle for entry in record.successors)
+
+
+def has_room(state: State, record: Failsafe, member: MemberId) -> bool:
+    """Whether the member can register, if necessary in place of one that has no session."""
+    others = [entry for entry in record.successors if entry.member != member]
+    return sum(entry.session in state.sessions for entry in others) < SUCCESSORS_MAX
+
+
+def why_ineligible(state: State, session: Session, *, asserted: bool = False) -> str:
+    """Why failsafe mode forbids a grant to this session. Empty if it does not. `asserted`: an
+    operator declares every earlier primary dead."""
+    record = state.groups[session.group].failsafe
+    if record is None:
+        return ""
+    entry = find(record, session.member)
+    if entry is None or entry.session != session.handle:
+        if not has_room(state, record, session.member):
+            return f"a group in failsafe mode has at most {SUCCESSORS_MAX} successors"
+        return (
+            "it has not registered for failsafe mode (its SDK or agent is older, or cannot open "
+            "its port: see its log)"
+        )
+    if asserted or entry.since <= record.confirmed:
+        return ""
+    if not record.former_term:
+        return "the primary has yet to acknowledge it as a successor in failsafe mode"
+    return (
+        f"{record.former_member or 'an earlier primary'} may still be running in failsafe mode, "
+        f"for up to {record.former_wait_ms // 1000} s, and does not know this process; if it has "
+        f"certainly stopped: coordctl failover {session.group} --to {session.member} --now"
+    )
+
+
+def why_exposed(state: State, group: Group) -> str:
+    """Why the primary of a group in failsafe mode would stop if the nodes failed now. Empty if it
+    would continue."""
+    record, owner = group.failsafe, state.owner_of(group.name)
+    if record is None or not group.spec.failsafe_ms:
+        return "failsafe mode is off"
+    if owner is None:
+        return "it has no primary"
+    if not is_registered(record, owner):
+        return f"its primary {owner.member} is not a successor: {why_ineligible(state, owner)}"
+    for entry in record.successors:
+        if entry.session not in state.sessions:
+            return (
+                f"{entry.member} is a possible successor and has no session; start it, or run: "
+                f"coordctl member remove {group.name} {entry.member}"
+            )
+    if record.tested != record.version:
+        return f"{owner.member} has not yet tested its links to the other members"
+    failed = [entry for entry in record.successors if entry.member in record.unreachable]
+    if failed:
+        links = ", ".join(f"{entry.member} at {entry.address}" for entry in failed)
+        return f"{owner.member} gets no answer from {links}; open that port, or set failsafe_address"
+    return ""
+
+
+# ---- transitions. `Transaction.put_failsafe` stores their results. ----
+
+
+def settle(record: Failsafe, spec: GroupSpec) -> Failsafe | None:
+    """While no primary can be extending its lease, no change needs an acknowledgement."""
+    if record.armed or record.former_term:
+        return record
+    if not spec.failsafe_ms:
+        return None
+    return replace(record, confirmed=record.version, limit_ms=spec.failsafe_ms)
+
+
+def limit_changed(group: Group, index: LogIndex) -> Failsafe:
+    """The owner may go on with the old limit until it has acknowledged the new one."""
+    record = group.failsafe or Failsafe()
+    owner = group.slots[0].owner
+    registered = owner != NO_SESSION and any(entry.session == owner for entry in record.successors)
+    return replace(
+        record,
+        version=index,
+        limit_ms=max(record.limit_ms, group.spec.failsafe_ms),
+        armed=record.armed or registered,
+    )
+
+
+def registered(state: State, record: Failsafe, new: Successor, *, is_owner: bool) -> Failsafe:
+    """Adds or replaces a member's entry. `new.since` is the present log index."""
+    version, old = new.since, find(record, new.member)
+    if old is not None and old.incarnation == new.incarnation:
+        new = replace(new, since=old.since)
+    others = [entry for entry in record.successors if entry.member != new.member]
+    if len(others) >= SUCCESSORS_MAX:
+        others.remove(next(entry for entry in others if entry.session not in state.sessions))
+    return replace(
+        record, version=version, successors=(*others, new), armed=record.armed or is_owner
+    )
+
+
+def removed(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:
+    """Needs no acknowledgement: a primary that still asks this member only asks too many."""
+    others = tuple(entry for entry in record.successors if entry.member != member)
+    return record if others == record.successors else replace(record, version=index, successors=others)
+
+
+def acknowledged(record: Failsafe, spec: GroupSpec, version: LogIndex) -> Failsafe:
+    """The owner uses this version or a later one, and no earlier promise extends its lease."""
+    if record.former_term or not record.confirmed < version <= record.version:
+        return record
+    if version < record.version:
+        return replace(record, confirmed=version)
+    limit_ms = spec.failsafe_ms
+    return replace(record, confirmed=version, limit_ms=limit_ms, armed=record.armed and limit_ms > 0)
+
+
+def owner_expired(record: Failsafe, owner: Session, term: Term) -> Failsafe:
+    """The owner's session has ended without any proof that it has stopped."""
+    if not record.armed:
+        return record
+    wait_ms = expiry_wait_ms(record.limit_ms, owner.drift_ppm)
+    promise_ms = expiry_wait_ms(owner.ttl_ms, owner.drift_ppm)
+    return replace(
+        record,
+        former_term=term,
+        former_member=MemberId("") if record.former_term else owner.member,
+        former_wait_ms=max(record.former_wait_ms, wait_ms),
+        former_promise_ms=max(record.former_promise_ms, promise_ms),
+    )
+
+
+def vacated(record: Failsafe) -> Failsafe:
+    return replace(record, armed=False, tested=LogIndex(0), unreachable=())
+
+
+def former_stopped(record: Failsafe) -> Failsafe:
+    return replace(
+        record,
+        former_term=Term(0),
+        former_member=MemberId(""),
+        former_wait_ms=0,
+        former_promise_ms=0,
+    )
+
+
+def restored(record: Failsafe, state: State, first_term: Term, drift_ppm: int) -> Failsafe:
+    """The backup's successor set may be stale, so no member can prove that the old cluster's last
+    primary has stopped. Only the limit or an operator ends the wait."""
+    return Failsafe(
+        version=state.applied,
+        limit_ms=record.limit_ms,
+        former_term=first_term,
+        former_wait_ms=max(record.former_wait_ms, expiry_wait_ms(record.limit_ms, drift_ppm)),
+        former_promise_ms=state.quiet_ms,
+    )
