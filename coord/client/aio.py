@@ -16,6 +16,7 @@ from coord.client.channel import Tls, Token, endpoints_or_default
 from coord.client.directory import NodeDirectory
 from coord.client.discovery import Client
 from coord.client.driver import SessionDriver, closed_error
+from coord.client.failsafe.addresses import Addresses
 from coord.client.records import HEALTH, Grant, Primary
 from coord.client.registration import Registration
 from coord.client.session import UNCONFIRMED_MAX, LeaseTracker
@@ -89,6 +90,8 @@ class Member(MemberAliases):
         rng: RandomSource | None = None,
         tracker: LeaseTracker | None = None,
         end_stuck_callbacks: bool = True,
+        failsafe_address: str = "",
+        failsafe_listen: str = "",
     ) -> None:
         """`endpoints` defaults to the environment variable COORD_ENDPOINTS (comma separated).
 
@@ -105,6 +108,9 @@ class Member(MemberAliases):
         - `tracker` is for a process that continues another's session (see `handoff.py`).
         - With `end_stuck_callbacks=False`, code that does not stop is neither cancelled again nor
           ends the process. The member stays out of the group until that code returns.
+        - `failsafe_address` (HOST or HOST:PORT) is where the other members reach this one if the
+          group is in failsafe mode. The default is a free port, on this host's address towards the
+          nodes. `failsafe_listen` is the address to bind if that differs, as behind NAT.
         """
         callbacks = {"on_promote": on_promote, "on_demote": on_demote, "on_at_risk": on_at_risk}
         for name, callback in callbacks.items():
@@ -125,6 +131,7 @@ class Member(MemberAliases):
         self._report = member_pb2.Beat(health=HEALTH["healthy"])
         self._tracker = tracker
         self._end_stuck_callbacks = end_stuck_callbacks
+        self._failsafe = Addresses(failsafe_address, failsafe_listen)
         self._driver: SessionDriver | None = None
         self._start_lock = asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
@@ -173,6 +180,11 @@ class Member(MemberAliases):
         positive while the work on a slot that is being released stops."""
         return 0 if self._driver is None else self._driver.ownership.left_ms()
 
+    def in_failsafe(self) -> bool:
+        """Whether this member is primary only because the other members promise not to take over,
+        while no heartbeat is acknowledged."""
+        return self._driver is not None and self._driver.in_failsafe()
+
     @property
     def lease_ms(self) -> int:
         """The lease duration of the current session."""
@@ -180,7 +192,7 @@ class Member(MemberAliases):
 
     def set_update_callback(self, call: Callable[[], object]) -> None:
         """Runs `call` after each message from the coordinator, which may have extended the lease or
-        named another primary."""
+        named another primary, and when promises extend the lease in failsafe mode."""
         check_callback("the update callback", call)
         self._require_driver().on_update = call
 
@@ -346,6 +358,7 @@ class Member(MemberAliases):
             on_at_risk=on_at_risk,
             tracker=self._tracker or LeaseTracker(UNCONFIRMED_MAX),
             end_stuck_callbacks=self._end_stuck_callbacks,
+            failsafe=self._failsafe,
         )
         self._driver.report = self._report
         try:

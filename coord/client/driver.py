@@ -17,6 +17,10 @@ from coord.api.v1 import member_pb2
 from coord.client import drill
 from coord.client.backoff import PromotionBackoff
 from coord.client.callbacks import Callback, Callbacks
+from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.driver import FailsafeDriver
+from coord.client.failsafe.messages import report_to_proto, view_from_proto
+from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
 from coord.client.ownership import Ownership
 from coord.client.predecessor import Predecessor, observe
@@ -86,6 +90,7 @@ class SessionDriver:
         on_at_risk: Callback | None,
         tracker: LeaseTracker | None = None,
         end_stuck_callbacks: bool = True,
+        failsafe: Addresses | None = None,
     ) -> None:
         self._open_request = open_request
         self._name = f"{open_request.group}/{open_request.member}"
@@ -111,11 +116,19 @@ class SessionDriver:
             on_connected=self._resend,
             on_error=self._handle_open_error,
         )
+        self._failsafe = FailsafeDriver(
+            open_request.group,
+            open_request.member,
+            failsafe or Addresses(),
+            self._tracker,
+            pool,
+            self._run_actions,
+        )
         self.report = member_pb2.Beat()
         """The health, detail and progress that each heartbeat carries."""
         self.owners: dict[int, Primary] = {}
         self.on_update: Callable[[], object] | None = None
-        """Called after each message from the coordinator has been handled."""
+        """Called after each message from the coordinator, and when promises extend the lease."""
         self.perform_drill: Callable[[str, int, str], object] = drill.perform
         self.leaving = False
         self.closed = False
@@ -133,6 +146,7 @@ class SessionDriver:
         self._pending_close: SendClose | None = None
         self._open_error: CoordError | None = None
         self._last_error = "no answer"
+        self._extended_ms = 0
         self._first_open = True
         self._open_timeouts = 0
         """Consecutive nodes that did not open a session in time."""
@@ -145,6 +159,7 @@ class SessionDriver:
         await self._pool.load_credentials(timeout_ms)
         if isinstance(self._tracker, HandoffTracker):
             self._run_actions(self._tracker.resume(self._now()))
+            self._failsafe.follow_roles()
         if self._tracker.session is None:
             self._request_session()
         else:
@@ -219,6 +234,7 @@ class SessionDriver:
             if timer is not None:
                 timer.cancel()
         self.callbacks.close()
+        await self._failsafe.close()
         await self._streams.close()
         await self._pool.close()
 
@@ -260,6 +276,10 @@ class SessionDriver:
 
     def simulate_partition(self, for_ms: int) -> None:
         self._streams.simulate_partition(for_ms)
+        self._failsafe.partition_until_ms = self._now() + for_ms
+
+    def in_failsafe(self) -> bool:
+        return not self.ownership.inherited and self._tracker.in_failsafe(self._now())
 
     def expedite_heartbeat(self) -> None:
         self._run_actions(self._tracker.expedite_heartbeat(self._now()))
@@ -296,10 +316,22 @@ class SessionDriver:
             wait_s = max(0, self._released_at + batch_ms - self._now()) / 1000
             self._release_timer = asyncio.get_running_loop().call_later(wait_s, self._send_released)
         self._schedule_tick()
+        if self._tracker.failsafe.view is not None:
+            self._follow_extension()
         while self._pending_logs:
             level, message, args = self._pending_logs.popleft()
             # Queued behind the first step of callbacks that are coroutines.
             asyncio.get_running_loop().call_soon(log.log, level, message, *args)
+
+    def _follow_extension(self) -> None:
+        """Promises extend the lease without any message from the coordinator."""
+        extended_ms = self._tracker.failsafe.extended_ms
+        if extended_ms != self._extended_ms:
+            self._extended_ms = extended_ms
+            self._notify_waiters()
+            if self.on_update is not None:
+                self.callbacks.notify("the update callback", self.on_update)
+        self._failsafe.log_changes()
 
     def _execute(self, action: Action) -> None:
         match action:
@@ -331,6 +363,10 @@ class SessionDriver:
                 self._request_session()
             case LogWarning(text):
                 self._log(logging.WARNING, "%s: %s", self._name, text)
+            case AskPromise():
+                self._failsafe.ask(action)
+            case SendFailsafeReport():
+                self._streams.send(member_pb2.SessionRequest(failsafe=report_to_proto(action)))
             case _:
                 assert_never(action)
 
@@ -405,7 +441,11 @@ class SessionDriver:
             case "roles":
                 roles = response.roles
                 owned = {entry.slot: entry.term for entry in roles.owned}
-                self._run_actions(tracker.roles(now, roles.session_id, roles.index, owned))
+                view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
+                actions = tracker.roles(now, roles.session_id, roles.index, owned, view)
+                if not self.closed:
+                    self._failsafe.follow_roles()
+                self._run_actions(actions)
                 owners = (primary_from_proto(slot) for slot in roles.slots)
                 self.owners = {owner.slot: owner for owner in owners if owner}
             case "release_requested":

@@ -11,9 +11,11 @@ new process continue under the same terms. The rules of `session.py` hold across
 """
 
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Self, TypeAlias
 
+from coord.client.failsafe.handoff import FailsafeHandoff
+from coord.client.failsafe.links import Endpoint
 from coord.client.session import Action, Authority, LeaseTracker, Promote
 
 Pairs: TypeAlias = tuple[tuple[int, int], ...]
@@ -39,9 +41,12 @@ class SessionHandoff:
     unconfirmed: Pairs
     highest: Pairs
     given_up: Pairs
+    failsafe: FailsafeHandoff | None = None
 
     def to_json(self) -> dict[str, Any]:
-        return asdict(self)
+        data = asdict(replace(self, failsafe=None))
+        del data["failsafe"]  # Releases without failsafe mode refuse the key.
+        return data | ({"failsafe": self.failsafe.to_json()} if self.failsafe else {})
 
     @classmethod
     def from_json(cls, data: dict[str, Any]) -> Self:
@@ -50,7 +55,8 @@ class SessionHandoff:
             for name, value in data.items()
             if isinstance(value, list | tuple)
         }
-        return cls(**(data | pairs))
+        failsafe = FailsafeHandoff.from_json(data["failsafe"]) if "failsafe" in data else None
+        return cls(**(data | pairs | {"failsafe": failsafe}))
 
 
 class HandoffTracker(LeaseTracker):
@@ -71,6 +77,8 @@ class HandoffTracker(LeaseTracker):
         self._inherited = inherited
         self._until_ms = until_ms
         self._era = 0
+        self.endpoint: Endpoint | None = None
+        """The member's failsafe port, which the next process opens again."""
 
     def resume(self, now: int) -> list[Action]:
         """Continues the inherited session, if there is one.
@@ -94,6 +102,12 @@ class HandoffTracker(LeaseTracker):
             self._terms.update(handoff.terms)
             self._unconfirmed.update(handoff.unconfirmed)
             self.authority = Authority(self._until_ms, self._terms)
+        if (saved := handoff.failsafe) is not None:
+            self.endpoint = saved.endpoint
+            self.failsafe.update(self.session, saved.view, is_owner=bool(handoff.terms))
+            if handoff.terms and saved.extension_ms:
+                self._deadline = self._until_ms - saved.extension_ms
+                self.failsafe.extended_ms = self._until_ms
         promotions: list[Action] = [Promote(slot, term) for slot, term in handoff.terms]
         return promotions + self._due(now)
 
@@ -121,4 +135,12 @@ class HandoffTracker(LeaseTracker):
             unconfirmed=tuple(self._unconfirmed.items()),
             highest=tuple(self._highest.items()),
             given_up=tuple(self._given_up.items()),
+            failsafe=self._failsafe_state(),
         )
+
+    def _failsafe_state(self) -> FailsafeHandoff | None:
+        view = self.failsafe.view
+        if view is None or not self.failsafe.is_current(self.session):
+            return None
+        extension_ms = self.failsafe.extended_ms - (self._deadline or 0) if self._terms else 0
+        return FailsafeHandoff(view, self.endpoint, max(0, extension_ms))

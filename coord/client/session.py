@@ -8,7 +8,8 @@ The rules:
 
 1. A heartbeat's time is read BEFORE it is sent. Its acknowledgement, whenever it arrives, extends
    the lease to that time + ttl * (1 - drift). Nothing else extends it: not the arrival time of a
-   reply, not opening a session, not being granted a slot.
+   reply, not opening a session, not being granted a slot. The one exception is failsafe mode
+   (`failsafe/tracker.py`).
 2. The member is primary of a slot while it holds a term for it AND the lease is valid. A broken
    stream or a cluster without a leader revokes nothing; only the clock does.
 3. When the lease runs out, the terms held are lost for good. A late acknowledgement extends the
@@ -31,6 +32,14 @@ from itertools import islice
 from math import inf
 from typing import TypeAlias
 
+from coord.client.failsafe.tracker import (
+    FailsafeAction,
+    FailsafeTracker,
+    FailsafeView,
+    LeaseFacts,
+    Listener,
+    Peer,
+)
 from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms
 
@@ -120,7 +129,15 @@ class LogWarning:
 
 
 Action: TypeAlias = (
-    SendHeartbeat | Promote | Demote | WarnAtRisk | SendReleased | SendClose | Reopen | LogWarning
+    SendHeartbeat
+    | Promote
+    | Demote
+    | WarnAtRisk
+    | SendReleased
+    | SendClose
+    | Reopen
+    | LogWarning
+    | FailsafeAction
 )
 
 
@@ -233,10 +250,15 @@ class LeaseTracker:
         self._closing = False
         self._reopen: str | None = None
         self._refused_session: bytes | None = None
+        self.failsafe = FailsafeTracker()
 
     def is_primary(self, slot: int, now: int) -> bool:
         """Rule 2: only compares the lease deadline with `now`."""
         return self.authority.term(slot, now) is not None
+
+    def in_failsafe(self, now: int) -> bool:
+        """Whether the member is primary only because of the other members' promises."""
+        return self.is_primary(0, now) and now >= (self._deadline or 0)
 
     @property
     def stopping(self) -> Collection[int]:
@@ -247,7 +269,8 @@ class LeaseTracker:
         """When to call `tick` unless another event comes first. None: no timer is needed."""
         times = []
         if self._sending:
-            times = [at for at in (self._heartbeat_at, self._hedge_at) if at is not None]
+            due = (self._heartbeat_at, self._hedge_at, self.failsafe.wake_at)
+            times = [at for at in due if at is not None]
         if self.authority.terms:
             times.append(self.authority.until_ms)
             if not self._warned:
@@ -282,9 +305,10 @@ class LeaseTracker:
         actions = self._expire(now)
         sent = self._sent.get(sequence) if session == self.session else None
         if sent is not None:
-            until = holder_deadline_ms(sent.at_ms, self.lease_ms, self._drift_ppm)
+            until: int = holder_deadline_ms(sent.at_ms, self.lease_ms, self._drift_ppm)
             self._deadline = until if self._deadline is None else max(self._deadline, until)
-            self.authority = replace(self.authority, until_ms=self._deadline)
+            until = max(self._deadline, self.failsafe.extended_ms)
+            self.authority = replace(self.authority, until_ms=until)
             self._sent = {
                 number: heartbeat for number, heartbeat in self._sent.items() if number > sequence
             }
@@ -293,15 +317,23 @@ class LeaseTracker:
                     del self._unconfirmed[slot]
             newest = next(reversed(self._sent.values()), None)
             self._hedge_at = newest.at_ms + self.heartbeat_ms // 2 if newest else None
-            self._warned = self._warned and self._deadline - now <= self.lease_ms // 3
+            self._warned = self._warned and until - now <= self.lease_ms // 3
         return actions + self._due(now)
 
-    def roles(self, now: int, session: bytes, index: int, owned: Mapping[int, int]) -> list[Action]:
+    def roles(
+        self,
+        now: int,
+        session: bytes,
+        index: int,
+        owned: Mapping[int, int],
+        failsafe: FailsafeView | None = None,
+    ) -> list[Action]:
         """The coordinator listed all slots that the session owns (slot -> term) at log `index`."""
         actions = self._expire(now)
         if session != self.session or index < self._index:
             return actions + self._due(now)
         self._index = index
+        self.failsafe.update(session, failsafe, is_owner=bool(owned))
         self._offered = {}
         for slot, term in owned.items():
             highest = self._highest.get(slot, 0)
@@ -404,6 +436,22 @@ class LeaseTracker:
         self._heartbeat_at = min(self._heartbeat_at, max(now, last + URGENT_MS))
         return self.tick(now)
 
+    def listening(self, now: int, listener: Listener) -> list[Action]:
+        """The member's failsafe port is open."""
+        self.failsafe.listening(now, listener)
+        return self.tick(now)
+
+    def promised(self, now: int, round_: int, peer: Peer) -> list[Action]:
+        """A peer agreed to an `AskPromise`. Rule 3 applies first: expired terms stay lost."""
+        actions = self._expire(now)
+        self.failsafe.answered(now, round_, peer)
+        return actions + self._due(now)
+
+    def promise(self, now: int, peer: Peer, term: int, duration_ms: int) -> str:
+        """Answers a peer's request: returns why it is refused, or nothing."""
+        working = bool(self.authority.terms or self.stopping)
+        return self.failsafe.promise(now, peer, term, duration_ms, working=working)
+
     def leave(self, now: int) -> list[Action]:
         """Gives up all slots, then closes the session. The tracker cannot be used again."""
         actions = self._expire(now)
@@ -422,6 +470,8 @@ class LeaseTracker:
         self._expected_at = None
         if self.authority.terms and now >= self.authority.until_ms:
             why = "the lease ran out: no heartbeat was acknowledged in time"
+            if detail := self.failsafe.why_not_extended(self._lease_facts()):
+                why = f"{why}, and {detail}"
             actions += self._give_up(now, list(self.authority.terms), why)
         return actions
 
@@ -436,6 +486,8 @@ class LeaseTracker:
                 actions += self._send_heartbeat(now)
             if self._hedge_at is not None and now >= self._hedge_at:
                 actions += self._send_heartbeat(now, hedge=True)
+            if self.failsafe.view is not None:
+                actions += self._run_failsafe(now)
         left = self.authority.until_ms - now
         if self.authority.terms and not self._warned and left <= self.lease_ms // 3:
             self._warned = True
@@ -443,8 +495,29 @@ class LeaseTracker:
         self._expected_at = self.wake_at()
         return actions
 
+    def _run_failsafe(self, now: int) -> list[Action]:
+        actions: list[Action] = [*self.failsafe.due(now, self._lease_facts())]
+        until = self.failsafe.extended_ms
+        if self.authority.terms and until > self.authority.until_ms:
+            self.authority = replace(self.authority, until_ms=until)
+            self._warned = self._warned and until - now <= self.lease_ms // 3
+        return actions
+
+    def _lease_facts(self) -> LeaseFacts:
+        return LeaseFacts(
+            session=self.session or b"",
+            term=self._terms.get(0),
+            stopping=bool(self.stopping),
+            deadline_ms=self._deadline,
+            lease_ms=self.lease_ms,
+            heartbeat_ms=self.heartbeat_ms,
+            drift_ppm=self._drift_ppm,
+        )
+
     def _promote(self, now: int) -> list[Action]:
         if not self._candidates or self._leaving or self._deadline is None or now >= self._deadline:
+            return []
+        if not self.failsafe.may_take_up(now):
             return []
         taken: dict[int, int] = {}
         while self._candidates and len(self._unconfirmed) + len(taken) < self._unconfirmed_max:
@@ -452,6 +525,7 @@ class LeaseTracker:
             if slot in self._offered and slot not in self.stopping and slot not in self._deferred:
                 taken[slot] = self._offered.pop(slot)
         if taken:
+            self.failsafe.term_started()
             self._terms.update(taken)
             self.authority = Authority(self._deadline, self._terms)
             self._unconfirmed.update(taken)

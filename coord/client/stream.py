@@ -12,6 +12,8 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
+from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.links import Answer, GrpcLinks, Links
 from coord.client.pool import NodeChannels
 from coord.errors import CoordError, Unavailable
 from coord.logqueue import sdk_logger
@@ -36,6 +38,12 @@ class ChannelPool(NodeChannels):
 
     def stream(self, endpoint: str, on_message: "OnMessage", on_end: "OnEnd") -> "SessionStream":
         return SessionStream(self, endpoint, on_message, on_end)
+
+    def failsafe_links(
+        self, group: str, member: str, addresses: Addresses, answer: Answer
+    ) -> Links:
+        """A member's connections to the other members of its group."""
+        return GrpcLinks(group, member, addresses, self._rng, answer)
 
 
 class SessionStream:

@@ -49,6 +49,8 @@ class MemberOptions(TypedDict, total=False):
     rng: RandomSource | None
     tracker: LeaseTracker | None
     end_stuck_callbacks: bool
+    failsafe_address: str
+    failsafe_listen: str
 
 
 class ClientOptions(TypedDict, total=False):
@@ -198,6 +200,11 @@ class Member(SyncMemberAliases):
     def lease_left_ms(self) -> int:
         """How long this member keeps its slots if no further heartbeat is acknowledged."""
         return self._member.lease_left_ms()
+
+    def in_failsafe(self) -> bool:
+        """Whether this member is primary only because the other members promise not to take
+        over."""
+        return self._member.in_failsafe()
 
     def primary(self, slot: int = 0) -> Primary | None:
         """The slot's owner as last reported to this member; may be stale."""

@@ -85,7 +85,9 @@ def why_exposed(state: State, group: Group) -> str:
     failed = [entry for entry in record.successors if entry.member in record.unreachable]
     if failed:
         links = ", ".join(f"{entry.member} at {entry.address}" for entry in failed)
-        return f"{owner.member} gets no answer from {links}; open that port, or set failsafe_address"
+        return (
+            f"{owner.member} gets no answer from {links}; open that port, or set failsafe_address"
+        )
     return ""
 
 
@@ -130,7 +132,9 @@ def registered(state: State, record: Failsafe, new: Successor, *, is_owner: bool
 def removed(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:
     """Needs no acknowledgement: a primary that still asks this member only asks too many."""
     others = tuple(entry for entry in record.successors if entry.member != member)
-    return record if others == record.successors else replace(record, version=index, successors=others)
+    return (
+        record if others == record.successors else replace(record, version=index, successors=others)
+    )
 
 
 def acknowledged(record: Failsafe, spec: GroupSpec, version: LogIndex) -> Failsafe:
@@ -140,7 +144,9 @@ def acknowledged(record: Failsafe, spec: GroupSpec, version: LogIndex) -> Failsa
     if version < record.version:
         return replace(record, confirmed=version)
     limit_ms = spec.failsafe_ms
-    return replace(record, confirmed=version, limit_ms=limit_ms, armed=record.armed and limit_ms > 0)
+    return replace(
+        record, confirmed=version, limit_ms=limit_ms, armed=record.armed and limit_ms > 0
+    )
 
 
 def owner_expired(record: Failsafe, owner: Session, term: Term) -> Failsafe:

@@ -50,7 +50,7 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed, TakenOver
-from coord.core.fsm import admin, failsafe, configure, restore, transfers
+from coord.core.fsm import admin, configure, failsafe, restore, transfers
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import Handle, LogIndex
 from coord.core.state import REQUESTS_KEPT, Outcome, State, Transition

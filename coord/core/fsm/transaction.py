@@ -11,7 +11,15 @@ from dataclasses import replace
 from coord.core import failsafe, history
 from coord.core.audit import append_entry
 from coord.core.commands import Reasoning
-from coord.core.events import Ended, Event, FailsafeChanged, GroupChanged, Moved, Opened, SlotsChanged
+from coord.core.events import (
+    Ended,
+    Event,
+    FailsafeChanged,
+    GroupChanged,
+    Moved,
+    Opened,
+    SlotsChanged,
+)
 from coord.core.ids import (
     NO_SESSION,
     TERM_COUNTER_BITS,

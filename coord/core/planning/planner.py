@@ -16,7 +16,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from coord.core.commands import Command, EndFailsafeWait, Ending, EndQuiet, Reasoning, Refuse, SetPause, Transfer
+from coord.core.commands import (
+    Command,
+    EndFailsafeWait,
+    Ending,
+    EndQuiet,
+    Reasoning,
+    Refuse,
+    SetPause,
+    Transfer,
+)
 from coord.core.events import (
     Ended,
     Event,

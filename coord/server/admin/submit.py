@@ -6,11 +6,11 @@ machine would refuse.
 
 from typing import Any, Protocol
 
-from coord.core.commands import Command
+from coord.core.commands import Command, Configure, PutGroup
 from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex, WallMs
-from coord.core.state import State
-from coord.errors import error_from_name
+from coord.core.state import FAILSAFE_LEVEL, State
+from coord.errors import Conflict, error_from_name
 from coord.node.port import Coordinator
 from coord.ports import Clock, RandomSource
 from coord.server.rpc.dispatch import Call
@@ -42,6 +42,8 @@ class CommandSubmitter:
 
     async def submit(self, command: Command, call: Call, *, dry_run: bool) -> State:
         """Returns the state after the command. Raises the error of a rejected command."""
+        if _uses_failsafe(command):
+            await self._require_failsafe_level()
         state = self._coordinator.state
         if not dry_run:
             await self._coordinator.submit(command, timeout_ms=call.timeout_ms)
@@ -53,3 +55,21 @@ class CommandSubmitter:
         if outcome.error:
             raise error_from_name(outcome.error, outcome.message)
         return simulated
+
+    async def _require_failsafe_level(self) -> None:
+        """An older node would apply the command without the setting, and its state would differ."""
+        if self._coordinator.state.feature_level < FAILSAFE_LEVEL:
+            await self._coordinator.read_barrier()  # This node may lag.
+        if self._coordinator.state.feature_level < FAILSAFE_LEVEL:
+            raise Conflict(
+                f"failsafe mode needs every node to have run with feature level {FAILSAFE_LEVEL}: "
+                f"upgrade and start all nodes, then try again"
+            )
+
+
+def _uses_failsafe(command: Command) -> bool:
+    if isinstance(command, Configure):
+        return any(
+            group.spec.failsafe_ms or group.from_file.failsafe_ms for group in command.groups
+        )
+    return isinstance(command, PutGroup) and command.spec.failsafe_ms > 0

@@ -1,0 +1,145 @@
+"""Connects a member's failsafe rules to its links: opens them when the group needs them, sends
+requests for promises, and answers those of the primary."""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from coord.api.v1 import failsafe_pb2
+from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.links import Links
+from coord.client.failsafe.messages import request_to_proto
+from coord.client.failsafe.tracker import AskPromise, Peer
+from coord.client.handoff import HandoffTracker
+from coord.client.session import Action, LeaseTracker
+from coord.client.stream import ChannelPool
+from coord.errors import Unavailable
+from coord.logqueue import sdk_logger
+
+log = sdk_logger("coord.client")
+
+REOPEN_S = 1.0
+
+
+class FailsafeDriver:
+    """Does nothing while the member's group is not in failsafe mode."""
+
+    def __init__(
+        self,
+        group: str,
+        member: str,
+        addresses: Addresses,
+        tracker: LeaseTracker,
+        pool: ChannelPool,
+        run_actions: Callable[[list[Action]], None],
+    ) -> None:
+        self._group, self._member = group, member
+        self._addresses = addresses
+        self._tracker = tracker
+        self._pool = pool
+        self._run_actions = run_actions
+        self._links: Links | None = None
+        self._serving: asyncio.Task[None] | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        """Bounded, because a request ends within a lease."""
+        self._errors: dict[str, str] = {}
+        """Why the last request to each peer failed."""
+        self._was_active = False
+        self.partition_until_ms = 0
+        """For drills: nothing is asked or answered before this time."""
+
+    def follow_roles(self) -> None:
+        """Opens or closes the links after the tracker's view has changed."""
+        view = self._tracker.failsafe.view
+        if view is None:
+            if self._serving is not None:
+                self._serving.cancel()
+                self._serving = self._links = None
+                self._tracker.failsafe.listening(self._now(), None)
+            return
+        if self._links is None:
+            self._links = self._pool.failsafe_links(
+                self._group, self._member, self._addresses, self._answer
+            )
+            self._serving = self._spawn(self._serve(self._links, view.cluster_id))
+        self._links.set_peers(view.peers)
+        for member in self._errors.keys() - {peer.member for peer in view.peers}:
+            del self._errors[member]
+
+    def ask(self, action: AskPromise) -> None:
+        listening = self._tracker.failsafe.listener is not None
+        if self._links is not None and listening and self._now() >= self.partition_until_ms:
+            self._spawn(self._ask(self._links, action))
+
+    def log_changes(self) -> None:
+        now = self._now()
+        active = self._tracker.in_failsafe(now)
+        if active and not self._was_active:
+            self._log("no heartbeat is acknowledged; continuing as primary in failsafe mode")
+        elif self._was_active and not active and self._tracker.is_primary(0, now):
+            self._log("heartbeats are acknowledged again; failsafe mode has ended")
+        self._was_active = active
+
+    async def close(self) -> None:
+        self._links = None
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+
+    async def _serve(self, links: Links, cluster_id: str) -> None:
+        """Listens until it is cancelled."""
+        tracker, logged = self._tracker, ""
+        inherited = tracker.endpoint if isinstance(tracker, HandoffTracker) else None
+        try:
+            while True:
+                try:
+                    listener, endpoint = await links.open(
+                        cluster_id, list(self._pool.endpoints), inherited
+                    )
+                    break
+                except (OSError, RuntimeError) as error:  # RuntimeError: no thread could start.
+                    if logged != (logged := str(error)):
+                        self._log(f"cannot take part in failsafe mode, retrying: {error}")
+                inherited = None
+                await asyncio.sleep(REOPEN_S)
+            log.info("%s/%s: failsafe port: %s", self._group, self._member, listener.address)
+            if isinstance(tracker, HandoffTracker):
+                tracker.endpoint = endpoint
+            self._run_actions(tracker.listening(self._now(), listener))
+            await asyncio.Future()
+        finally:
+            await links.close()
+
+    async def _ask(self, links: Links, action: AskPromise) -> None:
+        peer = action.peer
+        try:
+            await links.ask(peer, request_to_proto(action), self._tracker.lease_ms)
+        except Unavailable as error:
+            if peer.member not in self._errors:
+                where = f"{peer.member} at {peer.listener.address}"
+                self._log(f"no failsafe link to {where}: {error.message}")
+            self._errors[peer.member] = error.message
+        else:
+            self._errors.pop(peer.member, None)
+            self._run_actions(self._tracker.promised(self._now(), action.round, peer))
+
+    def _answer(self, peer: Peer, request: failsafe_pb2.PromiseRequest) -> str:
+        now, listener = self._now(), self._tracker.failsafe.listener
+        if self._links is None or now < self.partition_until_ms:
+            return "it is not taking part"
+        if listener is None or listener.incarnation != request.incarnation:
+            return "another incarnation has this address now"
+        return self._tracker.promise(now, peer, request.term, request.duration.ToMilliseconds())
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _log(self, message: str) -> None:
+        log.warning("%s/%s: %s", self._group, self._member, message)
+
+    def _now(self) -> int:
+        return self._pool.clock.member_ms()

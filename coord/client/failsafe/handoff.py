@@ -1,0 +1,43 @@
+"""The failsafe state that an agent saves for its replacement, which may start during an outage."""
+
+from dataclasses import asdict, dataclass
+from typing import Any, Self
+
+from coord.client.failsafe.links import Endpoint
+from coord.client.failsafe.tracker import FailsafeView, Listener, Peer
+
+
+@dataclass(frozen=True, slots=True)
+class FailsafeHandoff:
+    """The field names, also of the nested records, are JSON keys that agents of different releases
+    exchange. Promises are not saved: the new process waits for one after it starts to listen."""
+
+    view: FailsafeView
+    endpoint: Endpoint | None
+    extension_ms: int
+    """How much of the inherited deadline comes from promises and not from heartbeats."""
+
+    def to_json(self) -> dict[str, Any]:
+        return asdict(self, dict_factory=_with_hex)
+
+    @classmethod
+    def from_json(cls, data: dict[str, Any]) -> Self:
+        view = data["view"]
+        converted = {
+            "peers": tuple(
+                Peer(peer["member"], _listener(peer["listener"]), peer["promise_ms"])
+                for peer in view["peers"]
+            ),
+            "registered": view["registered"] and _listener(view["registered"]),
+            "unreachable": tuple(view["unreachable"]),
+        }
+        endpoint = data["endpoint"] and Endpoint(**data["endpoint"])
+        return cls(FailsafeView(**(view | converted)), endpoint, data["extension_ms"])
+
+
+def _with_hex(items: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {key: value.hex() if isinstance(value, bytes) else value for key, value in items}
+
+
+def _listener(data: dict[str, str]) -> Listener:
+    return Listener(data["incarnation"], data["address"], bytes.fromhex(data["certificate"]))

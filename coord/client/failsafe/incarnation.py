@@ -1,0 +1,43 @@
+"""Names a successor so that at most one process at a time has that name.
+
+A restarted member should count as the same successor, or a group whose members all restart would
+have to wait for the failsafe limit. But a copy of a member must not: the original could go on
+promising while the copy takes over. Nothing on disk can tell a restart from a copy. The kernel can:
+it lets one process of a network namespace bind an abstract socket name, and frees the name when
+that process ends. So the incarnation is derived from the boot, the namespace and the member, and is
+valid while the name is bound. After a reboot, or if the name is taken, the member is a new
+successor.
+"""
+
+import hashlib
+import os
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+from coord.ports import RandomSource
+
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+NETWORK_NAMESPACE = "/proc/thread-self/ns/net"
+
+
+class Incarnation:
+    """Holds the name until `release`."""
+
+    def __init__(self, cluster_id: str, group: str, member: str, rng: RandomSource) -> None:
+        self.name = rng.token(16).hex()
+        self._socket: socket.socket | None = None
+        with suppress(OSError):  # Not Linux, no /proc, or another process has the name.
+            self.name = self._bind(f"{cluster_id}/{group}/{member}")
+
+    def _bind(self, member: str) -> str:
+        # The bound socket keeps the namespace alive, so its number is not reused meanwhile.
+        place = f"{BOOT_ID.read_text().strip()}/{os.stat(NETWORK_NAMESPACE).st_ino}"
+        name = hashlib.sha256(f"{place}/{member}".encode()).hexdigest()[:32]
+        self._socket = socket.socket(socket.AF_UNIX)
+        self._socket.bind(f"\0coord-failsafe-{name}")
+        return name
+
+    def release(self) -> None:
+        if self._socket is not None:
+            self._socket.close()

@@ -1,0 +1,209 @@
+"""The gRPC connections between the members of a group: a server, and a channel to each peer."""
+
+import asyncio
+import ssl
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, Final, Protocol, TypeAlias
+
+import grpc
+import grpc.aio
+
+from coord.api.v1 import failsafe_pb2, failsafe_pb2_grpc
+from coord.client.channel import OPTIONS
+from coord.client.failsafe import certificate
+from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.incarnation import Incarnation
+from coord.client.failsafe.tracker import Listener, Peer
+from coord.config.addresses import join_address
+from coord.errors import Unavailable
+from coord.ports import RandomSource
+
+Answer: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]
+"""Handles an authenticated request. Returns why it is refused, or nothing."""
+
+STOP_GRACE_S: Final = 0.1
+"""Without any, the peers' gRPC logs an error for the closed connection."""
+SERVER_OPTIONS: Final = {
+    "grpc.so_reuseport": 0,
+    # The port is in the application's process, so strangers must not use up its descriptors.
+    "grpc.max_allowed_incoming_connections": 128,
+    "grpc.server_handshake_timeout_ms": 2_000,
+    "grpc.max_concurrent_streams": 32,
+    "grpc.max_receive_message_length": 4 << 10,
+    "grpc.max_connection_idle_ms": 60_000,
+    "grpc.keepalive_time_ms": 20_000,
+    "grpc.keepalive_permit_without_calls": 1,
+    "grpc.http2.min_ping_interval_without_data_ms": 100,
+    "grpc.http2.max_ping_strikes": 0,
+    "grpc.http2.bdp_probe": 0,
+}
+CHANNEL_OPTIONS: Final = dict(OPTIONS) | {
+    "grpc.keepalive_time_ms": 1000,
+    "grpc.keepalive_permit_without_calls": 0,
+    "grpc.max_reconnect_backoff_ms": 200,
+    "grpc.max_receive_message_length": 4 << 10,
+    "grpc.http2.bdp_probe": 0,
+    "grpc.enable_http_proxy": 0,
+    "grpc.ssl_target_name_override": certificate.SERVER_NAME,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """What another process needs to answer in this one's place, with no node to register at."""
+
+    key: str
+    """In PEM."""
+    certificate: str
+    """DER, in hex."""
+    host: str
+    listen_host: str
+    listen_port: int
+
+
+class Links(Protocol):
+    async def open(
+        self, cluster_id: str, nodes: Iterable[str], inherited: Endpoint | None
+    ) -> tuple[Listener, Endpoint]:
+        """Starts to listen. Raises OSError."""
+
+    def set_peers(self, peers: Sequence[Peer]) -> None:
+        """Only these may connect."""
+
+    async def ask(self, peer: Peer, request: failsafe_pb2.PromiseRequest, timeout_ms: int) -> None:
+        """Returns if the peer agrees. Raises Unavailable."""
+
+    async def close(self) -> None:
+        """Stops answering, then releases the incarnation."""
+
+
+class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
+    """Implements `Links`."""
+
+    def __init__(
+        self, group: str, member: str, addresses: Addresses, rng: RandomSource, answer: Answer
+    ) -> None:
+        self._group, self._member = group, member
+        self._addresses = addresses
+        self._rng = rng
+        self._answer = answer
+        self._key = self._certificate = b""
+        self._peers: tuple[Peer, ...] = ()
+        self._trusted: tuple[Peer, ...] = ()
+        """The peers in the server's current TLS configuration."""
+        self._incarnation: Incarnation | None = None
+        self._server: grpc.aio.Server | None = None
+        self._channels: dict[Listener, grpc.aio.Channel] = {}
+        self._closing: set[asyncio.Task[None]] = set()
+
+    async def open(
+        self, cluster_id: str, nodes: Iterable[str], inherited: Endpoint | None
+    ) -> tuple[Listener, Endpoint]:
+        if inherited is None:
+            self._key, self._certificate = await asyncio.to_thread(certificate.create)
+        else:
+            self._key = inherited.key.encode()
+            self._certificate = bytes.fromhex(inherited.certificate)
+        if inherited is None or self._addresses != Addresses():
+            choice = await self._addresses.choose(nodes)
+            host, listen_host, port = choice.host, choice.listen_host, choice.port
+            listen_port = choice.listen_port or (inherited.listen_port if inherited else 0)
+        else:
+            host, listen_host, port = inherited.host, inherited.listen_host, 0
+            listen_port = inherited.listen_port
+        server = grpc.aio.server(options=list(SERVER_OPTIONS.items()))
+        failsafe_pb2_grpc.add_FailsafeServiceServicer_to_server(self, server)
+        credentials = grpc.dynamic_ssl_server_credentials(
+            self._configure(),
+            self._reconfigure,  # type: ignore[arg-type]  # None means unchanged, as gRPC documents.
+            require_client_authentication=True,
+        )
+        target = join_address(listen_host, listen_port)
+        try:
+            listen_port = server.add_secure_port(target, credentials)
+        except RuntimeError:
+            raise OSError(
+                f"cannot listen on {target}: the port is in use, or the address is not this "
+                f"host's (behind NAT, set failsafe_listen)"
+            ) from None
+        self._incarnation = Incarnation(cluster_id, self._group, self._member, self._rng)
+        self._server = server
+        await server.start()
+        address = join_address(host, port or listen_port)
+        return (
+            Listener(self._incarnation.name, address, self._certificate),
+            Endpoint(self._key.decode(), self._certificate.hex(), host, listen_host, listen_port),
+        )
+
+    def set_peers(self, peers: Sequence[Peer]) -> None:
+        self._peers = tuple(peers)
+        for listener in self._channels.keys() - {peer.listener for peer in peers}:
+            closing = asyncio.create_task(self._channels.pop(listener).close())
+            self._closing.add(closing)
+            closing.add_done_callback(self._closing.discard)
+
+    async def ask(self, peer: Peer, request: failsafe_pb2.PromiseRequest, timeout_ms: int) -> None:
+        stub = failsafe_pb2_grpc.FailsafeServiceStub(self._channel(peer.listener))
+        try:
+            await stub.Promise(request, timeout=timeout_ms / 1000)
+        except grpc.aio.AioRpcError as error:
+            raise Unavailable(error.details() or error.code().name) from None
+
+    async def close(self) -> None:
+        self.set_peers(())
+        try:
+            if self._server is not None:
+                await self._server.stop(STOP_GRACE_S)
+            await asyncio.gather(*self._closing)
+        finally:
+            self._server = None
+            if self._incarnation is not None:
+                self._incarnation.release()
+
+    async def Promise(  # noqa: N802 -- named as in the .proto file
+        self, request: failsafe_pb2.PromiseRequest, context: "grpc.aio.ServicerContext[Any, Any]"
+    ) -> failsafe_pb2.PromiseResponse:
+        # A connection can outlast its member's place in the group, so each call is checked.
+        pem = next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
+        presented = ssl.PEM_cert_to_DER_cert(pem.decode()) if pem else b""
+        peer = next((one for one in self._peers if one.listener.certificate == presented), None)
+        if peer is None:
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "the caller is not a successor")
+        if refusal := self._answer(peer, request):
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
+        return failsafe_pb2.PromiseResponse()
+
+    def _channel(self, listener: Listener) -> grpc.aio.Channel:
+        if listener not in self._channels:
+            if not (trusted := _to_pem(listener.certificate)):
+                raise Unavailable("it has registered an invalid certificate")
+            credentials = grpc.ssl_channel_credentials(
+                trusted, self._key, _to_pem(self._certificate)
+            )
+            self._channels[listener] = grpc.aio.secure_channel(
+                f"dns:///{listener.address}", credentials, list(CHANNEL_OPTIONS.items())
+            )
+        return self._channels[listener]
+
+    def _configure(self) -> grpc.ServerCertificateConfiguration:
+        """Also trusts its own certificate, because gRPC refuses an empty list."""
+        peers = self._trusted = self._peers
+        own = _to_pem(self._certificate)
+        trusted = own + b"".join(_to_pem(peer.listener.certificate) for peer in peers)
+        return grpc.ssl_server_certificate_configuration([(self._key, own)], trusted)
+
+    def _reconfigure(self) -> grpc.ServerCertificateConfiguration | None:
+        """gRPC's threads call this for each new connection."""
+        return None if self._trusted == self._peers else self._configure()
+
+
+@lru_cache
+def _to_pem(der: bytes) -> bytes:
+    """Empty if it is not a certificate: one bad entry would make gRPC drop the whole list."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=der)
+    except (ssl.SSLError, ValueError):
+        return b""
+    return ssl.DER_cert_to_PEM_cert(der).encode()

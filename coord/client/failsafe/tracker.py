@@ -1,0 +1,338 @@
+"""The member's rules for failsafe mode. `LeaseTracker` calls them; they do no I/O.
+
+1. When half of the lease has passed without an acknowledgement, the primary reads its clock and
+   then asks every other successor for a promise. It repeats that in rounds.
+2. When all of them have answered one round, its deadline becomes that round's start plus
+   lease * (1 - drift), but never more than the limit after its last acknowledged heartbeat. A
+   deadline that has passed is never extended.
+3. A member promises only if it does not work as primary and knows no later term. The promise lasts
+   lease * (1 + drift).
+4. While a former primary may be running, a member takes up no grant before its promises have ended.
+   An earlier process may have made one, so it also waits for one promise after it starts to listen.
+5. The owner acknowledges a new successor set only when its deadline no longer depends on promises,
+   because those came from the old set.
+
+So a successor's last promise outlasts the old primary's deadline. `coord.core.failsafe` ensures
+that the old primary had to ask that successor. tools/model/failsafe.pml checks both parts together.
+"""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple, TypeAlias
+
+from coord.core.leases import expiry_wait_ms, holder_deadline_ms
+
+ROUNDS_PER_LEASE = 10
+"""While acknowledgements are late, or a link is not yet known to work."""
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """Where a member answers requests for promises, and as whom."""
+
+    incarnation: str
+    address: str
+    certificate: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Peer:
+    """Another successor."""
+
+    member: str
+    listener: Listener
+    promise_ms: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailsafeView:
+    """What the coordinator last sent; see `FailsafeRoles` in the API."""
+
+    cluster_id: str
+    version: int
+    limit_ms: int
+    peers: tuple[Peer, ...]
+    registered: Listener | None
+    lowest_term: int
+    former_term: int
+    former_promise_ms: int
+    acknowledged: int
+    confirmed: bool
+    tested: int
+    unreachable: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AskPromise:
+    """Send a request now, and call `LeaseTracker.promised` if the peer agrees."""
+
+    peer: Peer
+    term: int
+    round: int
+    duration_ms: int
+    """0 only tests the link."""
+
+
+@dataclass(frozen=True, slots=True)
+class SendFailsafeReport:
+    session: bytes
+    listener: Listener
+    acknowledged: int
+    lowest_term: int
+    tested: int
+    unreachable: tuple[str, ...]
+
+
+FailsafeAction: TypeAlias = AskPromise | SendFailsafeReport
+
+
+class LeaseFacts(NamedTuple):
+    """The state of the ordinary lease. Times are on the member's clock."""
+
+    session: bytes
+    term: int | None
+    """The term that the member works under."""
+    stopping: bool
+    """Work under an earlier term has not stopped yet."""
+    deadline_ms: int | None
+    """The end of the lease from heartbeats alone."""
+    lease_ms: int
+    heartbeat_ms: int
+    drift_ppm: int
+
+    @property
+    def late_at_ms(self) -> int | None:
+        return None if self.deadline_ms is None else self.deadline_ms - self.lease_ms // 2
+
+
+@dataclass(slots=True)
+class _Round:
+    at_ms: int
+    promises: bool
+    """False for a test of the links."""
+    answered: set[Peer] = field(default_factory=set)
+
+
+class FailsafeTracker:
+    """Implements rules 1-5 for one member, across its sessions."""
+
+    def __init__(self) -> None:
+        self.view: FailsafeView | None = None
+        """None unless the group is in failsafe mode."""
+        self.listener: Listener | None = None
+        self.extended_ms = 0
+        """The deadline that promises have given the current term."""
+        self.wake_at: int | None = None
+        self._view_session: bytes | None = None
+        self._is_owner = False
+        self._listening_since_ms: int | None = None
+        self._lowest_term = 0
+        self._promised_until_ms = 0
+        self._rounds: dict[int, _Round] = {}
+        self._round = 0
+        self._round_at_ms: int | None = None
+        self._asked_since_ms: dict[Peer, int] = {}
+        self._answered_at_ms: dict[Peer, int] = {}
+        self._report: SendFailsafeReport | None = None
+        self._report_at_ms = 0
+
+    # Events.
+
+    def update(self, session: bytes, view: FailsafeView | None, *, is_owner: bool) -> None:
+        if view is None or self.view is None or view.peers != self.view.peers:
+            self._round_at_ms = None
+            peers = view.peers if view else ()
+            for times in (self._asked_since_ms, self._answered_at_ms):
+                for peer in times.keys() - peers:
+                    del times[peer]
+        self.view, self._view_session, self._is_owner = view, session, is_owner
+        if view is None:
+            self.wake_at = None
+        else:
+            self._lowest_term = max(self._lowest_term, view.lowest_term)
+
+    def listening(self, now: int, listener: Listener | None) -> None:
+        """From now on, no other process makes promises for this incarnation. None: it has stopped
+        listening."""
+        self.listener = listener
+        self._listening_since_ms = None if listener is None else now
+        self._round_at_ms = None  # Requests could not be sent until now.
+
+    def term_started(self) -> None:
+        """Promises and link tests hold for one term."""
+        self.extended_ms, self._round_at_ms = 0, None
+        self._rounds.clear()
+        self._asked_since_ms.clear()
+        self._answered_at_ms.clear()
+
+    def answered(self, now: int, number: int, peer: Peer) -> None:
+        if self.view and peer in self.view.peers and (round_ := self._rounds.get(number)):
+            round_.answered.add(peer)
+            self._answered_at_ms[peer] = now
+
+    def promise(self, now: int, peer: Peer, term: int, duration_ms: int, *, working: bool) -> str:
+        """Rule 3. Makes the promise, or returns why not."""
+        if self.view is None or self.listener is None or peer not in self.view.peers:
+            return f"{peer.member} is not a successor"
+        if working:
+            return "it works as primary itself"
+        if term < self._lowest_term:
+            return f"term {term} is over"
+        if duration_ms > peer.promise_ms:
+            return f"a promise lasts at most {peer.promise_ms} ms"
+        if duration_ms:
+            self._promised_until_ms = max(self._promised_until_ms, now + duration_ms)
+        return ""
+
+    # Queries.
+
+    def is_current(self, session: bytes | None) -> bool:
+        """Whether the view was sent to this session."""
+        return self._view_session == session
+
+    def may_take_up(self, now: int) -> bool:
+        """Rule 4."""
+        if self.view is None or not self.view.former_term:
+            return True
+        free_ms = self._free_at_ms(self.view)
+        return free_ms is not None and now >= free_ms
+
+    def _free_at_ms(self, view: FailsafeView) -> int | None:
+        """When all promises of this incarnation have ended. None: that is not known yet."""
+        if self._listening_since_ms is None:
+            return None
+        return max(self._promised_until_ms, self._listening_since_ms + view.former_promise_ms)
+
+    def why_not_extended(self, lease: LeaseFacts) -> str:
+        """Why failsafe mode did not prevent an expiry. Empty if the mode is off."""
+        view = self.view
+        if view is None or not view.limit_ms:
+            return ""
+        if view.registered is None:
+            return "this member had not registered for failsafe mode"
+        if self.extended_ms >= self._limit_ms(view, lease):
+            return f"the failsafe limit of {view.limit_ms} ms was reached"
+        ended_ms = max(self.extended_ms, lease.deadline_ms or 0)
+        silent = [
+            peer.member
+            for peer in view.peers
+            if self._answered_at_ms.get(peer, -lease.lease_ms) < ended_ms - lease.lease_ms // 2
+        ]
+        return f"no promise came from {', '.join(silent)}" if silent else "promises came too late"
+
+    # What is due.
+
+    def due(self, now: int, lease: LeaseFacts) -> list[FailsafeAction]:
+        """Call it after each event, once an expired term has been given up (rule 2). It may raise
+        `extended_ms`."""
+        view, self.wake_at = self.view, None
+        if view is None or not self.is_current(lease.session):
+            return []
+        actions: list[FailsafeAction] = []
+        if lease.term is not None and view.registered is not None and view.limit_ms:
+            actions += self._ask(now, view, lease, lease.term)
+            self._extend(view, lease)
+        actions += self._send_report(now, view, lease)
+        if view.former_term and (free_ms := self._free_at_ms(view)) is not None and free_ms > now:
+            self._wake(free_ms)
+        return actions
+
+    def _ask(self, now: int, view: FailsafeView, lease: LeaseFacts, term: int) -> list[AskPromise]:
+        """Rule 1. While acknowledgements arrive in time, the rounds only test the links."""
+        late_ms = lease.late_at_ms
+        assert late_ms is not None
+        late = now >= late_ms
+        urgent = late or self._test_links(now, view, lease) is None
+        interval_ms = max(1, lease.lease_ms // ROUNDS_PER_LEASE) if urgent else lease.heartbeat_ms
+        if not late:
+            self._wake(late_ms)
+        last = self._rounds.get(self._round)
+        first_promise = late and not (last and last.promises)
+        due_ms = now if self._round_at_ms is None else self._round_at_ms + interval_ms
+        if now < due_ms and not first_promise:
+            self._wake(due_ms)
+            return []
+        self._rounds = {
+            number: round_
+            for number, round_ in self._rounds.items()
+            if now - round_.at_ms < lease.lease_ms
+        }
+        self._round += 1
+        self._round_at_ms = now
+        self._rounds[self._round] = _Round(now, promises=late)
+        self._wake(now + interval_ms)
+        for peer in view.peers:
+            self._asked_since_ms.setdefault(peer, now)
+        duration_ms = expiry_wait_ms(lease.lease_ms, lease.drift_ppm) if late else 0
+        return [AskPromise(peer, term, self._round, duration_ms) for peer in view.peers]
+
+    def _extend(self, view: FailsafeView, lease: LeaseFacts) -> None:
+        """Rule 2."""
+        for round_ in self._rounds.values():
+            if round_.promises and self._is_unanimous(round_, view):
+                until_ms = holder_deadline_ms(round_.at_ms, lease.lease_ms, lease.drift_ppm)
+                self.extended_ms = max(self.extended_ms, min(until_ms, self._limit_ms(view, lease)))
+
+    @staticmethod
+    def _is_unanimous(round_: _Round, view: FailsafeView) -> bool:
+        return round_.answered.issuperset(view.peers)
+
+    @staticmethod
+    def _limit_ms(view: FailsafeView, lease: LeaseFacts) -> int:
+        """The ordinary deadline already includes one lease after the heartbeat was sent."""
+        beyond_ms = view.limit_ms - lease.lease_ms
+        return holder_deadline_ms(lease.deadline_ms or 0, beyond_ms, lease.drift_ppm)
+
+    def _test_links(
+        self, now: int, view: FailsafeView, lease: LeaseFacts
+    ) -> tuple[str, ...] | None:
+        """The peers that have not answered for a lease. None while some peer is too new to tell."""
+        unreachable = []
+        for peer in view.peers:
+            since_ms = self._answered_at_ms.get(peer, self._asked_since_ms.get(peer, now))
+            if now - since_ms >= lease.lease_ms:
+                unreachable.append(peer.member)
+            elif peer not in self._answered_at_ms:
+                return None
+        return tuple(unreachable)
+
+    def _send_report(
+        self, now: int, view: FailsafeView, lease: LeaseFacts
+    ) -> list[SendFailsafeReport]:
+        """Reports what the coordinator does not show yet. Without a majority, reports would only
+        queue up at the nodes."""
+        late_ms = lease.late_at_ms
+        if self.listener is None or (late_ms is not None and now >= late_ms):
+            return []
+        acknowledged = lowest_term = tested = 0
+        unreachable: tuple[str, ...] = ()
+        if self._may_acknowledge(now, view, lease):
+            acknowledged = view.version
+        if view.confirmed and self._has_outwaited_former(now, view, lease):
+            lowest_term = self._lowest_term
+        links = self._test_links(now, view, lease) if lease.term and view.limit_ms else None
+        if links is not None and (view.version, links) != (view.tested, view.unreachable):
+            tested, unreachable = view.version, links
+        if view.registered == self.listener and not (acknowledged or lowest_term or tested):
+            return []
+        report = SendFailsafeReport(
+            lease.session, self.listener, acknowledged, lowest_term, tested, unreachable
+        )
+        # Heartbeats wake the tracker often enough to repeat it.
+        if report == self._report and now < self._report_at_ms + lease.heartbeat_ms:
+            return []
+        self._report, self._report_at_ms = report, now
+        return [report]
+
+    def _may_acknowledge(self, now: int, view: FailsafeView, lease: LeaseFacts) -> bool:
+        """Rule 5."""
+        wanted = self._is_owner and not view.former_term and view.acknowledged < view.version
+        return wanted and self.extended_ms <= max(now, lease.deadline_ms or 0)
+
+    def _has_outwaited_former(self, now: int, view: FailsafeView, lease: LeaseFacts) -> bool:
+        """Whether this member is not the former primary, and no promise of it keeps that alive."""
+        if not 0 < view.former_term < self._lowest_term or lease.stopping:
+            return False
+        return self.may_take_up(now) and (lease.term is None or lease.term > view.former_term)
+
+    def _wake(self, at_ms: int) -> None:
+        self.wake_at = at_ms if self.wake_at is None else min(self.wake_at, at_ms)
