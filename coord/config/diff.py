@@ -55,6 +55,10 @@ class Difference:
 
     def __str__(self) -> str:
         values = f"{self.key} is {self.file} in the file, but {self.cluster} in effect"
+        if self.file == PRESENT:
+            values = f"{self.key} is in the file, but {self.cluster} in the cluster"
+        elif self.cluster == PRESENT:
+            values = f"{self.key} is in the cluster, but not in the file"
         return f"{values}; {self.remedy}"
 
 

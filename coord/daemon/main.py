@@ -136,7 +136,8 @@ def main(
     coordd --config cluster.toml --node n1    run a node
     coordd dev                                run a test cluster on this machine
 
-    SIGTERM stops the node gracefully. SIGHUP reloads certificates and access rules.
+    SIGTERM stops the node gracefully. SIGHUP reloads certificates and access rules, and logs the
+    changed settings that need a restart or `coordctl config apply`.
 
     The exit code is 2 if a restart would not help, such as for an invalid configuration or a
     removed node, and 1 for other failures.

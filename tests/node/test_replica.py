@@ -250,7 +250,7 @@ def test_the_leader_gets_reports_from_every_node(replicas):
     assert new_leader.replica.leader.reports[handle] == failing, "the next leader gets it too"
 
 
-def test_a_node_of_another_cluster_or_drift_refuses_to_start(replicas):
+def test_a_node_refuses_another_cluster_but_follows_the_clusters_drift(replicas):
     leader = replicas.settle()
     for number in range(150):
         leader.replica.submit(f"n{number}", encode(Note(request_id=f"n{number}")))
@@ -266,8 +266,12 @@ def test_a_node_of_another_cluster_or_drift_refuses_to_start(replicas):
             clock=replicas.clock,
             settings=replace(settings, **wrong),
         )
-        with pytest.raises(ConfigError):
+        if "cluster_id" in wrong:
+            with pytest.raises(ConfigError):
+                fresh.start()
+        else:
             fresh.start()
+            assert fresh.state.settings.drift_ppm == settings.drift_ppm
         leader.disk.crash(type("ConstantRandom", (), {"fraction": lambda self: 0.5})())
 
 

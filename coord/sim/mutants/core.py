@@ -223,8 +223,8 @@ def max_moves_ignored(patches: Patches) -> None:
 
 
 def _restored(patches: Patches, change: Callable[[State], None]) -> None:
-    def restored(original: Callable[..., Any], *args: Any) -> Any:
-        new = original(*args)
+    def restored(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        new = original(*args, **kwargs)
         change(new)
         return new
 
