@@ -31,7 +31,7 @@ class FakeNode:
     """Records every request and returns `responses[rpc]`, else responses/RPC.json, else an empty
     message."""
 
-    def __init__(self, credentials: grpc.ServerCredentials | None = None) -> None:
+    def __init__(self, credentials: grpc.ServerCredentials | None = None, port: int = 0) -> None:
         self.responses: dict[str, Reply | list[Reply]] = {}
         self.requests: list[Any] = []
         self.metadata: list[dict[str, str | bytes]] = []
@@ -41,7 +41,7 @@ class FakeNode:
             self._server.add_generic_rpc_handlers(
                 [grpc.method_handlers_generic_handler(service.full_name, handlers)]
             )
-        address = "127.0.0.1:0"
+        address = f"127.0.0.1:{port}"
         port = (
             self._server.add_secure_port(address, credentials)
             if credentials

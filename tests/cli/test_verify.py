@@ -1,8 +1,14 @@
 """`coordctl verify` detects diverged state, decreasing terms and nodes it cannot compare."""
 
 import json
+import socket
+
+import pytest
 
 from coord.api.v1 import admin_pb2, types_pb2
+from coord.cli.rpc.client import ClusterClient
+from coord.errors import Unavailable
+from tests.cli.conftest import FakeNode
 
 
 def status(index, term=1, **nodes):
@@ -80,6 +86,41 @@ def test_a_node_that_was_restarted_is_waited_for(coordctl, node) -> None:
     polls = status(9, **both, n3=None), status(9, **both, n3=(9, "x"))
     assert run_verify(coordctl, node, *polls, options=("--wait", "5s"))[0] == 0
     assert run_verify(coordctl, node, *polls)[0] == 4
+
+
+@pytest.fixture
+def closed_port():
+    """A socket that is bound but refuses connections."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved
+
+
+def test_wait_covers_a_node_that_does_not_listen_yet(coordctl, closed_port, monkeypatch, request):
+    port, call, started = closed_port.getsockname()[1], ClusterClient.call, []
+
+    def start_node_after_a_refusal(*arguments):
+        try:
+            return call(*arguments)
+        except Unavailable:
+            if not started:
+                closed_port.close()
+                started.append(node := FakeNode(port=port))
+                request.addfinalizer(node.stop)
+                node.responses["GetStatus"] = status(9, n1=(9, "x"), n2=(9, "x"))
+            raise
+
+    monkeypatch.setattr(ClusterClient, "call", start_node_after_a_refusal)
+    result = coordctl("verify", "--wait", "30s", "-e", f"127.0.0.1:{port}")
+    assert result.exit_code == 0, result.output
+    assert result.stderr.count("Waiting") == 1
+
+
+@pytest.mark.parametrize("options", [(), ("--wait", "500ms")])
+def test_a_node_that_never_listens_is_an_error(coordctl, closed_port, options) -> None:
+    result = coordctl("verify", "-e", f"127.0.0.1:{closed_port.getsockname()[1]}", *options)
+    assert result.exit_code == 4
+    assert "connection refused" in result.stderr
 
 
 def test_violations_reported_by_the_cluster_are_printed(coordctl, node) -> None:

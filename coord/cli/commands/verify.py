@@ -6,6 +6,7 @@ feature level 3 have no checkpoints: for them, the digest of commands and outcom
 """
 
 import asyncio
+import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
@@ -13,8 +14,19 @@ import click
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.options import Command, Settings, parse_duration
-from coord.cli.output.render import BAD, GOOD, WARN, colorize, join_names, pluralize, wrap
+from coord.cli.output.render import (
+    BAD,
+    GOOD,
+    WARN,
+    colorize,
+    join_names,
+    pluralize,
+    printable,
+    wrap,
+)
+from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
+from coord.errors import Unavailable
 
 CHECKPOINT_LEVEL = 3
 MIN_POLLS = 40
@@ -42,20 +54,7 @@ def verify(settings: Settings, wait_ms: int | None) -> None:
       coordctl verify && echo verified
       coordctl verify --wait 1m          # between the nodes of a rolling upgrade
     """
-    cluster = connect(settings)
-    verification = Verification()
-    for poll in range(max(MIN_POLLS, int((wait_ms or 0) / 1000 / POLL_INTERVAL_S))):
-        if poll:
-            cluster.run(asyncio.sleep(POLL_INTERVAL_S))
-        request = admin_pb2.GetStatusRequest(compare_state=True)
-        verification.add_status(cluster.call(request, admin_pb2.GetStatusResponse))
-        missing = (
-            verification.not_compared
-            if wait_ms
-            else verification.not_compared - verification.unreachable
-        )
-        if verification.violations or not (missing or verification.stale):
-            break
+    verification = poll_until_compared(connect(settings), wait_ms or 0)
     if settings.as_json:
         settings.show_json(verification.to_json())
     else:
@@ -64,6 +63,31 @@ def verify(settings: Settings, wait_ms: int | None) -> None:
     click.get_current_context().exit(
         1 if verification.violations else 0 if verification.complete else 4
     )
+
+
+def poll_until_compared(cluster: ClusterClient, wait_ms: int) -> "Verification":
+    """Raises Unavailable if no node answers once `wait_ms` have passed."""
+    verification = Verification()
+    deadline = time.monotonic() + wait_ms / 1000
+    request = admin_pb2.GetStatusRequest(compare_state=True)
+    answers, announced = 0, False
+    while True:
+        try:
+            verification.add_status(cluster.call(request, admin_pb2.GetStatusResponse))
+        except Unavailable as error:
+            if time.monotonic() >= deadline:
+                raise
+            if not announced:
+                click.echo(wrap(f"Waiting: {printable(error.message)}", err=True), err=True)
+                announced = True
+        else:
+            answers += 1
+            missing = verification.not_compared - (set() if wait_ms else verification.unreachable)
+            if verification.violations or not (missing or verification.stale):
+                return verification
+            if answers >= MIN_POLLS and time.monotonic() >= deadline:
+                return verification
+        cluster.run(asyncio.sleep(POLL_INTERVAL_S))
 
 
 class Verification:
