@@ -9,6 +9,8 @@ from coord.limits.sockets import ALL_INTERFACES
 PORTS: Final = ("peer", "api", "http", "dns")
 """A node's ports. Each is the key of an advertised address in [[node]]."""
 
+WILDCARD_REMEDY: Final = 'use the address at which they reach this node, and add listen = "*"'
+
 _HOST_NAME: Final = re.compile(r"(?![\d.]+$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
 _BRACKETED: Final = re.compile(r"\[([^\]]*:[^\]]*)\](?::(.*))?")
 
@@ -35,8 +37,7 @@ def parse_listen(text: str, *, allow_port: bool = True) -> tuple[str, int | None
         host, port = text.split(":")
     else:
         host, port = text, None
-    ip = parse_ip(host)
-    if ip is None and host != ALL_INTERFACES and not _HOST_NAME.fullmatch(host):
+    if parse_ip(host) is None and host != ALL_INTERFACES and not _HOST_NAME.fullmatch(host):
         examples = '"*" (all interfaces) or "10.0.0.1"' + (', or "*:7001"' if allow_port else "")
         raise ValueError(f"{text[:60]!r} has no valid host; write for example {examples}")
     if port is not None and not allow_port:
@@ -46,8 +47,7 @@ def parse_listen(text: str, *, allow_port: bool = True) -> tuple[str, int | None
         )
     if port is not None and not (re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) < 65_536):
         raise ValueError(f"{port[:60]!r} is not a port: use 1 to 65535")
-    is_wildcard = ip is not None and ip.is_unspecified
-    return ALL_INTERFACES if is_wildcard else host, None if port is None else int(port)
+    return ALL_INTERFACES if is_wildcard(host) else host, None if port is None else int(port)
 
 
 def parse_ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
@@ -57,6 +57,12 @@ def parse_ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     except ValueError:
         return None
     return getattr(ip, "ipv4_mapped", None) or ip
+
+
+def is_wildcard(host: str) -> bool:
+    """Whether the host, with or without brackets, stands for all interfaces."""
+    ip = parse_ip(host.strip("[]"))
+    return host == ALL_INTERFACES if ip is None else ip.is_unspecified
 
 
 def is_loopback(host: str) -> bool:

@@ -10,6 +10,7 @@ from difflib import get_close_matches
 from enum import IntEnum
 from typing import Any, Final, TypeVar
 
+from coord.config.addresses import WILDCARD_REMEDY, is_wildcard
 from coord.config.durations import InvalidDuration, format_duration, parse_duration_ms
 from coord.config.locations import Path, line_of
 from coord.core.ids import NAME, NAME_RULE
@@ -27,7 +28,6 @@ INTEGER_MAX: Final = 2**63 - 1
 
 _RATIO: Final = re.compile(r"(\d{1,9}(?:\.\d{1,4})?) ?(%|ppm)")
 _HOST: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,252})|\[[0-9A-Fa-f:.%]+\]")
-_WILDCARD_HOSTS: Final = ("0.0.0.0", "[::]", "[::0]")
 
 
 class Findings:
@@ -205,15 +205,12 @@ class Table:
 
         def check(text: str) -> str:
             host, colon, port = text.rpartition(":")
+            if is_wildcard(host):
+                raise _InvalidValue(f"other hosts cannot connect to {host}", WILDCARD_REMEDY)
             if not colon or not _HOST.fullmatch(host) or not port.isascii():
                 raise _InvalidValue(f"{_brief(text)} is not host:port", 'such as "10.0.0.1:7001"')
             if not port.isdigit() or len(port) > 5 or not 1 <= int(port) <= 65_535:
                 raise _InvalidValue(f"{_brief(port)} is not a port: use 1 to 65535")
-            if host in _WILDCARD_HOSTS:
-                raise _InvalidValue(
-                    f"other hosts cannot connect to {host}",
-                    'use the address at which they reach this node, and add listen = "*"',
-                )
             return text
 
         if key not in self._values:

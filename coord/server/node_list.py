@@ -3,10 +3,10 @@
 from typing import Final
 
 from coord.api.v1 import types_pb2
+from coord.config.addresses import is_wildcard
 from coord.core.nodes import Node
 from coord.node.port import Coordinator
 
-WILDCARD_HOSTS: Final = ("0.0.0.0", "[::]")
 REPORT_AGE_MAX_MS: Final = 5_000
 """Nodes report about once a second. One that missed five reports is not suggested to clients."""
 
@@ -28,6 +28,6 @@ def build_node_list(coordinator: Coordinator) -> types_pb2.NodeList:
 def _without_wildcard(api: str, node: Node) -> str:
     """A node that listens on all interfaces is also reachable at the host of its peer address."""
     host, _, port = api.rpartition(":")
-    if host in WILDCARD_HOSTS:
+    if is_wildcard(host):
         host = node.peer.rpartition(":")[0]
-    return f"{host}:{port}" if host and host not in WILDCARD_HOSTS else ""
+    return f"{host}:{port}" if host and not is_wildcard(host) else ""

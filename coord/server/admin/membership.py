@@ -15,6 +15,7 @@ from math import ceil
 from typing import Any, Final, TypeVar
 
 from coord.api.v1 import admin_pb2
+from coord.config.addresses import WILDCARD_REMEDY, is_wildcard
 from coord.core.commands import SetNodes
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster, why_invalid_change
@@ -249,6 +250,13 @@ def _node_from_request(request: admin_pb2.AddNodeRequest, existing: Node) -> Nod
     }
     for field, address in fields.items():
         check_text(field, address)
+        # Only what the request gives: an earlier release may have stored a wildcard.
+        if is_wildcard(host := getattr(request, field).rpartition(":")[0]):
+            raise InvalidArgument(
+                f"{field}: other hosts cannot connect to {host}; {WILDCARD_REMEDY} to its [[node]] "
+                "section",
+                field=field,
+            )
         try:
             split_address(address)
         except ValueError:

@@ -70,6 +70,19 @@ async def test_invalid_changes_are_refused_and_a_dry_run_changes_nothing(serving
         assert env.node.state.roster.epoch == 0
 
 
+async def test_a_wildcard_cannot_be_advertised(serving: Any) -> None:
+    async with upgraded(serving) as env:
+        await env.admin.AddNode(n4())
+        for field in ("peer", "api", "http"):
+            for host in ("0.0.0.0", "[::]", "::", "[0:0::0]", "*"):
+                for change in ({"name": "n5"}, {"replace": True}):
+                    request = n4(**change, **{field: f"{host}:7001"})
+                    code, message = await refusal(env.admin.AddNode(request))
+                    assert code == grpc.StatusCode.INVALID_ARGUMENT
+                    assert 'listen = "*"' in message
+        assert env.node.state.roster.epoch == 1
+
+
 async def test_a_membership_change_is_refused_until_all_nodes_are_upgraded(serving: Any) -> None:
     async with upgraded(serving) as env:
         add_report(env.node, "n2", feature_level=1)
