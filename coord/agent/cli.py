@@ -266,7 +266,7 @@ def reinit(
     the data directory, so it also works while the agent is stopped.
     """
     try:
-        agent_config = load(*invocation)
+        agent_config = load(*invocation, find_service=True)
         identity, database = _select_database(agent_config, member)
         if cancel:
             files.remove(database.data / REINIT)
@@ -341,11 +341,11 @@ async def _find_clone_source(identity: Identity) -> str:
     return primary.member
 
 
-def _socket_path(config: Path, invocation: str | None) -> str:
-    """The variable still counts beside --config if the file's socket does not exist: under systemd
-    the path depends on the unit."""
-    if invocation:
-        return invocation
+def _socket_path(config: Path, option: str | None) -> str:
+    """The variable still counts beside --config if the file's socket does not exist: under a
+    systemd unit other than the shipped one, the path depends on that unit."""
+    if option:
+        return option
     variable = os.environ.get(VARIABLE)
     source = click.get_current_context().find_root().get_parameter_source("config")
     if variable and source is ParameterSource.COMMANDLINE:

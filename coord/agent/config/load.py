@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from coord.agent.config.member import MemberConfig, read_connection, read_member
+from coord.agent.config.service import find_service_state
 from coord.agent.startup import missing_file_error
 from coord.config.load import config_error, parse_tables, read_text
 from coord.config.tables import Table
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 SOCKET_PATH_MAX: Final = 107
 """The kernel's limit for a Unix socket path, in bytes."""
+SOCKET_NAME: Final = "agent.sock"
 STATE_VARIABLE: Final = "STATE_DIRECTORY"
 """Set by systemd for units with StateDirectory=."""
 
@@ -52,8 +54,13 @@ class AgentConfig:
     warnings: tuple[str, ...]
 
 
-def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
+def load(
+    path: str | Path, command: Sequence[str] = (), *, find_service: bool = False
+) -> AgentConfig:
     """Reads and validates a file. `command` is the program given after `--`, for a single member.
+
+    `find_service` is for commands that address an agent instead of running one: the state directory
+    is then that of the file's systemd service, if there is one.
 
     Raises ConfigError with all errors found.
     """
@@ -64,7 +71,7 @@ def load(path: str | Path, command: Sequence[str] = ()) -> AgentConfig:
     tables = top.tables("member") if several else [top.table("member")]
     agent, witness, watchdog = (top.table(name) for name in ("agent", "witness", "watchdog"))
     state, socket = _state_and_socket(
-        agent, witness, directory, "" if several else _state_name(tables[0])
+        agent, witness, path, "" if several else _state_name(tables[0]), find_service=find_service
     )
     connection = read_connection(agent if several else tables[0], directory)
     members = []
@@ -101,8 +108,8 @@ def socket_of(path: str | Path) -> Path:
     """The control socket's path. Raises ConfigError if the file cannot be read."""
     top, _ = parse_tables(read_text(Path(path)), Path(path))
     name = "" if top.has_tables("member") else _state_name(top.table("member"))
-    directory = Path(path).absolute().parent
-    return _state_and_socket(top.table("agent"), top.table("witness"), directory, name)[1]
+    agent, witness = top.table("agent"), top.table("witness")
+    return _state_and_socket(agent, witness, Path(path), name, find_service=True)[1]
 
 
 def _state_name(member: Table) -> str:
@@ -111,12 +118,15 @@ def _state_name(member: Table) -> str:
 
 
 def _state_and_socket(
-    agent: Table, witness: Table, directory: Path, name: str
+    agent: Table, witness: Table, path: Path, name: str, *, find_service: bool
 ) -> tuple[Path, Path]:
     """The agent's state directory and socket. `name` is that of its only member, or empty."""
-    default = os.environ.get(STATE_VARIABLE) or f"{name or 'agent'}.state"
-    state = directory / (agent.text("state") or default)
-    socket = directory / (witness.text("socket") or state / "agent.sock")
+    directory = path.absolute().parent
+    default = directory / f"{name or 'agent'}.state"
+    if find_service and not os.path.exists(default / SOCKET_NAME):
+        default = find_service_state(path) or default
+    state = directory / (agent.text("state") or os.environ.get(STATE_VARIABLE) or default)
+    socket = directory / (witness.text("socket") or state / SOCKET_NAME)
     if len(os.fsencode(socket)) > SOCKET_PATH_MAX:
         witness.error(
             "socket",
