@@ -168,6 +168,21 @@ def test_the_wait_covers_a_lease_limit_that_was_raised_after_the_backup(restore)
     assert json.loads(restore("--move-aside", "-o", "json").stdout)["quiet_ms"] > 60_000
 
 
+def test_a_restore_is_refused_if_the_old_data_allowed_longer_leases(restore):
+    shutil.rmtree(DATA)
+    settings = Settings(cluster_id="shop-1", epoch=3, lease_max_ms=300_000)
+    stored = encode_state(State(settings=settings, applied=20))
+    with closing(SystemDisk(DATA)) as disk:
+        rng = SystemRandomSource()
+        create_data_dir(disk, rng, cluster_id="shop-1", node="n1", index=20, state=stored)
+    before = contents()
+    result = restore("--move-aside")
+    assert result.exit_code == 2
+    assert 'lease_max = "300s"' in " ".join(result.stderr.split())
+    assert contents().keys() == before.keys()
+    assert not Path("data/n2").exists()
+
+
 def test_root_restores_for_the_owner_of_the_storage_directory(restore):
     if os.geteuid():
         unavailable("needs root")

@@ -18,7 +18,10 @@ from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
 from coord.cli.rpc.endpoints import connect
 from coord.config import Config, load
-from coord.core.fsm.restore import epoch_at, restore_state
+from coord.config.document import ratio_text
+from coord.config.durations import format_duration
+from coord.core.fsm.restore import epoch_at, lease_limits, restore_state
+from coord.core.leases import expiry_wait_ms
 from coord.core.state import State
 from coord.errors import ConfigError
 from coord.system import SystemClock
@@ -86,7 +89,7 @@ def save(settings: Settings, file: Path, force: bool, stale: bool, data_dir: Pat
 
 
 def warn(text: str) -> None:
-    click.echo(colorize(wrap(f"warning: {printable(text)}", indent="  "), WARN), err=True)
+    click.echo(colorize(wrap(f"warning: {printable(text)}", indent="  ", err=True), WARN), err=True)
 
 
 def warn_if_stale(header: dict[str, Any]) -> None:
@@ -201,6 +204,7 @@ def restore(
         old = check_target(config.data_dir(node), initial, move_aside=move_aside)
         same_cluster = old and old.settings.cluster_id == state.settings.cluster_id
         if old and same_cluster and old.applied > state.applied:
+            check_quiet_period(initial, old, node)
             warn(
                 f"the old data of node {node} goes further (log index {old.applied}) than the "
                 f"backup ({state.applied}). `coordctl backup save --data-dir` can read it."
@@ -257,6 +261,20 @@ def build_initial_state(config: Config, state: State, epoch: int | None) -> Stat
         )
     except ValueError as error:
         raise ConfigError(f"cannot restore this backup: {error}") from None
+
+
+def check_quiet_period(initial: State, old: State, node: str) -> None:
+    """Raises ConfigError if leases were lengthened after the backup, according to the node's old
+    data, and the new cluster could grant a slot while one of them is still valid."""
+    lease_ms, drift_ppm = lease_limits(old)
+    if (needed_ms := expiry_wait_ms(lease_ms, drift_ppm)) > initial.quiet_ms:
+        raise ConfigError(
+            f"the old data of node {node} shows that an old primary may keep its lease for "
+            f"{format_ms(needed_ms)}, but the new cluster would wait only "
+            f"{format_ms(initial.quiet_ms)}. In [timing] of the new file, set lease_max = "
+            f'"{format_duration(lease_ms)}" and max_clock_drift = "{ratio_text(drift_ppm)}", then '
+            "restore every node with that file"
+        )
 
 
 def confirm_restore(state: State) -> None:

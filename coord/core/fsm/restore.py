@@ -45,6 +45,15 @@ def epoch_at(wall_ms: int, former: int) -> int:
     return epoch
 
 
+def lease_limits(state: State, configured: Settings | None = None) -> tuple[int, int]:
+    """The longest lease in milliseconds and the largest drift in ppm that a session may have."""
+    known, sessions = (state.settings, configured or state.settings), state.sessions.values()
+    return (
+        max([*(s.lease_max_ms for s in known), *(s.ttl_ms for s in sessions)]),
+        max([*(s.drift_ppm for s in known), *(s.drift_ppm for s in sessions)]),
+    )
+
+
 def restore_state(
     state: State,
     cluster_id: str,
@@ -69,10 +78,7 @@ def restore_state(
     if not former.epoch < epoch <= EPOCH_MAX:
         raise ValueError(f"the epoch must be {former.epoch + 1} to {EPOCH_MAX}, not {epoch}")
     new = state.copy()
-    known, sessions = (former, configured or former), new.sessions.values()
-    longest_ms = max([*(s.lease_max_ms for s in known), *(s.ttl_ms for s in sessions)])
-    drift_ppm = max([*(s.drift_ppm for s in known), *(s.drift_ppm for s in sessions)])
-    new.quiet_ms = expiry_wait_ms(longest_ms, drift_ppm)
+    new.quiet_ms = expiry_wait_ms(*lease_limits(state, configured))
     name = cluster_name or former.cluster_name
     new.settings = replace(former, cluster_id=cluster_id, cluster_name=name, epoch=epoch)
     new.applied = LogIndex(state.applied + 1)
