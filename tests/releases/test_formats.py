@@ -65,26 +65,31 @@ def filled_message(kind: Descriptor, choice: int = 0, depth: int = DEPTH) -> Mes
 
 
 def _fill(message: Message, field: FieldDescriptor, choice: int, depth: int) -> None:
-    value: Any
-    if field.message_type is not None:
-        if field.message_type.GetOptions().map_entry:
-            getattr(message, field.name)["name"] = "value"
-        elif depth:
-            part = filled_message(field.message_type, choice, depth - 1)
-            here = getattr(message, field.name)
-            (here.add() if is_repeated(field) else here).CopyFrom(part)
+    if field.message_type is None:
+        if is_repeated(field):
+            getattr(message, field.name).append(_scalar(field))
+        else:
+            setattr(message, field.name, _scalar(field))
         return
+    here = getattr(message, field.name)
+    if field.message_type.GetOptions().map_entry:
+        key, value = field.message_type.fields
+        if value.message_type is None:
+            here[_scalar(key)] = _scalar(value)
+        elif depth:
+            here[_scalar(key)].CopyFrom(filled_message(value.message_type, choice, depth - 1))
+    elif depth:
+        part = filled_message(field.message_type, choice, depth - 1)
+        (here.add() if is_repeated(field) else here).CopyFrom(part)
+
+
+def _scalar(field: FieldDescriptor) -> Any:
     if field.enum_type is not None:
-        value = field.enum_type.values[-1].number
-    elif field.cpp_type == FieldDescriptor.CPPTYPE_STRING:
+        return field.enum_type.values[-1].number
+    if field.cpp_type == FieldDescriptor.CPPTYPE_STRING:
         text = f"{field.name} {field.number}"
-        value = text.encode() if field.type == FieldDescriptor.TYPE_BYTES else text
-    else:
-        value = True if field.cpp_type == FieldDescriptor.CPPTYPE_BOOL else field.number
-    if is_repeated(field):
-        getattr(message, field.name).append(value)
-    else:
-        setattr(message, field.name, value)
+        return text.encode() if field.type == FieldDescriptor.TYPE_BYTES else text
+    return True if field.cpp_type == FieldDescriptor.CPPTYPE_BOOL else field.number
 
 
 def choices(kind: Descriptor) -> range:
@@ -95,6 +100,13 @@ def round_trip(message: Message, through: Descriptor) -> Message:
     """The message after a node of the other release has parsed and serialized it."""
     other = message_factory.GetMessageClass(through).FromString(message.SerializeToString())
     return type(message).FromString(other.SerializeToString())
+
+
+def test_every_message_of_this_release_can_be_filled() -> None:
+    """The other tests fill a new message only once it belongs to the previous release."""
+    for name, kind in NOW.items():
+        for choice in choices(kind):
+            assert filled_message(kind, choice).ListFields() or not kind.fields, name
 
 
 def test_no_field_has_another_number_type_or_name() -> None:
