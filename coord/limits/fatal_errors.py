@@ -7,7 +7,7 @@ it, and is never replaced, although it may no longer accept connections or read 
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from typing import Any
 
 _FATAL = "coord_fatal"
@@ -40,7 +40,7 @@ def mark_essential(task: asyncio.Task[Any]) -> None:
 
 
 def _create_task(
-    loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Any], /, **options: Any
+    loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any
 ) -> asyncio.Task[Any]:
     """asyncio reports a task's exception only when the task is garbage collected, which never
     happens while its owner refers to it."""
