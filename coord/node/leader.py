@@ -363,6 +363,7 @@ class Leader:
             owner_progress=self._progress.latest,
             reported=self._report_sequence,
             vacant_ms=self.planner.vacant_ms,
+            former_since_ms=self.planner.former_since_ms,
             noop_index=self._noop_index,
             opened_ms=self._opened_ms,
             wall_ms=WallMs(self._wall_ms()),

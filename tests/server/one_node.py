@@ -127,6 +127,7 @@ class OneNode:
             leases=self.leases,
             reports=self.member_reports,
             probes=self.probes,
+            former_since_ms=self.planner.former_since_ms,
             wall_ms=WallMs(self.clock.wall_ms()),
         )
 

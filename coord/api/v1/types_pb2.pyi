@@ -287,7 +287,7 @@ class Pause(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., actor: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Group(_message.Message):
-    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary")
+    __slots__ = ("name", "spec", "generation", "slots", "members", "pause", "warnings", "deleting", "appointments", "delays", "condition", "summary", "failsafe")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -300,6 +300,7 @@ class Group(_message.Message):
     DELAYS_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    FAILSAFE_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: GroupSpec
     generation: int
@@ -312,7 +313,34 @@ class Group(_message.Message):
     delays: DelayRecord
     condition: str
     summary: str
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ...) -> None: ...
+    failsafe: FailsafeStatus
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[GroupSpec, _Mapping]] = ..., generation: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., pause: _Optional[_Union[Pause, _Mapping]] = ..., warnings: _Optional[_Iterable[str]] = ..., deleting: bool = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., delays: _Optional[_Union[DelayRecord, _Mapping]] = ..., condition: _Optional[str] = ..., summary: _Optional[str] = ..., failsafe: _Optional[_Union[FailsafeStatus, _Mapping]] = ...) -> None: ...
+
+class FailsafeStatus(_message.Message):
+    __slots__ = ("state", "survives_outage", "reason", "successors", "former_primary", "wait_left")
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SURVIVES_OUTAGE_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSORS_FIELD_NUMBER: _ClassVar[int]
+    FORMER_PRIMARY_FIELD_NUMBER: _ClassVar[int]
+    WAIT_LEFT_FIELD_NUMBER: _ClassVar[int]
+    state: str
+    survives_outage: bool
+    reason: str
+    successors: _containers.RepeatedCompositeFieldContainer[SuccessorStatus]
+    former_primary: str
+    wait_left: _duration_pb2.Duration
+    def __init__(self, state: _Optional[str] = ..., survives_outage: bool = ..., reason: _Optional[str] = ..., successors: _Optional[_Iterable[_Union[SuccessorStatus, _Mapping]]] = ..., former_primary: _Optional[str] = ..., wait_left: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class SuccessorStatus(_message.Message):
+    __slots__ = ("member", "address", "state")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    member: str
+    address: str
+    state: str
+    def __init__(self, member: _Optional[str] = ..., address: _Optional[str] = ..., state: _Optional[str] = ...) -> None: ...
 
 class Appointment(_message.Message):
     __slots__ = ("id", "group", "act", "kind", "slot", "to", "reason", "actor", "at", "every", "within", "blocked", "begun", "outcome")

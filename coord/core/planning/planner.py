@@ -137,7 +137,7 @@ class Planner:
         """The last pass left expired sessions for the next one."""
         self._timers: defaultdict[GroupName, moves.Timers] = defaultdict(moves.Timers)
         self._quiet_until_ms: MonoMs | None = None
-        self._former_since_ms: dict[GroupName, tuple[Term, MonoMs]] = {}
+        self.former_since_ms: dict[GroupName, tuple[Term, MonoMs]] = {}
         """Each group's former term in failsafe mode, and when this leader first saw it."""
 
     # ---- input ----
@@ -220,7 +220,7 @@ class Planner:
             if group is None:
                 self._decided_ms.pop(name, None)
                 self._timers.pop(name, None)
-                self._former_since_ms.pop(name, None)
+                self.former_since_ms.pop(name, None)
                 continue
             if (decided_ms := self._decided_ms.get(name)) is not None:
                 if now_ms < decided_ms + RETRY_MS:
@@ -404,11 +404,11 @@ class Planner:
         """Declares the former primary stopped, once this leader has itself waited for its limit."""
         record, now_ms = group.failsafe, view.leases.now_ms
         if record is None or not record.former_term:
-            self._former_since_ms.pop(group.name, None)
+            self.former_since_ms.pop(group.name, None)
             return []
-        term, since_ms = self._former_since_ms.get(group.name, (Term(0), now_ms))
+        term, since_ms = self.former_since_ms.get(group.name, (Term(0), now_ms))
         if term != record.former_term:
-            term, since_ms = self._former_since_ms[group.name] = (record.former_term, now_ms)
+            term, since_ms = self.former_since_ms[group.name] = (record.former_term, now_ms)
         if now_ms < since_ms + record.former_wait_ms:
             self._wake_at(MonoMs(since_ms + record.former_wait_ms), group.name)
             return []

@@ -3,7 +3,7 @@
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
-from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, WallMs
+from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Candidate, Probe, Report
 from coord.core.state import Group, Session, State
@@ -29,6 +29,8 @@ class View:
     absent."""
     vacant_ms: Mapping[tuple[GroupName, SlotIndex], MonoMs] = field(default_factory=dict)
     """Since when this leader has seen each vacant slot without an owner."""
+    former_since_ms: Mapping[GroupName, tuple[Term, MonoMs]] = field(default_factory=dict)
+    """Each group's former term in failsafe mode, and when this leader first saw it."""
     wall_ms: WallMs = WallMs(0)
 
     def candidates(self, group: Group, without: frozenset[Handle] = frozenset()) -> list[Candidate]:
