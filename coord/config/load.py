@@ -288,7 +288,7 @@ def _read_group_setting(table: Table, setting: Setting) -> Any:
         case SettingKind.INTEGER:
             return table.integer(name, default, least=setting.minimum, most=setting.maximum)
         case SettingKind.DURATION:
-            return table.duration(name, default)
+            return table.duration(name, default, allow_off=setting.allows_off)
         case SettingKind.FLAG:
             return table.flag(name, default)
         case SettingKind.CHOICE:

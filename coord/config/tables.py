@@ -145,12 +145,14 @@ class Table:
 
         return self._read(key, default, int, "a whole number without quotes", check)
 
-    def duration(self, key: str, default: int, *, least_ms: int = 0) -> int:
-        """A duration such as "1m30s", in ms."""
+    def duration(
+        self, key: str, default: int, *, least_ms: int = 0, allow_off: bool = False
+    ) -> int:
+        """A duration such as "1m30s", in ms. With `allow_off`, "off" means 0."""
 
         def check(text: str) -> int:
             try:
-                ms = parse_duration_ms(text)
+                ms = 0 if allow_off and text.lower() == "off" else parse_duration_ms(text)
             except InvalidDuration as error:
                 cause, _, remedy = str(error).partition("; ")
                 raise _InvalidValue(f"{_brief(text)} {cause}", remedy) from None

@@ -73,21 +73,29 @@ def why_exposed(state: State, group: Group) -> str:
     if owner is None:
         return "it has no primary"
     if not is_registered(record, owner):
-        return f"its primary {owner.member} is not a successor: {why_ineligible(state, owner)}"
-    for entry in record.successors:
-        if entry.session not in state.sessions:
-            return (
-                f"{entry.member} is a possible successor and has no session; start it, or run: "
-                f"coordctl member remove {group.name} {entry.member}"
-            )
-    if record.tested != record.version:
-        return f"{owner.member} has not yet tested its links to the other members"
+        return (
+            f"its primary {owner.member} is not a successor: {why_ineligible(state, owner)}; "
+            f"correct that, or run: coordctl switchover {group.name}"
+        )
+    absent = [entry.member for entry in record.successors if entry.session not in state.sessions]
+    if lost := [member for member in absent if state.session_of(group.name, member) is None]:
+        return (
+            f"{lost[0]} is a possible successor and has no session; start it, or run: "
+            f"coordctl member remove {group.name} {lost[0]}"
+        )
+    if absent:
+        return (
+            f"{absent[0]} is a possible successor, and its new session has not registered; upgrade "
+            f"it or see its log, or run: coordctl member remove {group.name} {absent[0]}"
+        )
     failed = [entry for entry in record.successors if entry.member in record.unreachable]
     if failed:
         links = ", ".join(f"{entry.member} at {entry.address}" for entry in failed)
         return (
             f"{owner.member} gets no answer from {links}; open that port, or set failsafe_address"
         )
+    if record.tested != record.version:
+        return f"{owner.member} has not yet tested its links to the other members"
     return ""
 
 

@@ -155,7 +155,7 @@ class GroupSpec:
     failsafe_ms: int = _setting(
         0,
         "The primary continues for up to this long without the nodes, while every possible "
-        "successor promises it not to take over. It needs one slot. 0 turns failsafe mode off.",
+        "successor promises it not to take over. It needs one slot. 0 or off turns the mode off.",
     )
 
 
@@ -188,6 +188,11 @@ class Setting:
     def choices(self) -> dict[str, IntEnum]:
         """The values of a CHOICE by their public names, such as "when_healthy"."""
         return {value.name.lower(): value for value in type(self.default)}
+
+    @property
+    def allows_off(self) -> bool:
+        """Whether "off" may be written for the duration 0."""
+        return self.name == "failsafe"
 
 
 def _describe(declared: Field[Any]) -> Setting:

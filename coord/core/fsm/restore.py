@@ -79,7 +79,8 @@ def restore_state(
     if not former.epoch < epoch <= EPOCH_MAX:
         raise ValueError(f"the epoch must be {former.epoch + 1} to {EPOCH_MAX}, not {epoch}")
     new = state.copy()
-    new.quiet_ms = expiry_wait_ms(*lease_limits(state, configured))
+    lease_ms, drift_ppm = lease_limits(state, configured)
+    new.quiet_ms = expiry_wait_ms(lease_ms, drift_ppm)
     name = cluster_name or former.cluster_name
     new.settings = replace(former, cluster_id=cluster_id, cluster_name=name, epoch=epoch)
     new.applied = LogIndex(state.applied + 1)

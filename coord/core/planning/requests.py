@@ -5,6 +5,7 @@ Each operation returns the command to propose, or raises a `Rejected` that gives
 
 from dataclasses import replace
 
+from coord.core import failsafe
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, why_ineligible_by_state
 from coord.core.ids import NO_SESSION, GroupName, MemberId, SlotIndex
@@ -256,7 +257,9 @@ def list_losses(
 ) -> list[str]:
     """The known risks of making `target` the primary."""
     losses = []
-    if problem := _why_ineligible(view, group, slot, target):
+    problem = _why_ineligible(view, group, slot, target)
+    # The risk of overriding failsafe mode is listed below.
+    if problem and not (now and problem == failsafe.why_ineligible(view.state, target)):
         losses.append(f"{target.member}: {problem}")
     max_progress = view.max_progress(group)
     own = view.reports[target.handle].progress if target.handle in view.reports else -1
@@ -270,7 +273,8 @@ def list_losses(
         )
     if now and (record := group.failsafe) and (record.armed or record.former_term):
         losses.append(
-            "in failsafe mode, an earlier primary that is still running continues until one of "
-            "the members that it asks for promises learns of the new term"
+            f"in failsafe mode, an earlier primary that is still running continues until one of "
+            f"the members that it asks for promises learns of the new term, or for up to "
+            f"{max(record.limit_ms, record.former_wait_ms) // 1000} s"
         )
     return losses
