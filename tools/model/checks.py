@@ -43,7 +43,6 @@ CHECKS = (
     Check("no-former-check", JOIN, "FORMER_CHECK"),
     Check("no-fence-delay", JOIN, "FENCE_DELAY"),
     Check("no-confirmed-reporter", JOIN, "CONFIRMED_REPORTER"),
-    Check("no-term-check", JOIN, "TERM_CHECK"),
     Check("no-incarnations", CLONE, "INCARNATIONS"),
     Check("no-off-confirmation", MODE_OFF, "OFF_CONFIRMATION"),
     Check("no-restore-wait", RESTORE, "RESTORE_WAIT"),

@@ -226,11 +226,9 @@ inline take_up(p) {
 #define AFTER_RESTART LEASE
 #endif
 
-#ifdef WITHOUT_TERM_CHECK
-#define WILL_PROMISE(q, t) (!held[q])
-#else
+/* Safety holds without the comparison of terms, so `lowest` need not survive a restart. Without it,
+ * a successor would go on promising, and never take over. */
 #define WILL_PROMISE(q, t) (!held[q] && t >= lowest[q])
-#endif
 
 /* A request is answered at any time during its round. A later answer would not count. */
 #define ANSWER(p, q) \
