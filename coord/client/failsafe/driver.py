@@ -98,7 +98,8 @@ class FailsafeDriver:
                         cluster_id, list(self._pool.endpoints), inherited
                     )
                     break
-                except (OSError, RuntimeError) as error:  # RuntimeError: no thread could start.
+                # RuntimeError: no thread could start. ImportError: an upgrade is in progress.
+                except (OSError, RuntimeError, ImportError) as error:
                     if logged != (logged := str(error)):
                         self._log(f"cannot take part in failsafe mode, retrying: {error}")
                 inherited = None

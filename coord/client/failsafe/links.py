@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -54,13 +54,17 @@ CHANNEL_OPTIONS: Final = dict(OPTIONS) | {
 class Endpoint:
     """What another process needs to answer in this one's place, with no node to register at."""
 
-    key: str
+    key: str = field(repr=False)
     """In PEM."""
     certificate: str
     """DER, in hex."""
     host: str
     listen_host: str
     listen_port: int
+    port: int = 0
+    """The advertised port; 0 if it is `listen_port`."""
+    options: str = ""
+    """The options that gave these addresses. A process with other options chooses anew."""
 
 
 class Links(Protocol):
@@ -106,12 +110,13 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
         else:
             self._key = inherited.key.encode()
             self._certificate = bytes.fromhex(inherited.certificate)
-        if inherited is None or self._addresses != Addresses():
+        options = f"{self._addresses.advertised} {self._addresses.listen}"
+        if inherited is None or inherited.options != options:
             choice = await self._addresses.choose(nodes)
             host, listen_host, port = choice.host, choice.listen_host, choice.port
             listen_port = choice.listen_port or (inherited.listen_port if inherited else 0)
         else:
-            host, listen_host, port = inherited.host, inherited.listen_host, 0
+            host, listen_host, port = inherited.host, inherited.listen_host, inherited.port
             listen_port = inherited.listen_port
         server = grpc.aio.server(options=list(SERVER_OPTIONS.items()))
         failsafe_pb2_grpc.add_FailsafeServiceServicer_to_server(self, server)
@@ -134,7 +139,15 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
         address = join_address(host, port or listen_port)
         return (
             Listener(self._incarnation.name, address, self._certificate),
-            Endpoint(self._key.decode(), self._certificate.hex(), host, listen_host, listen_port),
+            Endpoint(
+                self._key.decode(),
+                self._certificate.hex(),
+                host,
+                listen_host,
+                listen_port,
+                port,
+                options,
+            ),
         )
 
     def set_peers(self, peers: Sequence[Peer]) -> None:

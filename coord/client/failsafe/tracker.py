@@ -127,6 +127,7 @@ class FailsafeTracker:
         self._listening_since_ms: int | None = None
         self._lowest_term = 0
         self._promised_until_ms = 0
+        self._promised_term = 0
         self._rounds: dict[int, _Round] = {}
         self._round = 0
         self._round_at_ms: int | None = None
@@ -181,6 +182,7 @@ class FailsafeTracker:
             return f"a promise lasts at most {peer.promise_ms} ms"
         if duration_ms:
             self._promised_until_ms = max(self._promised_until_ms, now + duration_ms)
+            self._promised_term = term
         return ""
 
     # Queries.
@@ -188,6 +190,10 @@ class FailsafeTracker:
     def is_current(self, session: bytes | None) -> bool:
         """Whether the view was sent to this session."""
         return self._view_session == session
+
+    def promised_term(self, now: int) -> int | None:
+        """The term of the primary that has this member's promise now."""
+        return self._promised_term if now < self._promised_until_ms else None
 
     def may_take_up(self, now: int) -> bool:
         """Rule 4."""
