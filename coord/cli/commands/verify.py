@@ -6,7 +6,6 @@ feature level 3 have no checkpoints: for them, the digest of commands and outcom
 """
 
 import asyncio
-import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
@@ -27,6 +26,7 @@ from coord.cli.output.render import (
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.errors import Unavailable
+from coord.system import SystemClock
 
 CHECKPOINT_LEVEL = 3
 MIN_POLLS = 40
@@ -68,14 +68,15 @@ def verify(settings: Settings, wait_ms: int | None) -> None:
 def poll_until_compared(cluster: ClusterClient, wait_ms: int) -> "Verification":
     """Raises Unavailable if no node answers once `wait_ms` have passed."""
     verification = Verification()
-    deadline = time.monotonic() + wait_ms / 1000
+    clock = SystemClock()
+    deadline_ms = clock.member_ms() + wait_ms
     request = admin_pb2.GetStatusRequest(compare_state=True)
     answers, announced = 0, False
     while True:
         try:
             verification.add_status(cluster.call(request, admin_pb2.GetStatusResponse))
         except Unavailable as error:
-            if time.monotonic() >= deadline:
+            if clock.member_ms() >= deadline_ms:
                 raise
             if not announced:
                 click.echo(wrap(f"Waiting: {printable(error.message)}", err=True), err=True)
@@ -85,7 +86,7 @@ def poll_until_compared(cluster: ClusterClient, wait_ms: int) -> "Verification":
             missing = verification.not_compared - (set() if wait_ms else verification.unreachable)
             if verification.violations or not (missing or verification.stale):
                 return verification
-            if answers >= MIN_POLLS and time.monotonic() >= deadline:
+            if answers >= MIN_POLLS and clock.member_ms() >= deadline_ms:
                 return verification
         cluster.run(asyncio.sleep(POLL_INTERVAL_S))
 
