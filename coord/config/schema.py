@@ -235,6 +235,11 @@ def config_digest(config: Config, initial_nodes: Iterable[str] = ()) -> bytes:
     return sha256("\n".join(parts).encode()).digest()
 
 
+def path_for_node(path: Path | None, node: str) -> Path:
+    """A path of [security], with the node's name in place of "{node}"."""
+    return Path(str(path).replace("{node}", node))
+
+
 def nodes_digest(initial_nodes: Iterable[str]) -> bytes:
     """A digest of the voter set, which is unsafe to differ between nodes."""
     return sha256("\n".join(sorted(initial_nodes)).encode()).digest()

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
 
-from coord.config.schema import Config
+from coord.config.addresses import split_address
+from coord.config.schema import Config, path_for_node
 from coord.errors import ConfigError
 from coord.system import SystemClock
 from coord.tls import openssl, pem
@@ -76,8 +77,7 @@ def load_identity(config: Config, name: str, current: Identity | None = None) ->
 
     node = config.node(name)
     ca_file, cert_file, key_file = (
-        Path(str(path).replace("{node}", name))
-        for path in (security.ca, security.cert, security.key)
+        path_for_node(path, name) for path in (security.ca, security.cert, security.key)
     )
     ca, cert, key = _read(ca_file), _read(cert_file), _read(key_file)
     with suppress(pem.PemError):
@@ -89,7 +89,7 @@ def load_identity(config: Config, name: str, current: Identity | None = None) ->
         ):
             return current
     addresses = (node.api, node.http)
-    hosts = dict.fromkeys(address.rpartition(":")[0].strip("[]") for address in addresses)
+    hosts = dict.fromkeys(split_address(address)[0] for address in addresses)
     problems = find_problems(ca, cert, key, names=[name, *hosts])
     if problems:
         host_options = " ".join(f"--host {host}" for host in hosts)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, TypeVar
 
-from coord.config.schema import Config
+from coord.config.schema import Config, path_for_node
 from coord.engine.storage import identity
 from coord.errors import ConfigError, Unavailable
 from coord.system import ServiceManager
@@ -60,8 +60,7 @@ def _raise_if_transient(config: Config, name: str) -> None:
     """
     security = config.security
     ca, cert, key = (
-        Path(str(path).replace("{node}", name))
-        for path in (security.ca, security.cert, security.key)
+        path_for_node(path, name) for path in (security.ca, security.cert, security.key)
     )
     if _exists(config.data_dir(name) / identity.NAME):
         for path in (ca, cert, key):

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from coord.config.addresses import split_address
 from coord.errors import ConfigError
 from coord.limits.descriptors import DNS_MAX
 from coord.limits.listener import Connection
@@ -202,10 +203,10 @@ async def start_dns(
     `ips` are bound instead of the addresses of the host. Raises ConfigError if a port cannot be
     opened.
     """
-    host, _, port = address.rpartition(":")
+    host, port = split_address(address)
     server = DnsServer(DnsResponder(coordinator))
     try:
-        await server.open(host.strip("[]"), int(port), connections_max, ips)
+        await server.open(host, port, connections_max, ips)
     except OSError as error:
         server.close()
         raise ConfigError(

@@ -8,6 +8,7 @@ import click
 from coord.cli.options import CommandGroup, Settings
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG
 from coord.config import load
+from coord.config.addresses import split_address
 from coord.errors import ConfigError
 
 directory_option = click.option(
@@ -198,7 +199,7 @@ def _configured_hosts(file: Path, name: str) -> tuple[str, ...]:
             f"specify the address of {name}: --host ADDRESS ({error.message})"
         ) from None
     addresses = (node.api, node.http, node.peer)
-    return tuple(dict.fromkeys(address.rpartition(":")[0].strip("[]") for address in addresses))
+    return tuple(dict.fromkeys(split_address(address)[0] for address in addresses))
 
 
 def _directory_flag(directory: Path) -> str:

@@ -19,7 +19,7 @@ from coord.cli.rpc.client import ClusterClient
 from coord.client.channel import TLS_SCHEMES, Tls, endpoints_or_default
 from coord.client.tls_files import TlsFiles
 from coord.config import Config, load
-from coord.config.schema import Client
+from coord.config.schema import Client, path_for_node
 from coord.errors import ConfigError
 
 DEFAULT_CONFIG = Path("cluster.toml")
@@ -72,13 +72,9 @@ def _warn(message: str) -> None:
     click.echo(f"warning: {message}", err=True)
 
 
-def _for_node(file: Path | None, node: str) -> Path:
-    return Path(str(file).replace("{node}", node))
-
-
 def _find_ca(config: Config) -> Path | None:
     ca = config.security.ca
-    files = (_for_node(ca, node.name) for node in config.nodes)
+    files = (path_for_node(ca, node.name) for node in config.nodes)
     return next((file for file in files if os.path.exists(file)), ca) if ca else None
 
 
@@ -89,7 +85,7 @@ def _find_node_certificate(config: Config) -> tuple[Path, Path] | None:
     """
     files = config.security.cert, config.security.key
     for node in config.nodes:
-        cert, key = (_for_node(file, node.name) for file in files)
+        cert, key = (path_for_node(file, node.name) for file in files)
         if cert.exists():
             return cert, key
     return None
