@@ -11,6 +11,8 @@ from tools.vm.layout import LOGS, NUMBERS, WORKSTATION, mac_address
 
 QEMU = ("qemu-system-x86_64", "-nodefaults", "-display", "none", "-m", "1024")
 ACCELERATORS = {"kvm": ("-accel", "kvm", "-cpu", "host"), "tcg": ("-accel", "tcg")}
+KERNEL_OPTIONS = "root=/dev/vda console=ttyS0 quiet net.ifnames=0 mitigations=off norandmaps"
+"""The last two speed up emulation: TCG translates a library again for each address that it has."""
 KVM_PROBE_S = 6
 """A kernel boots in about a second with KVM, and in four without."""
 
@@ -41,7 +43,7 @@ def start_guests(directory: Path, image: Path, accelerator: str) -> None:
         name = f"n{number}"
         _ip(f"tuntap add dev {name} mode tap")
         _ip(f"link set {name} master guests up")
-        kernel_options = f"root=/dev/vda console=ttyS0 quiet net.ifnames=0 systemd.hostname={name}"
+        kernel_options = f"{KERNEL_OPTIONS} systemd.hostname={name}"
         command = (
             *(*QEMU, *ACCELERATORS[accelerator], "-daemonize"),
             *("-kernel", image / "kernel", "-initrd", image / "initrd", "-append", kernel_options),
