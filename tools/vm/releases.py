@@ -34,13 +34,13 @@ def _make_wheels(source: Path, cache: Path) -> None:
     """Runs the manual's command. The dependencies are cached for each pyproject.toml."""
     digest = hashlib.sha256((source / "pyproject.toml").read_bytes()).hexdigest()[:12]
     cached = cache / f"wheels-{digest}"
+    command = manual.section("install.md", "## Install without").block("pip wheel").strip()
     host.run(
-        *("bash", "-ec", manual.section("install.md", "## Install without").block("pip wheel")),
+        *("bash", "-ec", f"{command} --no-deps" if cached.exists() else command),
         cwd=source,
         PATH=f"{Path(sys.executable).parent}:{os.environ['PATH']}",
         # The guests have Debian's Python, whichever version runs this test.
         PIP_PYTHON=SYSTEM_PYTHON,
-        PIP_NO_DEPS=str(cached.exists()),
     )
     if cached.exists():
         shutil.copytree(cached, source / "wheels", dirs_exist_ok=True)

@@ -13,6 +13,7 @@ PACKAGES = {
     "mke2fs": "e2fsprogs",
     "qemu-system-x86_64": "qemu-system-x86",
     "ip": "iproute2",
+    "unshare": "util-linux",
     "git": "git",
     "openssl": "openssl",
     SYSTEM_PYTHON: "python3",

@@ -2,17 +2,21 @@
 """The service under the agent. It knows nothing of leases: it works until it is stopped.
 
 It answers every HTTP request with its member's id, and reports ten times a second that it runs.
+After SIGUSR1 it ignores SIGTERM.
+
 Usage: gateway --port PORT
 """
 
 import os
 import select
+import signal
 import socket
 import sys
 from contextlib import suppress
 
 OBSERVER = ("10.0.0.254", 9002)
 
+signal.signal(signal.SIGUSR1, lambda *_: signal.signal(signal.SIGTERM, signal.SIG_IGN))
 member = os.environ["COORD_MEMBER"]
 report = f"program {member} {os.environ['COORD_TERM']} {os.getpid()}".encode()
 reports = socket.socket(type=socket.SOCK_DGRAM)

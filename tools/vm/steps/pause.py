@@ -61,6 +61,7 @@ async def _measure(testbed: Testbed, title: str, pause: Pause) -> None:
     guest = testbed.guest_of(old)
     testbed.require_no_overlap()
     observer.clocks.clear()
+    await guest.run(f"sudo kill -USR1 {old.pid}")  # The worst case: it does not stop when asked.
     await guest.run("sudo systemd-run --unit=clocks --collect $PWD/clocks.py")
 
     async def clocks_reported(since_s: float) -> None:
