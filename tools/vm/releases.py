@@ -6,7 +6,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from tools.vm import host, manual
+from tools.vm import bytecode, host, manual
 from tools.vm.layout import PREVIOUS_RELEASE, ROOT
 from tools.vm.requirements import SYSTEM_PYTHON
 
@@ -42,6 +42,7 @@ def _make_wheels(source: Path, cache: Path) -> None:
         # The guests have Debian's Python, whichever version runs this test.
         PIP_PYTHON=SYSTEM_PYTHON,
     )
+    host.run(SYSTEM_PYTHON, "-I", bytecode.__file__, *(source / "wheels").iterdir())
     if cached.exists():
         shutil.copytree(cached, source / "wheels", dirs_exist_ok=True)
     else:

@@ -50,6 +50,8 @@ def main(mode: str, directory: Path, names: list[str]) -> int:
     """`mode` is "run", "keep" or "attach"."""
     logging.basicConfig(filename=LOGS / "commands.log", format="%(asctime)s %(message)s")
     log.setLevel(logging.INFO)
+    # It reports every late answer of a guest that is booting.
+    logging.getLogger("qemu").setLevel(logging.CRITICAL)
     if mode != "attach":
         image = (directory / "image").resolve()
         accelerator = qemu.choose_accelerator(image)

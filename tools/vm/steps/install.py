@@ -4,6 +4,7 @@ import ssl
 import urllib.request
 from asyncio import to_thread
 
+from tools.vm.bytecode import PIP_CONFIGURATION
 from tools.vm.checks import require
 from tools.vm.guest import Guest
 from tools.vm.manual import for_machine, section
@@ -18,7 +19,12 @@ heartbeat = "2s"
 election_min = "2s"
 election_max = "3s"
 """
-"""Added to the manual's file: emulated guests are about ten times slower than their host."""
+"""Added to the manual's file: emulated guests are some twenty times slower than their host."""
+SAVE_TIME = f"""
+sudo tee /etc/pip.conf <<<'{PIP_CONFIGURATION}'
+sudo rm -f /etc/ssl/certs/ca-certificates.crt
+"""
+"""aiohttp reads the public CAs when it is imported, which takes seconds in an emulated guest."""
 
 
 async def install(testbed: Testbed) -> None:
@@ -31,6 +37,7 @@ async def install(testbed: Testbed) -> None:
     await workstation.run(section("install.md", "## 2.").block())
 
     async def set_up(guest: Guest) -> None:
+        await guest.run(SAVE_TIME)
         await guest.receive(testbed.checkout, "deploy", "wheels")
         own = (f"certs/{guest.name}.crt", f"certs/{guest.name}.key")
         await guest.receive(workstation.directory, "cluster.toml", "certs/ca.crt", *own)
@@ -39,6 +46,11 @@ async def install(testbed: Testbed) -> None:
         await guest.run(f"umask 077\n{for_machine(command, guest.number)}")
 
     await testbed.each(set_up)
+    await _check_cluster(testbed)
+
+
+async def _check_cluster(testbed: Testbed) -> None:
+    workstation = testbed.workstation
     await testbed.healthy_nodes()
     for output in await testbed.run_everywhere(section("install.md", "## 3.").block("journalctl")):
         require("active (running)" in output, f"the node is not running:\n{output}")
