@@ -16,7 +16,8 @@ OPTIONS = (
     ("grpc.keepalive_time_ms", 1000),
     ("grpc.keepalive_timeout_ms", 1000),
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 300),
+    # Despite its name, this is the timeout for connecting, including the TLS handshake.
+    ("grpc.min_reconnect_backoff_ms", round(CONNECT_TIMEOUT_S * 1000)),
     ("grpc.max_reconnect_backoff_ms", 500),
     # A backup, or a group with ten thousand slots, exceeds gRPC's default limit of 4 MiB.
     ("grpc.max_receive_message_length", 1 << 30),
