@@ -33,7 +33,7 @@ class Backup:
     stale_source: str = ""
     """The node or directory that the state came from, if no majority confirmed it."""
     last_raft_term: int = 0
-    """Of the source's log. Set only with `stale_source`."""
+    """Of the source's log."""
 
 
 def format_time(wall_ms: int) -> str:
@@ -50,11 +50,11 @@ def write_backup(file: Path, backup: Backup) -> dict[str, Any]:
         "bytes": len(backup.state),
         "sha256": sha256(backup.state).hexdigest(),
         "stale": bool(backup.stale_source),
+        "last_raft_term": backup.last_raft_term,
     }
     if backup.stale_source:
         _check_not_older(file, backup)
         header["source"] = backup.stale_source[-MAX_SOURCE_LENGTH:]
-        header["last_raft_term"] = backup.last_raft_term
     _write_atomically(file, json.dumps(header).encode() + b"\n" + backup.state)
     return header
 
@@ -70,7 +70,7 @@ def _check_not_older(file: Path, backup: Backup) -> None:
             f"{file} is a backup of cluster '{state.settings.cluster_id}', and a stale backup of "
             f"'{backup.cluster_id}' may be older. Nothing was saved: choose another file name"
         )
-    # A confirmed backup records no Raft term, so only the indexes are compared with it.
+    # Earlier releases record no Raft term, so only the indexes are compared with their backups.
     raft_term = header.get("last_raft_term", backup.last_raft_term)
     if (backup.last_raft_term, backup.applied_index) < (raft_term, state.applied):
         raise Conflict(

@@ -71,6 +71,7 @@ def _to_backup(response: admin_pb2.BackupResponse) -> Backup:
             state=response.state,
             cluster_id=response.header.cluster_id,
             applied_index=response.header.applied_index,
+            last_raft_term=response.header.raft_term,
         )
     return Backup(
         state=response.state,

@@ -114,3 +114,11 @@ def test_a_full_disk_leaves_only_the_earlier_backup(save, monkeypatch):
     monkeypatch.setattr(SystemDisk, "sync", full)
     assert "No space left" in save(reply("n1", 2), reply("n2", 2), "--force").stderr
     assert (header()["applied_index"], [*Path().iterdir()]) == (1, [FILE])
+
+
+def test_a_deposed_leaders_longer_log_does_not_replace_a_confirmed_backup(save):
+    confirmed, deposed = reply("n1", 10), reply("n2", 99, 2)
+    confirmed.header.raft_term = 3
+    assert save(confirmed, confirmed).exit_code == 0
+    assert save(deposed, deposed, "--stale", "--force").exit_code == 3
+    assert header()["applied_index"] == 10

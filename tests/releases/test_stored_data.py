@@ -41,7 +41,8 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
             assert (await b.until_primary()).term >> TERM_COUNTER_BITS > 0
         after = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
         for output in (before, after):
-            del output["group"]["warnings"]  # Not stored: each release words them itself.
+            for key in ("warnings", "condition", "summary"):
+                del output["group"][key]  # Not stored: each release derives them itself.
         assert after["group"] == before["group"]
         assert await feature_level(cluster) == FEATURE_LEVEL
 

@@ -1,6 +1,7 @@
 """A rolling upgrade of real nodes from the previous release to this one."""
 
 import asyncio
+import re
 import sys
 from pathlib import Path
 
@@ -88,7 +89,8 @@ async def test_a_new_feature_waits_for_old_nodes_and_then_excludes_them(
     cluster.nodes["n3"].place = run_from(previous_release)
     async with cluster:
         output = await coordctl(cluster, *add, fails=True)
-        assert "n3 cannot apply membership changes: upgrade every node first" in output
+        # The wording is that of the leader's release.
+        assert re.search("n3 cannot (apply membership changes|follow such a change)", output)
 
         await restart_node(cluster, "n3", Place())
         await coordctl(cluster, *add)

@@ -28,7 +28,7 @@ from coord.core.planning.ranking import Probe
 from coord.core.planning.ranking import Report as MemberReport
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Outcome, Settings, State
-from coord.engine.port import EngineStatus, PeerStatus, RaftRole
+from coord.engine.port import EngineStatus, LogTail, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
 from coord.node.heartbeats import TAKEN_MAX
 from coord.node.port import Header, MemberFacts, MemberStream, Report
@@ -120,6 +120,9 @@ class OneNode:
         return events
 
     # ---- applying commands ----
+
+    def log_tail(self) -> LogTail:
+        return LogTail((), 1)
 
     def view(self) -> View:
         return View(

@@ -48,7 +48,7 @@ def audit(settings: Settings, limit: int, verify: bool) -> None:
     if settings.as_json:
         broken_index = None if broken is None else str(broken.index)
         result = {"entries": len(log), "broken_at": broken_index, "digest": newest}
-        settings.show_json({**result, "stale": response.header.staleness.message})
+        settings.show_json({**result, "staleness": response.header.staleness.message})
     elif broken is None:
         for line in format_stale_notice(response):
             click.echo(line)

@@ -171,7 +171,7 @@ class Verification:
     def to_json(self) -> dict[str, object]:
         return {
             "ok": not self.violations and self.complete,
-            "stale": self.stale,
+            "staleness": self.stale,
             "violations": self.violations,
             "log_index": self.index,
             "compared": sorted(self.nodes - self.not_compared),
