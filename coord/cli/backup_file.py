@@ -71,7 +71,7 @@ def _check_not_older(file: Path, backup: Backup) -> None:
             f"'{backup.cluster_id}' may be older. Nothing was saved: choose another file name"
         )
     # Earlier releases record no Raft term, so only the indexes are compared with their backups.
-    raft_term = header.get("last_raft_term", backup.last_raft_term)
+    raft_term = header.get("last_raft_term") or backup.last_raft_term
     if (backup.last_raft_term, backup.applied_index) < (raft_term, state.applied):
         raise Conflict(
             f"{file} (log index {state.applied}) is more recent than {backup.stale_source} (log "
