@@ -6,7 +6,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from tools.vm import host, manual
+from tools.vm import bytecode, host, manual
 from tools.vm.layout import PREVIOUS_RELEASE, ROOT
 from tools.vm.requirements import SYSTEM_PYTHON
 
@@ -34,14 +34,15 @@ def _make_wheels(source: Path, cache: Path) -> None:
     """Runs the manual's command. The dependencies are cached for each pyproject.toml."""
     digest = hashlib.sha256((source / "pyproject.toml").read_bytes()).hexdigest()[:12]
     cached = cache / f"wheels-{digest}"
+    command = manual.section("install.md", "## Install without").block("pip wheel").strip()
     host.run(
-        *("bash", "-ec", manual.section("install.md", "## Install without").block("pip wheel")),
+        *("bash", "-ec", f"{command} --no-deps" if cached.exists() else command),
         cwd=source,
         PATH=f"{Path(sys.executable).parent}:{os.environ['PATH']}",
         # The guests have Debian's Python, whichever version runs this test.
         PIP_PYTHON=SYSTEM_PYTHON,
-        PIP_NO_DEPS=str(cached.exists()),
     )
+    host.run(SYSTEM_PYTHON, "-I", bytecode.__file__, *(source / "wheels").iterdir())
     if cached.exists():
         shutil.copytree(cached, source / "wheels", dirs_exist_ok=True)
     else:
