@@ -34,7 +34,9 @@ class Payment(NamedTuple):
 class PaymentClient:
     """Writes to `dsn` from `start` until `stop`."""
 
-    def __init__(self, dsn: str, first: int = 1) -> None:
+    def __init__(self, dsn: str, first: int = 1, backoff: float = 0) -> None:
+        """`backoff`: after a failure, pause for this share of the time since the last payment."""
+        self._backoff = backoff
         self.failures: list[float] = []
         """The times of failed payments, on the monotonic clock."""
         self._dsn = dsn
@@ -99,6 +101,8 @@ class PaymentClient:
                 if connection is not None:
                     await connection.close()
                 connection = None
+                if self.payments:
+                    await asyncio.sleep(self._backoff * (started_s - self.payments[-1].done_s))
             await asyncio.sleep(PAUSE_S)
 
 
