@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.compat import add_aliases
-from coord.config.addresses import PORTS, is_loopback, join_address, parse_listen, split_address
 from coord.config.durations import format_duration
 from coord.config.load_access import read_access_rules, read_client
 from coord.config.locations import locate
@@ -30,6 +29,7 @@ from coord.core.fsm.admin import validate_spec
 from coord.core.ids import GroupName, NodeName
 from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, GroupSpec, Setting, SettingKind
 from coord.errors import ConfigError, Finding
+from coord.limits.addresses import PORTS, is_loopback, join_address, parse_listen, split_address
 
 BYTES_MAX: Final = 1 << 20
 """A thousand groups with every key set take a fifth of this."""

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from coord.compat import accept_old_keywords, add_aliases
 from coord.config.access import Access
-from coord.config.addresses import PORTS, parse_listen, split_address
 from coord.core.ids import GroupName, NodeName
 from coord.core.state import GroupSpec, Settings
 from coord.errors import ConfigError, Finding
+from coord.limits.addresses import PORTS, parse_listen, split_address
 from coord.limits.sockets import ALL_INTERFACES
 
 

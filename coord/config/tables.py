@@ -10,12 +10,12 @@ from difflib import get_close_matches
 from enum import IntEnum
 from typing import Any, Final, TypeVar
 
-from coord.config.addresses import WILDCARD_REMEDY, is_wildcard
 from coord.config.durations import InvalidDuration, format_duration, parse_duration_ms
 from coord.config.locations import Path, line_of
 from coord.core.ids import NAME, NAME_RULE
 from coord.core.spec import LONGEST_MS
 from coord.errors import Finding
+from coord.limits.addresses import WILDCARD_REMEDY, is_wildcard
 
 Choice = TypeVar("Choice", bound=IntEnum)
 Raw = TypeVar("Raw")

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
 
-from coord.config.addresses import split_address
 from coord.config.schema import Config, path_for_node
 from coord.errors import ConfigError
+from coord.limits.addresses import split_address
 from coord.system import SystemClock
 from coord.tls import openssl, pem
 from coord.tls.names import identifies_node, wildcard_for

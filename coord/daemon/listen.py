@@ -12,10 +12,10 @@ import sys
 from contextlib import suppress
 from dataclasses import dataclass
 
-from coord.config.addresses import is_loopback, join_address, parse_ip, split_address
 from coord.config.schema import Config, NodeConfig
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.limits import sockets
+from coord.limits.addresses import is_loopback, join_address, parse_ip, split_address
 from coord.limits.sockets import ALL_INTERFACES
 
 log = logging.getLogger("coord.daemon")

@@ -18,7 +18,6 @@ from typing import Any
 
 import click
 
-from coord.config.addresses import PORTS, parse_listen
 from coord.config.document import read_file
 from coord.config.load import load
 from coord.config.schema import Config
@@ -28,6 +27,7 @@ from coord.daemon.logs import configure_logging
 from coord.daemon.service_status import report_status
 from coord.daemon.wiring import coord_version, start_node
 from coord.errors import ConfigError, CoordError
+from coord.limits.addresses import PORTS, parse_listen
 from coord.limits.fatal_errors import exit_on_fatal_errors
 from coord.logqueue import stderr
 from coord.system import ServiceManager, start_thread_pool

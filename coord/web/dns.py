@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from coord.config.addresses import split_address
 from coord.errors import ConfigError
+from coord.limits.addresses import split_address
 from coord.limits.descriptors import DNS_MAX
 from coord.limits.listener import Connection
 from coord.limits.logs import RateLimitedLog

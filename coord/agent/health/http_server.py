@@ -9,8 +9,8 @@ from aiohttp import web
 
 from coord.agent.health.http_routes import document, passes
 from coord.agent.member import ManagedMember
-from coord.config.addresses import is_loopback, join_address
 from coord.errors import InvalidArgument, NotFound
+from coord.limits.addresses import is_loopback, join_address
 from coord.limits.http import HttpGuards
 from coord.limits.ports import BoundedPort, open_port
 from coord.limits.scheduler import LoopShare

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from coord.config.addresses import is_loopback, parse_listen
 from coord.errors import InvalidArgument
+from coord.limits.addresses import is_loopback, parse_listen
 from coord.limits.sockets import ALL_INTERFACES, bound_ip, resolve, wildcard
 
 

@@ -16,8 +16,8 @@ from coord.client.failsafe import certificate
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.incarnation import Incarnation
 from coord.client.failsafe.tracker import Listener, Peer
-from coord.config.addresses import join_address
 from coord.errors import Unavailable
+from coord.limits.addresses import join_address
 from coord.ports import RandomSource
 
 Answer: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]

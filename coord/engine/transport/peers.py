@@ -20,11 +20,11 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 
 from google.protobuf.message import DecodeError
 
-from coord.config.addresses import join_address, split_address
 from coord.core.ids import NodeName
 from coord.engine.transport.connection import Link
 from coord.errors import ConfigError
 from coord.limits import sockets
+from coord.limits.addresses import join_address, split_address
 from coord.limits.listener import Connection, Listener
 from coord.limits.logs import RateLimitedLog
 from coord.ports import RandomSource

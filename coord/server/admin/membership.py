@@ -15,7 +15,6 @@ from math import ceil
 from typing import Any, Final, TypeVar
 
 from coord.api.v1 import admin_pb2
-from coord.config.addresses import WILDCARD_REMEDY, is_wildcard
 from coord.core.commands import SetNodes
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster, why_invalid_change
@@ -32,6 +31,7 @@ from coord.errors import (
     rejected_at,
     settles_request,
 )
+from coord.limits.addresses import WILDCARD_REMEDY, is_wildcard
 from coord.node.port import Coordinator
 from coord.server.admin.node_status import SILENT_MS
 from coord.server.admin.submit import CommandSubmitter

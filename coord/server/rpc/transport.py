@@ -7,9 +7,9 @@ from typing import Any, Final, TypeAlias
 import grpc
 import grpc.aio
 
-from coord.config.addresses import join_address, split_address
 from coord.config.tls import Identity
 from coord.errors import ConfigError
+from coord.limits.addresses import join_address, split_address
 from coord.limits.sockets import ALL_INTERFACES, wildcard
 from coord.server.rpc.auth import MEMBER_REQUEST_BYTES_MAX
 

@@ -1,4 +1,4 @@
-"""Parses and classifies the addresses that a node listens on."""
+"""Parses and classifies the addresses that nodes and members listen on."""
 
 import ipaddress
 import re
