@@ -60,6 +60,8 @@ class DashboardState:
         for group in status.groups:
             leases[group.name] = await _extract_leases(group)
             _trim_slots(group)
+            if group.HasField("failsafe"):
+                group.failsafe.ClearField("wait_left")  # The warning has it, rounded.
             serialized = group.SerializeToString(deterministic=True)
             cached = self._groups.get(group.name)
             if cached is None or cached[0] != serialized:

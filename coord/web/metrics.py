@@ -25,11 +25,13 @@ from prometheus_client.registry import Collector
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.events import Event, Moved, Renewed, TakenOver
+from coord.core.failsafe import why_exposed
 from coord.core.fsm.transfers import is_eligible
 from coord.core.ids import GroupName
+from coord.core.planning.failsafe_status import is_waiting
 from coord.core.replication import Replication, SyncMode
 from coord.core.slo import OUTAGES, has_successor, last_failover
-from coord.core.state import Cause, Group, Transition
+from coord.core.state import Cause, Group, State, Transition
 from coord.engine.port import RaftRole
 from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr
@@ -99,6 +101,21 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_last_failover_seconds": ("Duration of the last unplanned failover.", ("group",)),
     "coord_transitions_total": ("Transitions to a new owner, by cause.", ("group", "cause")),
     "coord_vacancies_total": ("Times that an owner failed and no member took over.", ("group",)),
+    # Groups in failsafe mode.
+    "coord_failsafe_ready": (
+        "1 if the primary would continue during an outage of the nodes, else 0. Only for groups in "
+        "failsafe mode.",
+        ("group",),
+    ),
+    "coord_failsafe_waiting": (
+        "1 if nothing is granted because a former primary may still be running, else 0. Only for "
+        "groups in failsafe mode.",
+        ("group",),
+    ),
+    "coord_failsafe_wait_left_seconds": (
+        "Time until the wait for a former primary ends. Leader only.",
+        ("group",),
+    ),
     # Members that report replication status.
     "coord_replication_state": (
         "1 for the current replication state. Leader only.",
@@ -394,7 +411,10 @@ def _sample_group(
     yield "coord_group_idle", labels, not live and not any(slot.term for slot in group.slots)
     yield "coord_standbys", labels, standbys
     yield "coord_standbys_unfit", labels, len(unfit)
-    yield "coord_slots_without_primary", labels, sum(not slot.owner for slot in group.slots)
+    # A deleted group in failsafe mode can remain for a long time, and needs no primary.
+    if not (group.deleting and group.failsafe is not None):
+        yield "coord_slots_without_primary", labels, sum(not slot.owner for slot in group.slots)
+        yield from _sample_failsafe(state, group, described)
     newest = last_failover(state.history.get(group.name, ()))
     if newest is not None:
         yield "coord_last_failover_seconds", labels, newest.delay_ms / 1000
@@ -408,6 +428,19 @@ def _sample_group(
     for member, session in live if coordinator.leading else ():
         if (member_facts := coordinator.facts(session.handle)) and member_facts.report.replication:
             yield from _sample_replication((group.name, member.id), member_facts.report.replication)
+
+
+def _sample_failsafe(
+    state: State, group: Group, described: types_pb2.Group | None
+) -> Iterator[Sample]:
+    labels = (group.name,)
+    if group.spec.failsafe_ms:
+        yield "coord_failsafe_ready", labels, not why_exposed(state, group)
+    if group.failsafe is not None:
+        yield "coord_failsafe_waiting", labels, is_waiting(state, group)
+    if described is not None and described.failsafe.HasField("wait_left"):
+        left_ms = described.failsafe.wait_left.ToMilliseconds()
+        yield "coord_failsafe_wait_left_seconds", labels, left_ms / 1000
 
 
 def _sample_replication(labels: tuple[str, str], status: Replication) -> Iterator[Sample]:

@@ -8,10 +8,12 @@ groups:
   - name: coord
     rules:
       - alert: CoordGroupWithoutPrimary
-        # A group that has never had a member is not an outage.
+        # A group that has never had a member is not an outage. One that waits for a former primary
+        # may still be served by it, and has its own alert.
         expr: >-
           max by (job, group) (coord_slots_without_primary and on (job, instance) coord_quorum == 1) > 0
           unless max by (job, group) (coord_group_idle) == 1
+          unless max by (job, group) (coord_failsafe_waiting) == 1
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -27,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "coord has no majority of nodes"
-          description: "No lease can be granted or renewed, so primaries step down. Start the missing nodes or repair the network between them."
+          description: "No lease can be granted or renewed, so primaries step down unless they continue in failsafe mode. Start the missing nodes or repair the network between them."
 
       - alert: CoordWaitingAtFirstStart
         expr: max by (job, node) (coord_waiting_for_node) == 1
@@ -64,6 +66,25 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has no standby"
           description: "If its primary fails, no member can take over. For the cause, run: coordctl explain {{ $labels.group }}"
+
+      - alert: CoordFailsafeNotReady
+        # Each join and failover makes a group unready for a moment.
+        expr: >-
+          max by (job, group) (coord_failsafe_ready and on (job, instance) coord_state_current == 1) == 0
+          unless max by (job, group) (coord_slots_without_primary) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.group }} would not survive an outage of the nodes"
+          description: "It is in failsafe mode, but its primary would not get every promise that it needs. For the cause, run: coordctl explain {{ $labels.group }}"
+
+      - alert: CoordFailsafeWaiting
+        expr: max by (job, group) (coord_failsafe_waiting and on (job, instance) coord_state_current == 1) == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.group }} is waiting for a former primary"
+          description: "That primary may still be running in failsafe mode, so no member takes over. For the time left and how to end the wait, run: coordctl explain {{ $labels.group }}"
 
       - alert: CoordFailoverTooSlow
         expr: >-

@@ -67,7 +67,7 @@ tests:
           - exp_labels: {severity: critical, job: coord}
             exp_annotations:
               summary: coord has no majority of nodes
-              description: "No lease can be granted or renewed, so primaries step down. Start the missing nodes or repair the network between them."
+              description: "No lease can be granted or renewed, so primaries step down unless they continue in failsafe mode. Start the missing nodes or repair the network between them."
       - {eval_time: 110s, alertname: CoordNoMajority, exp_alerts: *lost}
 
   - name: a failover that took longer than its objective alerts for an hour
@@ -180,3 +180,50 @@ tests:
     alert_rule_test:
       - {eval_time: 20s, alertname: CoordNoMajority}
       - {eval_time: 60s, alertname: CoordNoMajority, exp_alerts: *lost}
+
+  - name: a group in failsafe mode is unready for a moment, then for long
+    interval: 30s
+    input_series:
+      - {series: 'coord_state_current{job="coord", instance="n1"}', values: "1x20"}
+      - {series: 'coord_state_current{job="coord", instance="n2"}', values: "0x20"}
+      - {series: 'coord_failsafe_ready{job="coord", instance="n1", group="payments"}', values: "1 0 1x6 0x12"}
+      - {series: 'coord_failsafe_ready{job="coord", instance="n2", group="payments"}', values: "1x20"}
+      - {series: 'coord_failsafe_ready{job="coord", instance="n1", group="unused"}', values: "0x20"}
+      - {series: 'coord_slots_without_primary{job="coord", instance="n1", group="payments"}', values: "0x20"}
+      - {series: 'coord_slots_without_primary{job="coord", instance="n1", group="unused"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 45s, alertname: CoordFailsafeNotReady}
+      - {eval_time: 5m, alertname: CoordFailsafeNotReady}
+      - eval_time: 7m
+        alertname: CoordFailsafeNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coord, group: payments}
+            exp_annotations:
+              summary: payments would not survive an outage of the nodes
+              description: "It is in failsafe mode, but its primary would not get every promise that it needs. For the cause, run: coordctl explain payments"
+
+  - name: a group waits for a former primary, and then has no eligible member
+    interval: 5s
+    input_series:
+      - {series: 'coord_quorum{job="coord", instance="n1"}', values: "1x30"}
+      - {series: 'coord_state_current{job="coord", instance="n1"}', values: "1x30"}
+      - {series: 'coord_failsafe_waiting{job="coord", instance="n1", group="payments"}', values: "0x3 1x10 0x15"}
+      - {series: 'coord_slots_without_primary{job="coord", instance="n1", group="payments"}', values: "0x3 1x26"}
+    alert_rule_test:
+      - {eval_time: 25s, alertname: CoordFailsafeWaiting}
+      - eval_time: 60s
+        alertname: CoordFailsafeWaiting
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coord, group: payments}
+            exp_annotations:
+              summary: payments is waiting for a former primary
+              description: "That primary may still be running in failsafe mode, so no member takes over. For the time left and how to end the wait, run: coordctl explain payments"
+      - {eval_time: 60s, alertname: CoordGroupWithoutPrimary}
+      - {eval_time: 120s, alertname: CoordFailsafeWaiting}
+      - eval_time: 120s
+        alertname: CoordGroupWithoutPrimary
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coord, group: payments}
+            exp_annotations:
+              summary: payments has no primary
+              description: "Slots without an owner: 1. For the cause, run: coordctl explain payments"

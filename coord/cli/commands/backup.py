@@ -222,8 +222,19 @@ def restore(
     command = ["coordctl", "backup", "restore", str(file), "--config", str(settings.config)]
     command += ["--epoch", str(initial.settings.epoch), *(["--move-aside"] if move_aside else [])]
     next_commands = [shlex.join([*command, "--node", name]) for name in remaining]
+    waits_ms = {
+        name: max(group.failsafe.former_wait_ms, initial.quiet_ms)
+        for name, group in sorted(initial.groups.items())
+        if group.failsafe is not None
+    }
     if settings.as_json:
-        summary = {"cluster_id": config.cluster.id, "epoch": initial.settings.epoch, "nodes": nodes}
+        summary: dict[str, Any] = {
+            "cluster_id": config.cluster.id,
+            "epoch": initial.settings.epoch,
+            "nodes": nodes,
+        }
+        if waits_ms:
+            summary["failsafe_wait_ms"] = waits_ms
         settings.show_json(
             {**summary, "quiet_ms": initial.quiet_ms, "next": next_commands, "moved": moved}
         )
@@ -240,6 +251,11 @@ def restore(
         f"Then start all nodes. Primaries are chosen {format_ms(initial.quiet_ms)} later, "
         f"when the old cluster's leases have expired."
     )
+    for name, wait_ms in waits_ms.items():
+        click.echo(
+            f"{name} waits {format_ms(wait_ms)}, because its old primary may continue in failsafe "
+            f"mode. Once that has certainly stopped: coordctl failover {name} --to MEMBER --now"
+        )
 
 
 def build_initial_state(config: Config, state: State, epoch: int | None) -> State:

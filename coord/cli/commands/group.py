@@ -17,18 +17,23 @@ from coord.cli.commands.member import format_members
 from coord.cli.commands.status import format_groups
 from coord.cli.options import ChangeOptions, CommandGroup, Settings, mutating, parse_duration
 from coord.cli.output.changes import format_owners
+from coord.cli.output.failsafe import format_failsafe_details
 from coord.cli.output.render import (
     WARN,
     colorize,
     format_duration,
     format_time,
+    join_names,
     milliseconds,
     pluralize,
     table,
     wrap,
 )
+from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
+from coord.core.state import FAILSAFE_LEVEL
+from coord.errors import Conflict
 from coord.wire.conditions import assess_group, staleness_of
 
 
@@ -48,13 +53,33 @@ def _make_option(setting: Setting) -> Callable[..., Any]:
         case SettingKind.CHOICE:
             return option(f"--{flag}", setting.name, type=click.Choice(list(setting.choices)))
         case SettingKind.DURATION:
-            return option(f"--{flag}", setting.name, type=parse_duration, metavar="DURATION")
+            parse = _parse_duration_or_off if setting.allows_off else parse_duration
+            return option(f"--{flag}", setting.name, type=parse, metavar="DURATION")
         case SettingKind.TEXT:
             return option(f"--{flag}", setting.name, metavar="TEXT")
         case SettingKind.INTEGER:
             return option(
                 f"--{flag}", setting.name, type=click.IntRange(setting.minimum), metavar="N"
             )
+
+
+def _parse_duration_or_off(text: str) -> int:
+    return 0 if text.lower() == "off" else parse_duration(text)
+
+
+def check_failsafe_support(cluster: ClusterClient) -> None:
+    """Raises Conflict. An older leader would ignore the setting, and report success."""
+    status = cluster.call(
+        admin_pb2.GetStatusRequest(),
+        admin_pb2.GetStatusResponse,
+        accept=lambda response: response.quorum,
+    )
+    reachable = [node for node in status.nodes if node.role != "unreachable"]
+    if older := [node.name for node in reachable if node.feature_level < FAILSAFE_LEVEL]:
+        raise Conflict(
+            f"failsafe mode needs feature level {FAILSAFE_LEVEL} on every node: upgrade "
+            f"{join_names(older)}, then try again"
+        )
 
 
 def apply_options(spec: types_pb2.GroupSpec, options: dict[str, Any]) -> bool:
@@ -144,6 +169,7 @@ def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
         yield f"{name}: {assess_group(group, staleness).summary}"
     yield ""
     yield from format_members(group.members, stale=staleness is not None)
+    yield from format_failsafe_details(group)
     if group.appointments:
         yield ""
         yield from format_schedule(group.appointments)
@@ -185,8 +211,11 @@ def create(settings: Settings, /, group: str, change: ChangeOptions, **given: An
     """
     request = admin_pb2.CreateGroupRequest(name=group, **change.fields)
     apply_options(request.spec, given)
+    cluster = connect(settings)
+    if given["failsafe"]:
+        check_failsafe_support(cluster)
     settings.show(
-        connect(settings).call(request, admin_pb2.CreateGroupResponse),
+        cluster.call(request, admin_pb2.CreateGroupResponse),
         lambda _: change.format_result(f"{group} is created; its first member will be primary."),
     )
 
@@ -204,11 +233,14 @@ def set_group(settings: Settings, /, group: str, change: ChangeOptions, **given:
     \b
     Examples:
       coordctl group set payments --failover manual
+      coordctl group set payments --failsafe 1h
       coordctl group set payments --objective 5s --drill-every 30d --dry-run
     """
     if not apply_options(types_pb2.GroupSpec(), given):
         raise click.UsageError("Specify at least one setting, for example --lease 3s.")
     cluster = connect(settings)
+    if given["failsafe"]:
+        check_failsafe_support(cluster)
     current = cluster.call(admin_pb2.GetGroupRequest(name=group), admin_pb2.GetGroupResponse).group
     request = admin_pb2.UpdateGroupRequest(
         name=group, spec=current.spec, generation=current.generation, **change.fields

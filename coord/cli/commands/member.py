@@ -158,7 +158,8 @@ def undrain(settings: Settings, group: str, member: str, change: ChangeOptions) 
 def remove(settings: Settings, group: str, member: str, change: ChangeOptions) -> None:
     """Remove a member from a group permanently.
 
-    A live member first releases its slots and loses its session. Its name can then be reused.
+    A live member first releases its slots and loses its session. Its name can then be reused. In
+    failsafe mode it also stops being a successor, so the primary no longer needs its promise.
 
     \b
     Example:

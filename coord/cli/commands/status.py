@@ -7,6 +7,7 @@ import click
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.commands.agenda import format_schedule
 from coord.cli.options import Command, Settings
+from coord.cli.output.failsafe import format_failsafe_table
 from coord.cli.output.render import (
     BAD,
     GOOD,
@@ -88,6 +89,7 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     yield ""
     yield from format_groups(response.groups, staleness)
     if staleness is None:
+        yield from format_failsafe_table(response.groups)
         yield from format_replication(response.groups)
     scheduled = [entry for group in response.groups for entry in group.appointments]
     if scheduled:

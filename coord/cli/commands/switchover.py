@@ -113,7 +113,8 @@ def failover(
 
     Use it for groups with manual failover, or when no candidate is eligible. Shows what may be lost
     and asks for confirmation. Waits for the old primary's lease to expire unless --now is given. If
-    the old primary is healthy, use `coordctl switchover` instead.
+    the old primary is healthy, use `coordctl switchover` instead. In failsafe mode, --now also ends
+    the wait for a former primary.
 
     \b
     Examples:

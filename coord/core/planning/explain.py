@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from coord.core import failsafe
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId, SlotIndex
 from coord.core.leases import expiry_wait_ms
 from coord.core.planning.assignment import (
@@ -14,6 +15,14 @@ from coord.core.planning.assignment import (
     rank_for,
     why_blocked,
     why_blocked_by_restore,
+)
+from coord.core.planning.failsafe_status import (
+    Readiness,
+    assess_failsafe,
+    format_wait,
+    is_waiting,
+    list_unregistered,
+    successor_state,
 )
 from coord.core.planning.ranking import Ranking, why_unfit
 from coord.core.planning.requests import get_group, list_losses
@@ -58,6 +67,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     if group.pause and is_paused(group, view.wall_ms):
         why = f": {group.pause.reason}" if group.pause.reason else ", with no reason given."
         summary.append(f"Paused by {group.pause.actor or 'an operator'}{why}")
+    summary += _describe_failsafe(view, group)
     lost = _find_lost_sessions(view, group, what_if)
     affected = [SlotIndex(index) for index, slot in enumerate(group.slots) if slot.owner in lost]
     ranking = rank_for(view, group, affected or _vacant_slots(group) or [SlotIndex(0)], lost)
@@ -85,6 +95,11 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
             f"If {question}: {successor} would take over within {worst_ms} ms "
             f"({left_ms + group.spec.hold_ms} ms if it happened this instant)."
         )
+        if group.failsafe is not None and group.failsafe.armed:
+            summary.append(
+                f"If the primary is only cut off from the nodes, failsafe mode adds up to "
+                f"{wait_ms} ms."
+            )
         if left := _count_unplaced(len(affected), choice, ranking):
             summary.append(f"{left} of its slots would have no owner: {choice.waiting or FULL}.")
     if not affected and what_if and (owner := view.state.owner_of(group.name)) is not None:
@@ -105,6 +120,31 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         proposal=proposed,
         worst_delay_ms=worst_ms,
     )
+
+
+def _describe_failsafe(view: View, group: Group) -> list[str]:
+    if group.failsafe is None:
+        return []
+    state = view.state
+    status = assess_failsafe(state, group, view.wall_ms, view)
+    if status.readiness is Readiness.READY:
+        limit = format_wait(group.spec.failsafe_ms)
+        lines = [f"Failsafe mode: it would survive an outage of the nodes of up to {limit}."]
+    elif status.readiness is Readiness.WAITING:
+        lines = [f"Failsafe mode: {status.reason}"]
+    else:
+        lines = [f"Failsafe mode: it would not survive an outage of the nodes: {status.reason}"]
+    successors = ", ".join(
+        f"{entry.member} ({successor_state(state, group, entry).replace('_', ' ')})"
+        for entry in sorted(group.failsafe.successors, key=lambda entry: entry.member)
+    )
+    lines.append(f"Successors: {successors or 'none'}.")
+    owner = state.owner_of(group.name)
+    return lines + [
+        f"{session.member} is not eligible: {failsafe.why_ineligible(state, session)}."
+        for session in list_unregistered(state, group, view.wall_ms)[:8]
+        if session is not owner
+    ]
 
 
 def _count_unplaced(count: int, choice: Choice, ranking: Ranking) -> int:
@@ -159,6 +199,8 @@ def _propose_successor(view: View, group: Group) -> str:
         return ""
     if blocker := why_blocked_by_restore(view, group):
         return blocker
+    if is_waiting(view.state, group):
+        return assess_failsafe(view.state, group, view.wall_ms, view).reason
     slot, ranking = group.slots[vacant[0]], rank_for(view, group, vacant)
     if ranking.rejections and not ranking.eligible:
         why = "; ".join(f"{m}: {text}" for m, text in sorted(ranking.rejections.items())[:4])
@@ -200,9 +242,10 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
     if session is None:
         cause = record.ended_cause.name.lower()
         queued = " Its next session opens when the old one ends." if record.queued else ""
-        return Explanation(
-            summary=(f"{member} is not live ({cause}), so it owns nothing.{queued}",)
-        )
+        lines = [f"{member} is not live ({cause}), so it owns nothing.{queued}"]
+        if group.failsafe is not None and failsafe.find(group.failsafe, record.id):
+            lines += _describe_failsafe(view, group)[:2]
+        return Explanation(summary=tuple(lines))
     lost = frozenset(slot.owner for slot in group.slots[:1] if slot.owner != NO_SESSION)
     ranking = rank_for(view, group, _vacant_slots(group) or [SlotIndex(0)], lost)
     verdict = next(v for v in ranking.verdicts if v.member == member)
@@ -289,6 +332,9 @@ def _describe_slot(view: View, group: Group, index: int) -> str:
         return f"{label}: {owner.member} is primary under term {slot.term}{why}{moving}."
     if slot.term == 0:
         return f"{label}: no member has been primary yet."
+    if is_waiting(view.state, group):
+        cause = slot.vacant_cause.name.lower()
+        return f"{label}: no member has been granted the slot since {slot.last_member} ({cause})."
     blocker = choose(view, group, {SlotIndex(index): slot.vacant_cause}).waiting
     if not blocker and must_hold(group, slot.vacant_cause):
         blocker = f"waiting for the group's hold of {group.spec.hold_ms} ms"

@@ -185,6 +185,10 @@ class Drills:
             actor=actor,
         )
         timeout_ms = 2 * primary.ttl_ms + group.spec.hold_ms + MARGIN_MS
+        if group.failsafe is not None:
+            timeout_ms += (
+                primary.ttl_ms
+            )  # The successor may have to wait until a promise has ended.
         waiter = TakeoverWaiter(self._coordinator, group.name, primary)
         try:
             await self._inject_failure(group, primary, kind, actor, request_id)

@@ -21,6 +21,7 @@ from coord.ports import Clock
 from coord.server.admin.certificates import certificate_warnings
 from coord.server.admin.configuration import config_warnings
 from coord.server.admin.drills import recorded_drills
+from coord.server.admin.failsafe import failsafe_to_proto
 from coord.server.admin.node_status import find_divergences, nodes_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 from coord.server.monitoring.timing import TimingMonitor
@@ -77,7 +78,8 @@ class Queries:
         nodes = nodes_to_proto(coordinator)
         quorum = coordinator.status().quorum
         timing = self._timing_monitor.to_proto() if self._timing_monitor else None
-        warnings = cluster_warnings(nodes, quorum=quorum)
+        any_failsafe = any(group.HasField("failsafe") for group in groups)
+        warnings = cluster_warnings(nodes, quorum=quorum, any_failsafe=any_failsafe)
         warnings += certificate_warnings(nodes, self._clock.wall_ms())
         if call.staleness is None:
             warnings += timing.broken if timing else []
@@ -130,6 +132,8 @@ class Queries:
         if state.appointments:
             message.appointments.extend(appointments_to_proto(state, now_ms, group.name))
         message.delays.CopyFrom(delays_to_proto(state, group))
+        if status := failsafe_to_proto(self._coordinator, group, now_ms, stale=bool(staleness)):
+            message.failsafe.CopyFrom(status)
         if staleness is None:
             message.warnings.extend(self._group_warnings(group, message, now_ms))
         else:
@@ -144,7 +148,7 @@ class Queries:
         # A dry run's group is not in the state, so the planner cannot explain it.
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal
-        return group_warnings(state, group, message.members, now_ms, proposal)
+        return group_warnings(state, group, message.members, now_ms, proposal, message.failsafe)
 
     async def _all_groups(self, staleness: types_pb2.Staleness | None) -> list[types_pb2.Group]:
         groups, items = [], 0

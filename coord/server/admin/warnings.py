@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord.api.v1 import types_pb2
+from coord.core import failsafe
 from coord.core.ids import NO_SESSION
 from coord.core.planning.assignment import failover_command, recent_failovers
+from coord.core.planning.failsafe_status import Readiness, list_unregistered
 from coord.core.slo import last_failover
 from coord.core.state import UNKNOWN_HEIRS, FailoverMode, Group, State
 from coord.server.admin.drills import recorded_drills
@@ -20,6 +22,8 @@ LAG_MAX: Final = 1_000
 FREE_BYTES_MIN: Final = 1 << 30
 STALL_MS: Final = 1_000
 """A node whose event loop stalled for this long may have delayed a failover."""
+UNREGISTERED_MAX: Final = 4
+"""Members with a warning each. `explain` lists all."""
 
 
 def group_warnings(
@@ -28,12 +32,20 @@ def group_warnings(
     members: Sequence[types_pb2.Member],
     wall_ms: int,
     proposal: str = "",
+    failsafe_status: types_pb2.FailsafeStatus | None = None,
 ) -> list[str]:
     """Warnings for one group. `members` include the leader's facts. `proposal`: the planner's
     suggestion for a slot that it must not grant automatically."""
+    status = failsafe_status or types_pb2.FailsafeStatus()
+    waiting = [status.reason] if status.state == Readiness.WAITING else []
     if group.deleting:
-        return ["being deleted: its owners were asked to release"]
-    warnings = [*_vacancy_warnings(state, group, wall_ms, proposal), *_standby_warnings(members)]
+        return waiting or ["being deleted: its owners were asked to release"]
+    vacancy = _vacancy_warnings(state, group, wall_ms, proposal)
+    if waiting and not state.quiet_ms and group.heirs != UNKNOWN_HEIRS:
+        vacancy = []  # The old primary may still be running, and other remedies would be refused.
+    warnings = [*waiting, *(text for text in vacancy if text not in waiting)]
+    warnings += _standby_warnings(members)
+    warnings += _failsafe_warnings(state, group, status, wall_ms)
     if group.pause is not None:
         until = "" if group.pause.until_ms else ", until an operator resumes it"
         why = f" ({group.pause.reason})" if group.pause.reason else ""
@@ -99,6 +111,20 @@ def _standby_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
     return []
 
 
+def _failsafe_warnings(
+    state: State, group: Group, status: types_pb2.FailsafeStatus, wall_ms: int
+) -> list[str]:
+    """A group without a primary has a warning for that already."""
+    owner, warnings = state.owner_of(group.name), []
+    if owner is not None and status.state == Readiness.EXPOSED:
+        warnings.append(f"would not survive an outage of the nodes: {status.reason}")
+    others = [s for s in list_unregistered(state, group, wall_ms) if s is not owner]
+    return warnings + [
+        f"{session.member} is not eligible: {failsafe.why_ineligible(state, session)}"
+        for session in others[:UNREGISTERED_MAX]
+    ]
+
+
 def _health_warnings(members: Sequence[types_pb2.Member]) -> list[str]:
     labels = {types_pb2.HEALTH_DEGRADED: "degraded", types_pb2.HEALTH_FAILED: "failed"}
     return [
@@ -137,13 +163,18 @@ def _drill_warnings(state: State, group: Group, wall_ms: int) -> list[str]:
     return [f"no drill has passed for {since}; run one with: coordctl drill run {group.name}"]
 
 
-def cluster_warnings(nodes: Sequence[types_pb2.Node], *, quorum: bool) -> list[str]:
+def cluster_warnings(
+    nodes: Sequence[types_pb2.Node], *, quorum: bool, any_failsafe: bool = False
+) -> list[str]:
     """Warnings about the coord nodes themselves."""
     warnings = []
     # A new cluster needs all its nodes, and has no leases.
     is_new = any(n.waiting_for for n in nodes) and not any(n.applied_index for n in nodes)
     if not quorum and not is_new:
-        warnings.append("no majority of nodes answers: no slot can be granted and leases expire")
+        exception = ", but primaries in failsafe mode may continue" if any_failsafe else ""
+        warnings.append(
+            f"no majority of nodes answers: no slot can be granted and leases expire{exception}"
+        )
     for node in nodes:
         if node.waiting_for:
             missing = ", ".join(node.waiting_for)

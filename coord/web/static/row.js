@@ -76,7 +76,7 @@ export class Row {
       group.spec.slots > 1
         ? explanation.summary.filter((item) => !slotOwnerLine.test(item))
         : explanation.summary;
-    const inTable = /^(\.\.\. and \d+ more|\S+: replication state )/;
+    const inTable = /^(\.\.\. and \d+ more|\S+: replication state |Successors: )/;
     this.explanation.textContent = lines.filter((item) => !inTable.test(item)).join(" ");
     // Do not re-render unchanged content, which would clear a text selection.
     const newest = lastFailover(group);
@@ -236,6 +236,27 @@ function progress(group, member) {
   return value !== null && html("span.dim", `progress ${value.toLocaleString("en")}`);
 }
 
+const FAILSAFE_STATES = {
+  ready: "would survive an outage",
+  testing: "testing its links",
+  exposed: "would not survive an outage",
+  waiting: "waiting for a former primary",
+  off: "being turned off",
+};
+
+function failsafeFacts({ failsafe, spec }, fact) {
+  if (!failsafe) return [];
+  const limit = ms(spec.failsafe) > 0 && `, limit ${formatDuration(ms(spec.failsafe))}`;
+  const known = isCurrent() && FAILSAFE_STATES[failsafe.state];
+  const successors = failsafe.successors.map(({ member, state }) =>
+    known ? `${member} (${state.replace("_", " ")})` : member,
+  );
+  return [
+    fact("Failsafe", known || "the last primary may be continuing", limit),
+    fact("Successors", successors.join(", ") || "none"),
+  ];
+}
+
 function facts(group, newest, drills) {
   const fact = (name, ...value) => html("div", html("dt", name), html("dd", value));
   const { spec } = group;
@@ -249,6 +270,7 @@ function facts(group, newest, drills) {
     leased && fact("Lease", formatDuration(ms(leased.lease))),
     fact("Failover", automatic ? "automatic" : "manual", group.pause && ", paused"),
     fact("Failback", back),
+    ...failsafeFacts(group, fact),
     newest && fact("Last failover", formatDuration(ms(newest.total))),
     ms(spec.objective) > 0 && fact("Objective", `at most ${formatDuration(ms(spec.objective))}`),
     drill && fact("Last drill", drill.passed ? "passed, " : "failed, ", timestamp(drill.at)),

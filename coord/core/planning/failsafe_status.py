@@ -1,0 +1,147 @@
+"""Whether a group in failsafe mode would survive an outage, for status output and metrics."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from coord.core import failsafe
+from coord.core.ids import MemberId
+from coord.core.planning.view import View
+from coord.core.state import Failsafe, Group, Session, State, Successor
+
+
+class Readiness(StrEnum):
+    """The values of `FailsafeStatus.state` in the API."""
+
+    READY = "ready"
+    TESTING = "testing"
+    """Not ready for a moment after each join and failover. It causes no warning."""
+    EXPOSED = "exposed"
+    WAITING = "waiting"
+    OFF = "off"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class FailsafeStatus:
+    readiness: Readiness
+    reason: str = ""
+    wait_left_ms: int = 0
+
+
+def assess_failsafe(
+    state: State, group: Group, wall_ms: int, leader: View | None = None
+) -> FailsafeStatus:
+    """Without `leader`, a wait is reported with its full length."""
+    record = group.failsafe or Failsafe()
+    if is_waiting(state, group):
+        left_ms = _wait_left_ms(group, record, leader)
+        reason = _describe_wait(state, group, record, left_ms)
+        return FailsafeStatus(Readiness.WAITING, reason, left_ms)
+    if not group.spec.failsafe_ms:
+        reason = "failsafe mode is being turned off, which the primary has yet to acknowledge"
+        return FailsafeStatus(Readiness.OFF, reason)
+    reason = failsafe.why_exposed(state, group)
+    if not reason:
+        return FailsafeStatus(Readiness.READY)
+    if _is_testing(state, group, record, wall_ms):
+        return FailsafeStatus(Readiness.TESTING, "its members have yet to test their links")
+    return FailsafeStatus(Readiness.EXPOSED, reason)
+
+
+def is_waiting(state: State, group: Group) -> bool:
+    """Whether a former primary may be running, and no live member can prove that it has stopped."""
+    record = group.failsafe
+    if record is None or not record.former_term or state.owner_of(group.name) is not None:
+        return False
+    return not any(entry.session in state.sessions for entry in _known_to_former(record))
+
+
+def list_unregistered(state: State, group: Group, wall_ms: int) -> list[Session]:
+    """The live members that have had time to register as successors, and have not."""
+    record = group.failsafe
+    if record is None or not group.spec.failsafe_ms:
+        return []
+    return [
+        session
+        for session in _live_sessions(state, group)
+        if not failsafe.is_registered(record, session)
+        and not _is_registering(state, record, session, wall_ms)
+    ]
+
+
+def successor_state(state: State, group: Group, entry: Successor) -> str:
+    """The value of `SuccessorStatus.state` in the API."""
+    record = group.failsafe or Failsafe()
+    if entry.session not in state.sessions:
+        return "unregistered" if state.session_of(group.name, entry.member) else "no_session"
+    if entry.session == group.slots[0].owner:
+        return "primary"
+    if entry.member in record.unreachable:
+        return "unreachable"
+    return "reachable" if record.tested == record.version else "untested"
+
+
+def _is_testing(state: State, group: Group, record: Failsafe, wall_ms: int) -> bool:
+    """Whether nothing is wrong, except that some registration or link test is still to come."""
+    owner = state.owner_of(group.name)
+    if owner is None or record.unreachable:
+        return False
+    needed = [owner, *(state.session_of(group.name, entry.member) for entry in record.successors)]
+    return all(
+        session is not None
+        and (
+            failsafe.is_registered(record, session)
+            or _is_registering(state, record, session, wall_ms)
+        )
+        for session in needed
+    )
+
+
+def _is_registering(state: State, record: Failsafe, session: Session, wall_ms: int) -> bool:
+    """Whether the session is new, or has sent no heartbeat since the mode or the set changed."""
+    is_new = abs(wall_ms - session.opened_at_ms) < session.ttl_ms
+    return is_new or state.renewed[session.handle][0] < record.version
+
+
+def _live_sessions(state: State, group: Group) -> list[Session]:
+    members = state.members.get(group.name, {}).values()
+    return [state.sessions[m.session] for m in members if m.session in state.sessions]
+
+
+def _known_to_former(record: Failsafe) -> list[Successor]:
+    return [entry for entry in record.successors if entry.since <= record.confirmed]
+
+
+def _wait_left_ms(group: Group, record: Failsafe, leader: View | None) -> int:
+    seen = leader.former_since_ms.get(group.name) if leader else None
+    if leader is None or seen is None or seen[0] != record.former_term:
+        return record.former_wait_ms
+    return max(0, seen[1] + record.former_wait_ms - leader.leases.now_ms)
+
+
+def _describe_wait(state: State, group: Group, record: Failsafe, left_ms: int) -> str:
+    who = record.former_member or "an earlier primary"
+    text = (
+        f"waiting up to {format_wait(left_ms)} more for a former primary: {who} may still be "
+        f"running in failsafe mode"
+    )
+    if group.deleting:
+        return f"{text}, so the group keeps its name"
+    if known := [entry.member for entry in _known_to_former(record)]:
+        text += f"; the wait ends if {' or '.join(known)} returns on its host without a reboot"
+    registered = [entry.member for entry in record.successors if entry.session in state.sessions]
+    target = registered[0] if len(registered) == 1 else MemberId("MEMBER")
+    first = "run" if registered else "start a member, then run"
+    return (
+        f"{text}; if {record.former_member or 'that primary'} has certainly stopped, {first}: "
+        f"coordctl failover {group.name} --to {target} --now"
+    )
+
+
+def format_wait(ms: int) -> str:
+    """Rounds up, to minutes if it is long, so that a displayed message seldom changes."""
+    seconds = -(-ms // 1000)
+    if seconds < 120:
+        return f"{seconds} s"
+    hours, minutes = divmod(-(-seconds // 60), 60)
+    return " ".join([f"{hours} h"] * bool(hours) + [f"{minutes} min"] * bool(minutes))
