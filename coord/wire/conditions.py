@@ -63,7 +63,11 @@ def assess_group(group: types_pb2.Group, staleness: types_pb2.Staleness | None) 
     """The group's condition, with the most important reason for it."""
     if staleness is not None:
         cause = STALE_SUMMARIES.get(staleness.cause, staleness.cause)
-        return Assessment(Condition.UNKNOWN, f"unknown: {cause}")
+        owned = group.HasField("failsafe") and any(slot.owner for slot in group.slots)
+        continuing = "; may be continuing in failsafe mode" if owned else ""
+        return Assessment(Condition.UNKNOWN, f"unknown: {cause}{continuing}")
+    if group.failsafe.state == "waiting" and not group.deleting:
+        return Assessment(Condition.NO_PRIMARY, "waiting for a former primary")
     vacant = [slot for slot in group.slots if not slot.owner]
     if vacant and not group.deleting:
         if not any(slot.term for slot in group.slots) and not any(m.role for m in group.members):
