@@ -39,6 +39,9 @@ def build_parser() -> argparse.ArgumentParser:
         "--minutes", type=float, metavar="M", help="start no new run after M minutes"
     )
     parser.add_argument(
+        "--total-faults", type=int, metavar="N", help="stop once the runs have injected N faults"
+    )
+    parser.add_argument(
         "--jobs", type=int, default=1, metavar="J", help="worker processes (default: 1)"
     )
     parser.add_argument("--json", action="store_true", help="print the results as JSON")
@@ -46,8 +49,15 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--until", type=float, metavar="S", help="stop each run after S simulated seconds"
     )
-    parser.add_argument(
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument(
         "--config", type=Path, help="take nodes, groups and timing from this cluster.toml"
+    )
+    kind.add_argument(
+        "--failsafe",
+        action="store_true",
+        help="run only small groups in failsafe mode, with dense faults; with --mutants, test the "
+        "mutants of failsafe mode in these same runs",
     )
     parser.add_argument(
         "--shrink",
@@ -78,7 +88,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = build_parser().parse_args(arguments)
     if args.mutants is not None:
         return _run_mutants(args)
-    campaign = Campaign(args.config)
+    campaign = Campaign(args.config, args.failsafe)
     try:
         campaign.options("1")
     except ConfigError as error:
@@ -96,6 +106,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             if clock.engine_s() - logged_s > PROGRESS_S:
                 logged_s = clock.engine_s()
                 print(_format_summary(summary), file=sys.stderr, flush=True)
+            if args.total_faults and summary.faults >= args.total_faults:
+                break
     cpu_s = sum(os.times()[:4])
     if args.json:
         spent = {
@@ -149,7 +161,7 @@ def _results(args: argparse.Namespace, campaign: Campaign) -> Iterator[Result]:
 
 def _seeds(args: argparse.Namespace) -> Iterator[str]:
     end_s = clock.engine_s() + args.minutes * 60 if args.minutes else None
-    limit = args.seeds or (None if args.minutes else 20)
+    limit = args.seeds or (None if args.minutes or args.total_faults else 20)
     for number in count(args.first):
         if limit is not None and number >= args.first + limit:
             return
@@ -160,10 +172,14 @@ def _seeds(args: argparse.Namespace) -> Iterator[str]:
 
 def _format_summary(summary: Summary) -> str:
     stats = summary.stats()
+    failsafe = (
+        f"; in failsafe mode: {summary.faults_in_failsafe} faults, {summary.extensions} extensions "
+        f"by promises, {summary.takeovers} takeovers after promises"
+    )
     return (
         f"{stats['runs']} runs, {stats['faults']} faults, {stats['virtual_hours']} simulated "
         f"hours: {stats['violations']} safety violations, {stats['liveness_failures']} liveness "
-        "failures"
+        f"failures{failsafe if summary.extensions else ''}"
     )
 
 
@@ -171,6 +187,8 @@ def _print_failure(args: argparse.Namespace, campaign: Campaign, result: Result)
     command = f"{COMMAND} --from {result.seed} --seeds 1"
     if args.config:
         command += f" --config {args.config}"
+    if args.failsafe:
+        command += " --failsafe"
     if args.shrink and args.faults is None:
         kept = shrink(
             campaign, result, lambda line: print(f"  {line}", file=sys.stderr, flush=True)

@@ -12,7 +12,7 @@ from coord.config import load
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import Options, options_from_config
-from coord.sim.runner import Result, Simulation
+from coord.sim.runner import Result, Simulation, failsafe_options
 from coord.system import process_cpu_s
 
 SHRINK_RUNS = 300
@@ -25,8 +25,12 @@ class Campaign:
 
     config: Path | None = None
     """A cluster.toml to take nodes, groups and timing from."""
+    failsafe: bool = False
+    """Only runs with `Options.failsafe_only`."""
 
     def options(self, seed: str) -> Options | None:
+        if self.failsafe:
+            return failsafe_options(seed)
         if self.config is None:
             return None
         return options_from_config(
@@ -62,6 +66,9 @@ class Summary:
     runs: int = 0
     faults: int = 0
     virtual_s: float = 0
+    faults_in_failsafe: int = 0
+    extensions: int = 0
+    takeovers: int = 0
     dense_faults: int = 0
     dense_cpu_s: float = 0
     """Excludes runs with `sparse_faults`, which exist to cover time rather than faults."""
@@ -71,6 +78,9 @@ class Summary:
         self.runs += 1
         self.faults += result.faults
         self.virtual_s += result.virtual_s
+        self.faults_in_failsafe += result.faults_in_failsafe
+        self.extensions += result.extensions
+        self.takeovers += result.takeovers
         if not result.sparse_faults:
             self.dense_faults += result.faults
             self.dense_cpu_s += result.cpu_s
@@ -92,6 +102,9 @@ class Summary:
             "virtual_hours": round(self.virtual_s / 3600, 2),
             "violations": self.violations,
             "liveness_failures": len(self.failed) - self.violations,
+            "faults_in_failsafe": self.faults_in_failsafe,
+            "extensions_by_promises": self.extensions,
+            "takeovers_after_promises": self.takeovers,
         }
 
     @property

@@ -1,5 +1,6 @@
 """The parameters of a run: drawn from its seed, or taken from a cluster.toml."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 
 from coord.config.schema import Config
@@ -29,6 +30,12 @@ RESTRICTED_SHARE = 0.35
 tests the leases harder."""
 FAULT_S = 2.5
 """The mean duration of a fault at `fault_scale` 1."""
+FAILSAFE_SHARE = 0.25
+"""The fraction of runs with free failover whose groups of one slot are in failsafe mode."""
+LEASE_FACTOR_MAX = 1.25
+"""How much an operator may lengthen the lease of a group in failsafe mode."""
+LIMIT_LEASES_MAX = 6
+"""Limits are short, so that runs reach them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,11 +86,15 @@ class Options:
     """The run covers hours, with few faults."""
     brief_outages: bool = False
     """Only coordinator nodes fail, and for less than a lease, so no session may expire."""
+    failsafe_only: bool = False
+    """One small group in failsafe mode, with the faults that matter to it. No fault is injected
+    while the group has long been without a primary."""
 
     def __str__(self) -> str:
         values = {field.name: getattr(self, field.name) for field in fields(self)}
         groups = ", ".join(
             f"{g.name}: {g.members} members, {g.spec.slots} slots, lease {g.spec.lease_ms} ms"
+            + (f", failsafe {g.spec.failsafe_ms} ms" if g.spec.failsafe_ms else "")
             for g in self.groups
         )
         return (
@@ -184,6 +195,66 @@ def _restricted(plan: GroupOptions, time_scale: float, rng: SimRandomSource) -> 
     return replace(plan, spec=spec, synchronous=single and rng.happens(0.3))
 
 
+def draw_limit_ms(lease_ms: int, rng: SimRandomSource) -> int:
+    return int(lease_ms * rng.between(1.5, LIMIT_LEASES_MAX))
+
+
+def maybe_use_failsafe(options: Options, rng: SimRandomSource, kinds: tuple[str, ...]) -> Options:
+    """`kinds`: the faults that need a group in failsafe mode."""
+    if options.brief_outages or options.workload or not rng.happens(FAILSAFE_SHARE):
+        return options
+    groups = tuple(
+        replace(plan, spec=replace(plan.spec, failsafe_ms=draw_limit_ms(plan.spec.lease_ms, rng)))
+        if plan.spec.slots == 1
+        else plan
+        for plan in options.groups
+    )
+    if groups == options.groups:
+        return options
+    chosen = tuple(kind for kind in kinds if rng.happens(0.6))
+    return replace(options, groups=groups, faults=options.faults + chosen)
+
+
+def draw_failsafe_options(rng: SimRandomSource, weights: Mapping[str, float]) -> Options:
+    """Draws a run with `failsafe_only`. Most have a single node, because Raft would take most of
+    the CPU time. Each run omits some of the rarer faults."""
+    lease_ms = rng.integer(1500, 2500)
+    spec = GroupSpec(
+        lease_ms=lease_ms,
+        failsafe_ms=draw_limit_ms(lease_ms, rng),
+        release_timeout_ms=lease_ms,
+        resume=rng.happens(0.3),
+    )
+    members = rng.weighted([1, 2, 3, 4], [1, 20, 12, 1])
+    return Options(
+        nodes=node_names(rng.weighted([1, 3], [11, 1])),
+        groups=(GroupOptions(name=GroupName("a"), spec=spec, members=members),),
+        settings=Settings(
+            cluster_id="sim",
+            drift_ppm=rng.one_of([10_000, 1_000, 50_000]),
+            lease_default_ms=lease_ms,
+            lease_max_ms=int(lease_ms * LEASE_FACTOR_MAX),
+        ),
+        engine=EngineSettings(
+            election_min_ms=300,
+            election_max_ms=500,
+            append_period_ms=95,
+            tail_kept=30,
+            free_bytes_min=FREE_BYTES_MIN,
+        ),
+        snapshot_every=30,
+        delay_ms=rng.between(0.1, 5),
+        jitter_ms=rng.between(0, 5),
+        duration_s=60 * lease_ms / 1000,
+        fault_every_s=lease_ms / 1000 / rng.between(8, 20),
+        fault_scale=0.1 * lease_ms / 1000,
+        faults=tuple(kind for kind, weight in weights.items() if weight > 1 or rng.happens(0.5)),
+        agents=rng.weighted([0, 0.5, 1], [8, 1, 1]),
+        witnessed=rng.one_of([0, 0, 1]),
+        failsafe_only=True,
+    )
+
+
 def draw_brief_outages(time_scale: float, rng: SimRandomSource) -> Options:
     """Draws options with node outages of at most a second and a lease of six seconds."""
     spec = GroupSpec(lease_ms=int(6000 * time_scale))
@@ -214,7 +285,8 @@ def options_from_config(config: Config, rng: SimRandomSource, kinds: tuple[str, 
         GroupOptions(name=name, spec=spec, members=rng.integer(2, 4))
         for name, spec in config.groups
     )
-    workload = rng.child("workload").happens(0.5)
+    failsafe = any(plan.spec.failsafe_ms for plan in plans)
+    workload = rng.child("workload").happens(0.5) and not failsafe
     period_ms = min(50, timing.election_min_ms // 4)
     return Options(
         nodes=tuple(node.name for node in config.nodes),

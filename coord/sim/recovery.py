@@ -13,6 +13,7 @@ from coord.sim.cluster.identity import SPARE
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SYNC_MS, SimNode
 from coord.sim.faults.context import FaultContext
+from coord.sim.options import LIMIT_LEASES_MAX
 
 STOP_MS = 1.0
 """How long a member's work takes to stop."""
@@ -32,6 +33,9 @@ def recovery_timeout_ms(sim: FaultContext) -> float:
     if any(node.settings.epoch for node in sim.nodes):
         allowed_ms += 1.5 * sim.options.settings.lease_max_ms  # See `State.quiet_ms`.
     allowed_ms += RESUME_TIMEOUT_MS * sim.options.time_scale
+    if limit_ms := max(plan.spec.failsafe_ms for plan in sim.options.groups):
+        # The wait for a former primary that no successor can rule out, with its drift margin.
+        allowed_ms += 1.1 * max(limit_ms, LIMIT_LEASES_MAX * longest_ms)
     if sim.options.agents:
         allowed_ms += RESTART_DELAY_MAX_MS  # Before a program that crashed often is started again.
     return allowed_ms * (1.5 if sim.options.excess_drift else 1)
@@ -55,8 +59,8 @@ def repair_all(sim: FaultContext) -> None:
     for member in [member for member in sim.members if member.host != member.name]:
         remove_duplicate(sim, member)
     for member in sim.members:
-        if member.stop_ms != STOP_MS:
-            member.stop_ms = STOP_MS
+        if member.stop_ms != STOP_MS or not member.knows_failsafe:
+            member.stop_ms, member.knows_failsafe = STOP_MS, True
             member.crash()
         member.report = Report(progress=member.report.progress)
         if member.left:

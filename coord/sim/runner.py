@@ -5,10 +5,12 @@ from dataclasses import dataclass, field
 
 from coord.core.ids import GroupName
 from coord.node.leader import Phase
+from coord.sim.checks.outage import check_outage
 from coord.sim.checks.safety import SafetyChecker
 from coord.sim.checks.stability import check_stability
 from coord.sim.cluster.agent import SimAgent
 from coord.sim.cluster.bindings import bind_to_simulator
+from coord.sim.cluster.links import SimLinks
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.workload import Workload
@@ -16,8 +18,14 @@ from coord.sim.env.clock import MS, SECOND, MachineClock, World
 from coord.sim.env.network import Network, StaleReplies
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.admin import undo_admin_changes
-from coord.sim.faults.catalog import FAULTS
-from coord.sim.options import Options, draw_options, maybe_restrict_failover
+from coord.sim.faults.catalog import EXTRA_FAILSAFE_FAULTS, FAILSAFE_RUN_FAULTS, FAULTS
+from coord.sim.options import (
+    Options,
+    draw_failsafe_options,
+    draw_options,
+    maybe_restrict_failover,
+    maybe_use_failsafe,
+)
 from coord.sim.recovery import fill_vacant_slots, find_unrecovered, recovery_timeout_ms, repair_all
 
 FIRST_FAULT_S = 2
@@ -25,6 +33,11 @@ EXCESS_DRIFT_PPM = 250_000
 """Up to a quarter of a second per second: a broken clock, which fencing must tolerate."""
 RECOVERY_POLL_MS = 500
 """The cluster has recovered when two consecutive polls find no problem."""
+IDLE_LEASES = 2
+"""With `failsafe_only`, faults pause once there has been no primary for this long."""
+OUTAGE_CHECK_SHARE = 0.25
+"""The fraction of `failsafe_only` runs with a single node that end with `check_outage`. Those with
+several nodes all do."""
 
 
 @dataclass(slots=True)
@@ -38,6 +51,11 @@ class Result:
     """What had not recovered by the end of the recovery phase."""
     recovery_s: float = 0
     """The duration of the recovery phase."""
+    faults_in_failsafe: int = 0
+    """Faults that were injected while a primary's deadline came from promises."""
+    extensions: int = 0
+    takeovers: int = 0
+    """See `FailsafeChecker` for both."""
     sparse_faults: bool = False
     cpu_s: float = 0
 
@@ -55,6 +73,18 @@ class PlannedFault:
     kind: str
 
 
+def ordinary_options(seed: str) -> Options:
+    root = SimRandomSource(seed)
+    options = draw_options(root.child("options"), tuple(FAULTS))
+    options = maybe_restrict_failover(options, root.child("settings"))
+    return maybe_use_failsafe(options, root.child("failsafe"), tuple(EXTRA_FAILSAFE_FAULTS))
+
+
+def failsafe_options(seed: str) -> Options:
+    weights = {kind: weight for kind, (_, weight) in FAILSAFE_RUN_FAULTS.items()}
+    return draw_failsafe_options(SimRandomSource(f"{seed}/failsafe options"), weights)
+
+
 class Simulation:
     """One simulated cluster. Implements `faults.context.FaultContext`."""
 
@@ -68,8 +98,11 @@ class Simulation:
     ) -> None:
         """`only`: inject just the planned faults with these numbers."""
         root = SimRandomSource(seed)
-        self.options = options or maybe_restrict_failover(
-            draw_options(root.child("options"), tuple(FAULTS)), root.child("settings")
+        self.options = options or ordinary_options(seed)
+        self._catalog = (
+            FAILSAFE_RUN_FAULTS
+            if self.options.failsafe_only
+            else {**FAULTS, **EXTRA_FAILSAFE_FAULTS}
         )
         self.seed = seed
         self.world = World()
@@ -79,6 +112,10 @@ class Simulation:
         self.planned = [fault for fault in self._plan(root) if only is None or fault.number in only]
         self.faults = 0
         """The number of faults that were applicable and took effect."""
+        self._faults_in_failsafe = 0
+        self._primary_seen_us = 0
+        self._last_repair_us = 0
+        self._ports: dict[str, SimLinks] = {}
         self._requests = 0
         self._trace = trace
         self._root = root
@@ -126,6 +163,7 @@ class Simulation:
             self.checker,
             self.options.time_scale,
             host,
+            self._ports,
         )
         witnessed = self._root.child(f"witness of {host}").happens(self.options.witnessed)
         member.witnessed = witnessed and not agent
@@ -135,7 +173,7 @@ class Simulation:
     def _plan(self, root: SimRandomSource) -> list[PlannedFault]:
         rng, options = root.child("faults"), self.options
         kinds = options.faults or tuple(FAULTS)
-        weights = [FAULTS[kind][1] for kind in kinds]
+        weights = [self._catalog[kind][1] for kind in kinds]
         planned: list[PlannedFault] = []
         at_s = FIRST_FAULT_S * options.time_scale
         while at_s < options.duration_s:
@@ -177,7 +215,8 @@ class Simulation:
         self.start()
         for fault in self.planned:
             self.world.at(fault.at_us, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
-        self._start_read()
+        if not self.options.failsafe_only:
+            self._start_read()
         violations = self.checker.violations
         end_s = min(until_s or 1e9, self.options.duration_s)
         self.world.run_until(int(end_s * SECOND), violations)
@@ -190,8 +229,13 @@ class Simulation:
             ):
                 self.trace("stability check")
                 check_stability(self, self._workload, self._root.child("stability"))
+            if self.options.failsafe_only and not (violations or result.liveness_failures):
+                result.liveness_failures = self._check_outage()
         result.virtual_s = self.world.now_us / SECOND
         result.faults = self.faults
+        result.faults_in_failsafe = self._faults_in_failsafe
+        result.extensions = self.checker.failsafe.extensions
+        result.takeovers = self.checker.failsafe.takeovers
         result.violations = violations
         if result.violations:
             result.liveness_failures = []
@@ -201,11 +245,32 @@ class Simulation:
         return result
 
     def _inject(self, fault: PlannedFault) -> None:
+        if self.options.failsafe_only and self._is_idle():
+            return
         self.rng = self._root.child(f"fault {fault.number}")
-        description = FAULTS[fault.kind][0](self)
+        in_failsafe = any(member.extended_until_us() for member in self.members)
+        description = self._catalog[fault.kind][0](self)
         if description:
             self.faults += 1
+            self._faults_in_failsafe += in_failsafe
             self.trace(f"[{fault.number}] {description}")
+
+    def _is_idle(self) -> bool:
+        if any(member.primary_terms() for member in self.members):
+            self._primary_seen_us = self.world.now_us
+        idle_us = IDLE_LEASES * self.options.groups[0].spec.lease_ms * MS
+        return not self._primary_seen_us or self.world.now_us - self._primary_seen_us > idle_us
+
+    def _check_outage(self) -> list[str]:
+        self.rng = self._root.child("outage")
+        if len(self.nodes) == 1 and not self.rng.happens(OUTAGE_CHECK_SHARE):
+            return []
+        # Some repairs restart a member.
+        while self._last_repair_us > self.world.now_us and not self.checker.violations:
+            self.world.run_until(self._last_repair_us, self.checker.violations)
+        problems = self._recover(self.checker.violations)
+        self.rng = self._root.child("outage check")
+        return problems or check_outage(self, self.options.groups[0].name)
 
     def _recover(self, violations: Sequence[str]) -> list[str]:
         """Repairs all faults and waits for recovery. Returns the problems that remain."""
@@ -248,7 +313,7 @@ class Simulation:
         self._requests += 1
         return f"{prefix} {self._requests}"
 
-    def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
+    def later(self, low_s: float, high_s: float, call: Callable[[], object]) -> None:
         rng = self.rng
         # Favour short faults: they are as dangerous as long ones, and more of them fit into a run.
         delay_s = (low_s + (high_s - low_s) * rng.fraction() ** 2) * self.options.fault_scale
@@ -258,6 +323,7 @@ class Simulation:
             call()
 
         self.world.after(delay_s * SECOND, run)
+        self._last_repair_us = max(self._last_repair_us, self.world.now_us + int(delay_s * SECOND))
 
     def trace(self, message: str) -> None:
         if self._trace is not None:

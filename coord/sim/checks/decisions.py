@@ -119,6 +119,15 @@ def _certainly_eligible(view: View, group: Group, session: Session) -> bool:
         and not (session.nofailover or session.refused or session.capacity)
         and not (member.drained or member.removing or view.state.closed_places)
         and (not group.heirs or session.member in group.heirs)
+        and _is_confirmed_successor(group, session)
+    )
+
+
+def _is_confirmed_successor(group: Group, session: Session) -> bool:
+    record = group.failsafe
+    return record is None or any(
+        entry.session == session.handle and entry.since <= record.confirmed
+        for entry in record.successors
     )
 
 

@@ -22,6 +22,7 @@ from coord.core.state import Cause, Outcome, State
 from coord.engine.port import Entry
 from coord.engine.raft.validation import entry_at
 from coord.sim.checks.elections import ElectionChecker
+from coord.sim.checks.failsafe import FailsafeChecker
 from coord.sim.checks.grants import GrantChecker
 from coord.sim.checks.outcomes import OutcomeChecker
 from coord.sim.cluster.identity import DAMAGED, ROLLED_BACK
@@ -79,11 +80,15 @@ class SafetyChecker:
     """(group, slot) -> the highest term that a fenced resource has seen."""
 
     grants: GrantChecker = field(init=False)
+    failsafe: FailsafeChecker = field(init=False)
     outcomes: OutcomeChecker = field(init=False)
     _elections: ElectionChecker = field(init=False)
 
     def __post_init__(self) -> None:
         self.grants = GrantChecker(self.world, self.fail, excess_drift=self.excess_drift)
+        self.failsafe = FailsafeChecker(
+            self.world, self.members, self.fail, excess_drift=self.excess_drift
+        )
         self.outcomes = OutcomeChecker(self.fail)
         self._elections = ElectionChecker(self.fail)
 
@@ -148,6 +153,7 @@ class SafetyChecker:
         if entry.index > self.last_applied:
             self.last_applied = entry.index
             self._last_term = node.engine.leadership().raft_term
+            self.failsafe.applied(events, state)
             self._check_new_events(events, state)
             self.grants.applied(entry, events, state)
 
@@ -223,10 +229,11 @@ class SafetyChecker:
         if self.excess_drift:
             return
         for member in self.members:
-            if member.tracker.session == session and member.lease_end_us() > self.world.now_us:
+            left_us = member.heartbeat_lease_end_us() - self.world.now_us
+            if member.tracker.session == session and left_us > 0:
                 self.fail(
                     f"the session of {member.key} expired, but the lease of {member.name} runs "
-                    f"for another {(member.lease_end_us() - self.world.now_us) / 1000:.1f} ms"
+                    f"for another {left_us / 1000:.1f} ms"
                 )
 
     def _granted(self, state: State, group: GroupName, index: SlotIndex) -> None:
@@ -238,8 +245,13 @@ class SafetyChecker:
         owner = f"{slot.last_member} (session {slot.owner})"
         if self.owners.setdefault((group, index, slot.term), owner) != owner:
             self.fail(f"term {slot.term} of {group}/{index} has two owners")
+        if (record := state.groups[group].failsafe) and record.former_term:
+            return  # In failsafe mode, the new owner does the waiting.
         for member in () if self.excess_drift else self.members:
-            if member.group == group and member.primary_terms().get(index, slot.term) != slot.term:
+            if (
+                member.group == group
+                and self._exclusive_terms(member).get(index, slot.term) != slot.term
+            ):
                 self.fail(
                     f"{group}/{index} was granted to {slot.last_member}, while {member.name} is "
                     f"still primary (lease left: "
@@ -262,9 +274,20 @@ class SafetyChecker:
         if self._committed_heartbeats.get(self._sessions.get(session, 0), -1) < sequence:
             self.fail(f"heartbeat {sequence} was acknowledged but is in no committed entry")
 
+    def promise_made(self, member: SimMember, incarnation: str, duration_ms: int) -> None:
+        self.failsafe.promise_made(member, incarnation, duration_ms)
+
+    def _exclusive_terms(self, member: SimMember) -> dict[int, int]:
+        """Its terms as primary, except those that an operator has declared dead."""
+        terms = member.primary_terms()
+        return (
+            {} if 0 in terms and self.failsafe.is_declared_dead(member.group, terms[0]) else terms
+        )
+
     def authority_changed(self, member: SimMember) -> None:
         """At most one member acts as primary of a slot (I3). Leases only end as time passes, so an
         overlap can start only when a member's authority changes."""
+        self.failsafe.authority_changed(member)
         terms = member.primary_terms()
         ended_us, before = self._last_authority.get(member.host, (0, {}))
         if not terms:
@@ -277,8 +300,8 @@ class SafetyChecker:
         for other in () if self.excess_drift else self.members:
             if other is member or other.group != member.group:
                 continue
-            others = other.primary_terms()
-            for slot in others.keys() & terms.keys():
+            others = self._exclusive_terms(other)
+            for slot in others and others.keys() & self._exclusive_terms(member).keys():
                 until_us = min(member.lease_end_us(), other.lease_end_us())
                 self.fail(
                     f"two primaries of {member.group}/{slot}: {member.name} (term {terms[slot]}) "
@@ -291,6 +314,9 @@ class SafetyChecker:
         if (member.group, slot, term) in self._used_terms:
             self.fail(f"term {term} of {member.group}/{slot} was used for two promotions")
         self._used_terms.add((member.group, slot, term))
+        self.failsafe.promoted(member, term)
+        if self.failsafe.is_declared_dead(member.group, term):
+            return
         highest = self._written.get((member.group, slot), 0)
         if term < highest and not self.excess_drift:
             self.fail(
@@ -303,7 +329,7 @@ class SafetyChecker:
         """A write, possibly much delayed, reaches a fenced resource. It is accepted unless the
         resource has seen a higher term. If it is accepted, no other member may be primary."""
         key = (member.group, slot)
-        if term < self._written.get(key, 0):
+        if term < self._written.get(key, 0) or self.failsafe.is_declared_dead(member.group, term):
             return
         self._written[key] = term
         if not self.owners.get((member.group, slot, term), "").startswith(f"{member.name} "):
@@ -312,7 +338,7 @@ class SafetyChecker:
             if (
                 other is not member
                 and other.group == member.group
-                and slot in other.primary_terms()
+                and slot in self._exclusive_terms(other)
             ):
                 self.fail(
                     f"a write of {member.name} under term {term} was accepted, although "

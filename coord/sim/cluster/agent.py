@@ -50,6 +50,7 @@ class SimAgent(SimMember):
     guardian: SimGuardian | None = None
     setups = SETUPS
     _until_ms = 0
+    _reloading = False
     _highest_term = 0
     _unchecked_until_us = 0
 
@@ -68,9 +69,18 @@ class SimAgent(SimMember):
         super().crash()
         self.kernel.reboot()
 
+    def end_processes(self) -> None:
+        super().end_processes()
+        self.kernel.kill_all()
+
     def kill_agent(self) -> None:
-        """For the old agent, a reload is the same."""
         self._loop.kill()
+
+    def reload(self) -> None:
+        """As `kill_agent`, but the next agent starts at once."""
+        self._reloading = True
+        self._loop.kill()
+        self._reloading = False
 
     def freeze(self, *, machine: bool) -> None:
         super().freeze(machine=machine)
@@ -123,7 +133,7 @@ class SimAgent(SimMember):
         self._forget_process()
         if self.alive and not self.left:
             delay_s = RESTART_MAX_S * self.time_scale * self.rng.fraction() ** 4
-            self._parent.call_later(delay_s, self._start_process)
+            self._parent.call_later(0 if self._reloading else delay_s, self._start_process)
 
     def _send_report(self) -> None:
         """Does nothing: the agent polls its driver."""

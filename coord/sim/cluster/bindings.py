@@ -17,6 +17,7 @@ from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
 from coord.client import aio, callbacks, calls, driver, endpoints, stream
+from coord.client.failsafe import driver as failsafe_driver
 from coord.client.registration import Registration
 from coord.errors import CoordError
 from coord.sim.env.kernel import START_TIME, TOKEN, current
@@ -27,6 +28,7 @@ INTERVALS = (
     (driver, "RESUME_TIMEOUT_MS"),
     (driver, "REOPEN_MS"),
     (driver, "CLOSE_TIMEOUT_MS"),
+    (failsafe_driver, "REOPEN_S"),
     (endpoints, "PREFERRED_RETRY_MS"),
     (stream, "SPARE_IDLE_MS"),
     (agent, "JOIN_RETRY_S"),
@@ -124,7 +126,7 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         patches.replace(procfs, "_check_namespace", lambda: None)
         for module in (agent, procfs, monitor):
             patches.replace(module, "os", _OS)
-        for module in (driver, callbacks, calls, agent, guardian_client, monitor):
+        for module in (driver, failsafe_driver, callbacks, calls, agent, guardian_client, monitor):
             patches.replace(module, "log", SimLog(module.log))
         patches.replace(
             endpoints, "BACKOFF_MS", tuple(ms * time_scale for ms in endpoints.BACKOFF_MS)

@@ -10,6 +10,7 @@ from coord.client.session import Authority, LeaseTracker
 from coord.core.ids import GroupName, MemberId, SessionId
 from coord.core.planning.ranking import Report
 from coord.errors import CoordError
+from coord.sim.cluster.links import SimLinks
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.streams import SimNodes
 from coord.sim.cluster.witness import SimReporter, resume_witness
@@ -37,6 +38,8 @@ class MemberWatcher(Protocol):
 
     def wrote(self, member: "SimMember", slot: int, term: int) -> None: ...
 
+    def promise_made(self, member: "SimMember", incarnation: str, duration_ms: int) -> None: ...
+
     def acked(self, session: SessionId, sequence: int) -> None: ...
 
 
@@ -57,14 +60,16 @@ class SimMember:
         watcher: MemberWatcher,
         time_scale: float,
         host: str,
+        ports: dict[str, SimLinks],
     ) -> None:
-        """`host`: the machine's name."""
+        """`host`: the machine's name. `ports`: all members' open ports, by address."""
         self.name = name
         self.host = host
         self.group = group
         self.clock = clock
         self.world = world
         self.network = network
+        self.ports = ports
         self.rng = rng
         self.watcher = watcher
         self.time_scale = time_scale
@@ -82,6 +87,8 @@ class SimMember:
         self.region = ""
         self.capacity = 0
         self.nofailover = False
+        self.knows_failsafe = True
+        """False for a release from before failsafe mode."""
         self.witnessed = False
         """An agent on its host reports the end of its process."""
         self.reporter = SimReporter(host, group, MemberId(name), world, network, nodes)
@@ -127,6 +134,10 @@ class SimMember:
             self._start_process()
 
     def crash(self) -> None:
+        self.end_processes()
+
+    def end_processes(self) -> None:
+        """The host keeps running."""
         self.alive = self.frozen = False
         self._loop.kill()
         self._forget_process()
@@ -185,6 +196,23 @@ class SimMember:
     def lease_end_us(self) -> int:
         """The true time at which its lease ends unless it is renewed."""
         return self.clock.true_us_at_member_ms(self.tracker.authority.until_ms)
+
+    def heartbeat_lease_end_us(self) -> int:
+        """As `lease_end_us`, without promises."""
+        if not self.tracker.failsafe.extended_ms:
+            return self.lease_end_us()
+        return self.clock.true_us_at_member_ms(self.tracker._deadline or 0)
+
+    def extended_until_us(self) -> int:
+        """The true time at which its term ends, if promises have moved that. Otherwise 0."""
+        authority = self.tracker.authority
+        floor_ms = max(self.tracker._deadline or 0, self.clock.member_ms())
+        if authority.terms and authority.until_ms > floor_ms:
+            return self.clock.true_us_at_member_ms(authority.until_ms)
+        return 0
+
+    def promised(self, incarnation: str, duration_ms: int) -> None:
+        self.watcher.promise_made(self, incarnation, duration_ms)
 
     def check_ack(self, session: SessionId, sequence: int) -> None:
         self.watcher.acked(session, sequence)

@@ -7,13 +7,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import cast
 
-from coord.api.v1 import member_pb2
+from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.core.commands import Ending, Open, Release, Transfer
 from coord.core.ids import NO_SESSION, SessionId, SlotIndex, Term
 from coord.core.state import Cause, Opening, Outcome, Session
 from coord.errors import CoordError, SessionLost, error_from_name
 from coord.node.port import Coordinator, MemberStream
 from coord.server.member.decode import decode_report, decode_taken
+from coord.server.member.failsafe import report_from_proto
 from coord.server.member.outbox import opened_to_proto
 from coord.server.member.roles import RoleEncoder, release_to_proto
 from coord.server.member.sessions import is_same_process
@@ -59,6 +60,14 @@ class SessionHandler(MemberStream):
                 self._submit(Transfer(releases=releases))
             case "close" if handle := handles.get(SessionId(request.close.session_id)):
                 self._submit(Transfer(endings=(Ending(handle=handle, cause=Cause.CLOSED),)))
+            case "failsafe" if handle := handles.get(SessionId(request.failsafe.session_id)):
+                self._report_failsafe(self._node.replica.state.sessions[handle], request.failsafe)
+
+    def _report_failsafe(self, session: Session, report: failsafe_pb2.FailsafeReport) -> None:
+        request_id = f"member/{self._rng.token(12).hex()}"
+        command = report_from_proto(self._node.replica.state, session, report, request_id)
+        if command is not None:
+            self._node.submit(request_id, command, lambda _: None, session.ttl_ms)
 
     def _heartbeat(self, heartbeat: member_pb2.Beat) -> None:
         session, state = SessionId(heartbeat.session_id), self._node.replica.state

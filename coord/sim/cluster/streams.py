@@ -6,15 +6,16 @@ from functools import partial
 from typing import Any, Protocol
 
 from coord.api.v1 import member_pb2
+from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.links import Answer, Links
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.core.ids import SessionId
 from coord.errors import Unavailable
+from coord.sim.cluster.links import LinksOwner, SimLinks
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.session_handler import SessionHandler
-from coord.sim.env.clock import MS, MachineClock, World
+from coord.sim.env.clock import MS, MachineClock
 from coord.sim.env.kernel import current
-from coord.sim.env.network import Network
-from coord.sim.env.rng import SimRandomSource
 
 RETRANSMIT_MS = 200
 """Doubles with each try, as in TCP."""
@@ -22,15 +23,12 @@ RETRANSMITS = 4
 """Then the connection fails: after about six seconds, as with the client's keepalive."""
 
 
-class StreamOwner(Protocol):
+class StreamOwner(LinksOwner, Protocol):
     """What a stream needs from the simulated member that opens it."""
 
-    host: str
     clock: MachineClock
-    world: World
-    network: Network
-    rng: SimRandomSource
     time_scale: float
+    knows_failsafe: bool
 
     def check_ack(self, session: SessionId, sequence: int) -> None: ...
 
@@ -45,6 +43,11 @@ class SimNodes(ChannelPool):
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         return SimStream(self._member, self._by_name[endpoint], on_message, on_end)
+
+    def failsafe_links(
+        self, group: str, member: str, addresses: Addresses, answer: Answer
+    ) -> Links:
+        return SimLinks(self._member, group, member, answer)
 
 
 class _Pipe:
@@ -95,6 +98,7 @@ class SimStream(SessionStream):
         self._loop = current()
         self._node = node
         self._open = True
+        self._knows_failsafe = member.knows_failsafe
         self._up = _Pipe(member, member.host, node.name, self._fail)
         self._down = _Pipe(member, node.name, member.host, self._fail)
         self._handler: SessionHandler | None = None
@@ -127,6 +131,8 @@ class SimStream(SessionStream):
             self._down.send(partial(self._loop.call_soon, self._receive, response))
 
     def _receive(self, response: member_pb2.SessionResponse) -> None:
+        if not self._knows_failsafe and response.HasField("roles"):
+            response.roles.ClearField("failsafe")  # An older release ignores the field.
         if self._open:
             self._on_message(self, response)
 

@@ -10,6 +10,7 @@ import warnings
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass, field
 from traceback import format_exc
 from typing import Any
 
@@ -228,6 +229,14 @@ def current() -> SimLoop:
     return loop
 
 
+@dataclass(frozen=True, slots=True)
+class NetworkNamespace:
+    id: str
+    """Differs between hosts, and after a reboot."""
+    bound: set[str] = field(default_factory=set)
+    """The abstract socket names that processes hold."""
+
+
 class SimKernel:
     def __init__(
         self, host: str, world: World, clock: MachineClock, on_error: Callable[[str], None]
@@ -239,6 +248,8 @@ class SimKernel:
         """The state directory."""
         self.boot_identity = {"boot": host, "namespace": "pid", "origin": host}
         """The boot ID, PID namespace and machine ID that the witness registry stores."""
+        self.network_namespace = NetworkNamespace(host)
+        self.ports_exhausted = False
         self.disk_ms = 0.0
         self.disk_full = False
         self.log_blocked_until_us = 0
@@ -246,6 +257,7 @@ class SimKernel:
         """The process inspection method that fails: "pidfd", "proc" or none."""
         self.link_delay_ms = 0.0
         """The delay before the guardian reads a message from the agent."""
+        self._host = host
         self._world = world
         self._clock = clock
         self._on_error = on_error
@@ -253,7 +265,7 @@ class SimKernel:
 
     def recover(self) -> None:
         self.disk_ms = self.link_delay_ms = self.log_blocked_until_us = 0
-        self.disk_full, self.failing = False, ""
+        self.disk_full, self.ports_exhausted, self.failing = False, False, ""
         self.thaw()
 
     # ---- processes ----
@@ -273,9 +285,13 @@ class SimKernel:
         for process in self.processes.values():
             process.thaw()
 
-    def reboot(self) -> None:
+    def kill_all(self) -> None:
         for pid in list(self.processes):
             self.kill(pid)
+
+    def reboot(self) -> None:
+        self.kill_all()
+        self.network_namespace = NetworkNamespace(f"{self._host} {self._last_pid}")
         self.boot_identity = self.boot_identity | {
             "boot": f"{self.boot_identity['origin']} {self._last_pid}"
         }

@@ -96,6 +96,8 @@ class Network:
         """The fraction of peer messages that are delayed, reordered or duplicated. TCP does none of
         this, but safety must not depend on the transport."""
         self.stale_replies: StaleReplies | None = None
+        self.slow_paths: dict[tuple[str, str], float] = {}
+        """The longest extra delay of `deliver_unordered` in a direction, in ms."""
         self._arrived_us: dict[tuple[str, str], int] = {}
         self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
 
@@ -104,7 +106,7 @@ class Network:
 
     def block(self, start: str, end: str) -> None:
         self._blocked[start, end] = self._blocked.get((start, end), 0) + 1
-        self.links_changed()
+        self._path_changed(start, end)
 
     def unblock(self, start: str, end: str) -> None:
         left = self._blocked.get((start, end), 0) - 1
@@ -112,10 +114,15 @@ class Network:
             self._blocked[start, end] = left
         else:
             self._blocked.pop((start, end), None)
-        self.links_changed()
+        self._path_changed(start, end)
+
+    def _path_changed(self, start: str, end: str) -> None:
+        if start in self._hosts and end in self._hosts:
+            self.links_changed()
 
     def heal(self) -> None:
         self._blocked.clear()
+        self.slow_paths.clear()
         self.links_changed()
 
     def deliver(
@@ -136,6 +143,18 @@ class Network:
             self._world.at(arrives_us, lambda: call() if self.reachable(start, end) else lost())
         else:
             lost()
+
+    def deliver_unordered(
+        self, start: str, end: str, call: Callable[[], None], lost: Callable[[], None]
+    ) -> None:
+        """As `deliver`, but later messages may overtake this one."""
+        path, blocked = (start, end), self._blocked
+        if path in blocked:
+            lost()
+            return
+        spread_ms = self.jitter_ms + self.slow_paths.get(path, 0)
+        delay_us = (self.delay_ms + self._rng.fraction() * spread_ms) * MS
+        self._world.after(delay_us, lambda: lost() if path in blocked else call())
 
     # ---- the nodes' links ----
 

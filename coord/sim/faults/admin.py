@@ -30,7 +30,7 @@ from coord.sim.faults.context import Fault, FaultContext
 from coord.sim.faults.membership import reconcile_nodes
 
 
-def _submit(sim: FaultContext, command: Command) -> None:
+def submit(sim: FaultContext, command: Command) -> None:
     node = sim.rng.one_of([n for n in sim.nodes if n.running] or sim.nodes)
     request_id = getattr(command, "request_id", "")
     node.submit(request_id, command, partial(_check_outcome, sim, request_id))
@@ -88,18 +88,18 @@ def operator_moves_a_slot(sim: FaultContext) -> str:
             command = switchover(view, name, slot, "", request_id=request_id)
     except Rejected:
         return ""
-    _submit(sim, command)
+    submit(sim, command)
     return f"an operator moves {name}/{slot}"
 
 
 def operator_pauses(sim: FaultContext) -> str:
     name = _pick_group(sim)
-    _submit(
+    submit(
         sim, SetPause(request_id=sim.request_id("pause"), group=name, paused=True, reason="work")
     )
 
     def resume() -> None:
-        _submit(sim, SetPause(request_id=sim.request_id("resume"), group=name, paused=False))
+        submit(sim, SetPause(request_id=sim.request_id("resume"), group=name, paused=False))
 
     sim.later(0.5, 6, resume)
     return f"an operator pauses {name}"
@@ -115,7 +115,7 @@ def operator_drains(sim: FaultContext) -> str:
             member=MemberId(member.name),
             drained=drained,
         )
-        _submit(sim, command)
+        submit(sim, command)
 
     drain(True)
     sim.later(0.5, 6, lambda: drain(False))
@@ -126,7 +126,7 @@ def operator_drains_a_zone(sim: FaultContext) -> str:
     place = f"zone:{sim.rng.one_of(ZONES)}"
 
     def drain(drained: bool) -> None:
-        _submit(sim, SetDrain(request_id=sim.request_id("drain"), place=place, drained=drained))
+        submit(sim, SetDrain(request_id=sim.request_id("drain"), place=place, drained=drained))
 
     drain(True)
     sim.later(0.5, 6, lambda: drain(False))
@@ -149,7 +149,7 @@ def operator_changes_a_group(sim: FaultContext) -> str:
     command = PutGroup(
         request_id=sim.request_id("set"), name=name, spec=spec, generation=group.generation
     )
-    _submit(sim, command)
+    submit(sim, command)
     return f"an operator changes {name}"
 
 
@@ -181,17 +181,17 @@ def operator_applies_a_configuration(sim: FaultContext) -> str:
         previous=state.settings,
         groups=tuple(groups),
     )
-    _submit(sim, command)
+    submit(sim, command)
     return "an operator applies a configuration"
 
 
 def operator_recreates_a_group(sim: FaultContext) -> str:
     planned = sim.rng.one_of(sim.options.groups)
-    _submit(sim, DeleteGroup(request_id=sim.request_id("delete"), name=planned.name))
+    submit(sim, DeleteGroup(request_id=sim.request_id("delete"), name=planned.name))
 
     def create() -> None:
         command = PutGroup(request_id=sim.request_id("make"), name=planned.name, spec=planned.spec)
-        _submit(sim, command)
+        submit(sim, command)
 
     for delay_s in (1, 4, 8, 12):
         sim.later(delay_s, delay_s + 0.1, create)
@@ -199,11 +199,13 @@ def operator_recreates_a_group(sim: FaultContext) -> str:
 
 
 def operator_removes_a_member(sim: FaultContext) -> str:
+    if not any(node.running for node in sim.nodes):
+        return ""
     member = sim.rng.one_of(sim.members)
     command = RemoveMember(
         request_id=sim.request_id("remove"), group=member.group, member=MemberId(member.name)
     )
-    _submit(sim, command)
+    submit(sim, command)
     return f"an operator removes {member.key}"
 
 
@@ -283,23 +285,21 @@ def undo_admin_changes(sim: FaultContext) -> None:
     if state.settings.lease_max_ms < sim.options.settings.lease_max_ms:
         settings = replace(state.settings, lease_max_ms=sim.options.settings.lease_max_ms)
         request_id = sim.request_id("configure")
-        _submit(sim, Configure(request_id=request_id, settings=settings, previous=state.settings))
+        submit(sim, Configure(request_id=request_id, settings=settings, previous=state.settings))
     for place in state.closed_places:
-        _submit(sim, SetDrain(request_id=sim.request_id("undrain"), place=place, drained=False))
+        submit(sim, SetDrain(request_id=sim.request_id("undrain"), place=place, drained=False))
     for plan in sim.options.groups:
         group = state.groups.get(plan.name)
         if group is None:
-            _submit(
-                sim, PutGroup(request_id=sim.request_id("make"), name=plan.name, spec=plan.spec)
-            )
+            submit(sim, PutGroup(request_id=sim.request_id("make"), name=plan.name, spec=plan.spec))
         elif group.pause is not None:
-            _submit(
+            submit(
                 sim, SetPause(request_id=sim.request_id("resume"), group=plan.name, paused=False)
             )
         for member in state.members.get(plan.name, {}).values():
             if member.drained:
                 request_id = sim.request_id("undrain")
-                _submit(
+                submit(
                     sim,
                     SetDrain(
                         request_id=request_id, group=plan.name, member=member.id, drained=False

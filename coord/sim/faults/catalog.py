@@ -5,13 +5,14 @@ The order of the entries affects which run a seed produces.
 
 from collections.abc import Mapping
 
-from coord.sim.faults import member, network, node
+from coord.sim.faults import admin, host, member, network, node
 from coord.sim.faults.admin import ADMIN_FAULTS
 from coord.sim.faults.context import Fault
 from coord.sim.faults.disk import DISK_FAULTS
+from coord.sim.faults.failsafe import FAILSAFE_FAULTS
 from coord.sim.faults.host import HOST_FAULTS
 from coord.sim.faults.membership import MEMBERSHIP_FAULTS
-from coord.sim.faults.restore import RESTORE_FAULTS
+from coord.sim.faults.restore import RESTORE_FAULTS, restore_from_backup
 
 BASIC_FAULTS: dict[Fault, float] = {
     node.kill_node: 3,
@@ -43,10 +44,32 @@ BASIC_FAULTS: dict[Fault, float] = {
 }
 
 
-FAULTS: Mapping[str, tuple[Fault, float]] = {
-    fault.__name__: (fault, weight)
-    for fault, weight in (
-        BASIC_FAULTS | ADMIN_FAULTS | MEMBERSHIP_FAULTS | DISK_FAULTS | RESTORE_FAULTS
-    ).items()
-}
-"""Name -> the fault and its relative frequency."""
+def _by_name(weights: Mapping[Fault, float]) -> Mapping[str, tuple[Fault, float]]:
+    return {fault.__name__: (fault, weight) for fault, weight in weights.items()}
+
+
+FAULTS = _by_name(BASIC_FAULTS | ADMIN_FAULTS | MEMBERSHIP_FAULTS | DISK_FAULTS | RESTORE_FAULTS)
+"""Name -> the fault and its relative frequency, for any run."""
+EXTRA_FAILSAFE_FAULTS = _by_name(
+    {fault: min(weight, 3) for fault, weight in FAILSAFE_FAULTS.items()}
+)
+"""Added in ordinary runs that have a group in failsafe mode."""
+FAILSAFE_RUN_FAULTS = _by_name(
+    FAILSAFE_FAULTS
+    | {
+        node.kill_leader: 0.5,
+        node.freeze_node: 2,
+        member.kill_member: 0.3,
+        member.member_leaves: 0.3,
+        member.demotion_hangs: 0.1,
+        host.kill_agent: 0.5,
+        host.reload_with_slow_disk: 0.3,
+        host.delay_guardian_messages: 0.5,
+        host.kill_guardian: 0.1,
+        host.freeze_guardian: 0.5,
+        admin.operator_moves_a_slot: 0.5,
+        admin.operator_removes_a_member: 0.3,
+        restore_from_backup: 0.2,
+    }
+)
+"""For runs with `Options.failsafe_only`."""

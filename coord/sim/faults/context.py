@@ -43,7 +43,7 @@ class FaultContext(Protocol):
         """Returns a new request ID. The prefix enters the log, so it affects the run."""
         ...
 
-    def later(self, low_s: float, high_s: float, call: Callable[[], None]) -> None:
+    def later(self, low_s: float, high_s: float, call: Callable[[], object]) -> None:
         """Runs `call` after a random delay in this range, multiplied by `Options.fault_scale`, with
         this fault's `rng`."""
         ...

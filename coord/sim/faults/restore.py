@@ -35,6 +35,7 @@ def restore(sim: FaultContext, backup: State) -> None:
         if node.alive:
             node.crash(power=False)
     sim.checker.restored()
+    sim.checker.failsafe.restored(backup, new)
     if sim.network.stale_replies is not None:
         sim.network.stale_replies = StaleReplies()
     for node in sim.nodes:

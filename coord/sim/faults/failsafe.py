@@ -1,0 +1,387 @@
+"""Faults for groups in failsafe mode. Their durations are multiples of the group's lease."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial, wraps
+from typing import Any
+
+from coord.core.commands import DeleteGroup, PutGroup, RemoveMember
+from coord.core.ids import GroupName, SlotIndex
+from coord.core.planning.requests import failover
+from coord.errors import Rejected
+from coord.sim.cluster.agent import SimAgent
+from coord.sim.cluster.member import SimMember
+from coord.sim.env.clock import SECOND
+from coord.sim.faults.admin import submit
+from coord.sim.faults.context import Fault, FaultContext
+from coord.sim.options import LEASE_FACTOR_MAX, GroupOptions, draw_limit_ms
+from coord.sim.recovery import remove_duplicate
+
+NEWCOMERS = (7, 8)
+"""The numbers in the names of members that join during a run."""
+
+
+class Target:
+    """The group that a fault is applied to."""
+
+    def __init__(self, sim: FaultContext, plan: GroupOptions) -> None:
+        self._sim = sim
+        self.plan = plan
+        self.name = plan.name
+        self.lease_ms = plan.spec.lease_ms or sim.options.settings.lease_default_ms
+        self.members = [one for one in sim.members if one.group == plan.name and one.alive]
+        self.primary = next((one for one in self.members if one.tracker.authority.terms), None)
+
+    def later(self, low: float, high: float, call: Callable[[], object]) -> None:
+        """As `FaultContext.later`, with a range in leases."""
+        unit = self.lease_ms / 1000 / self._sim.options.fault_scale
+        self._sim.later(low * unit, high * unit, call)
+
+    def repeat(self, is_done: Callable[[], bool]) -> None:
+        """Retries an operator's step until it is done or the recovery phase begins."""
+
+        def attempt() -> None:
+            if self._sim.world.now_us < self._sim.options.duration_s * SECOND and not is_done():
+                self.repeat(is_done)
+
+        self.later(0.2, 0.5, attempt)
+
+
+def _on_group(fault: Callable[[FaultContext, Target], str]) -> Fault:
+    @wraps(fault)
+    def apply(sim: FaultContext) -> str:
+        plans = [plan for plan in sim.options.groups if plan.spec.failsafe_ms]
+        group = Target(sim, sim.rng.one_of(plans))
+        return fault(sim, group) if group.members else ""
+
+    return apply
+
+
+def _names(members: Sequence[SimMember]) -> str:
+    return ", ".join(member.key for member in members)
+
+
+def _cut(sim: FaultContext, paths: Sequence[tuple[str, str]]) -> Callable[[], None]:
+    """Returns the repair."""
+    for path in paths:
+        sim.network.block(*path)
+
+    def repair() -> None:
+        for path in paths:
+            sim.network.unblock(*path)
+
+    return repair
+
+
+def _both_ways(host: str, others: Sequence[str]) -> list[tuple[str, str]]:
+    return [path for other in others for path in ((host, other), (other, host))]
+
+
+def _restart(member: SimMember) -> None:
+    """On the same boot. An agent's guardian and program end too."""
+    if member.alive:
+        member.end_processes()
+        member.start()
+
+
+# ---- outages ----
+
+
+@_on_group
+def nodes_are_down(sim: FaultContext, group: Target) -> str:
+    nodes = [node for node in sim.nodes if node.alive]
+    if not nodes:
+        return ""
+    for node in nodes:
+        node.crash(power=sim.rng.happens(0.5))
+
+    def start() -> None:
+        for node in nodes:
+            node.start()
+
+    group.later(1, 6, start)
+    return "all nodes are down"
+
+
+@_on_group
+def members_lose_the_nodes(sim: FaultContext, group: Target) -> str:
+    """The primary and some or all standbys, which may also lose the other members. Each returns at
+    its own time, and some restart at that moment."""
+    nodes = [node.name for node in sim.nodes]
+    if group.primary is None or not sim.network.reachable(group.primary.host, nodes[0]):
+        return ""
+    share = sim.rng.one_of([0, 0.5, 1, 1])
+    lost = [one for one in group.members if one is group.primary or sim.rng.happens(share)]
+    others = [one.host for one in group.members if one not in lost and sim.rng.happens(0.3)]
+
+    def returns(member: SimMember, repair: Callable[[], None]) -> None:
+        repair()
+        if member is not group.primary and sim.rng.happens(0.3):
+            sim.trace(f"{member.key} restarts and reaches the nodes again")
+            _restart(member)
+
+    for member in lost:
+        repair = _cut(sim, _both_ways(member.host, nodes + others))
+        group.later(1.5 if member is group.primary else 1, 5, partial(returns, member, repair))
+    return f"{_names(lost)} cannot reach {', '.join(['the nodes', *others])}"
+
+
+@_on_group
+def cut_path_to_a_node(sim: FaultContext, group: Target) -> str:
+    """Briefly and in one direction, so that heartbeats, reports or roles arrive late."""
+    nodes = [node.name for node in sim.nodes if node.running]
+    if not nodes:
+        return ""
+    path = sim.rng.one_of(_both_ways(sim.rng.one_of(group.members).host, nodes))
+    if not sim.network.reachable(*path):
+        return ""
+    group.later(0.15, 0.7, _cut(sim, [path]))
+    return f"the path from {path[0]} to {path[1]} is cut"
+
+
+# ---- links between members. Only those of the primary carry messages. ----
+
+
+def _open_path(sim: FaultContext, group: Target) -> tuple[str, str] | None:
+    if group.primary is None:
+        return None
+    others = [one.host for one in group.members if one is not group.primary]
+    paths = [
+        path
+        for path in _both_ways(group.primary.host, others)
+        if sim.network.reachable(*path) and path not in sim.network.slow_paths
+    ]
+    return sim.rng.one_of(paths) if paths else None
+
+
+@_on_group
+def cut_path_between_members(sim: FaultContext, group: Target) -> str:
+    if (path := _open_path(sim, group)) is None:
+        return ""
+    group.later(0.1, 2 if sim.rng.happens(0.05) else 0.3, _cut(sim, [path]))
+    return f"the path from {path[0]} to {path[1]} is cut"
+
+
+@_on_group
+def slow_path_between_members(sim: FaultContext, group: Target) -> str:
+    """Requests and replies are delayed, reordered and duplicated."""
+    if (path := _open_path(sim, group)) is None:
+        return ""
+    delay_ms = sim.network.slow_paths[path] = group.lease_ms * 0.05 * 30 ** sim.rng.fraction()
+    group.later(0.1, 0.4, lambda: sim.network.slow_paths.pop(path, None))
+    return f"messages from {path[0]} to {path[1]} take up to {delay_ms:.0f} ms"
+
+
+# ---- members ----
+
+
+@_on_group
+def member_stalls(sim: FaultContext, group: Target) -> str:
+    member = sim.rng.one_of(group.members)
+    if member.frozen:
+        return ""
+    member.freeze(machine=sim.rng.happens(0.3))
+    group.later(0.1, 1.5 if sim.rng.happens(0.05) else 0.3, member.thaw)
+    return f"{member.key} is frozen"
+
+
+@_on_group
+def member_restarts(sim: FaultContext, group: Target) -> str:
+    member = sim.rng.one_of(group.members)
+    _restart(member)
+    return f"{member.key} restarts"
+
+
+@_on_group
+def member_reboots(sim: FaultContext, group: Target) -> str:
+    member = sim.rng.one_of(group.members)
+    member.crash()
+    member.kernel.reboot()
+    group.later(0.05, 1, member.start)
+    return f"the host of {member.key} reboots"
+
+
+@_on_group
+def agent_is_reloaded(sim: FaultContext, group: Target) -> str:
+    member = sim.rng.one_of(group.members)
+    if not isinstance(member, SimAgent) or member.frozen or member.tracker.session is None:
+        return ""
+    member.reload()
+    return f"{member.key}: its agent is reloaded"
+
+
+@_on_group
+def member_is_downgraded(sim: FaultContext, group: Target) -> str:
+    member = sim.rng.one_of(group.members)
+
+    def install(*, knows_failsafe: bool) -> None:
+        member.knows_failsafe = knows_failsafe
+        _restart(member)
+
+    install(knows_failsafe=False)
+    group.later(0.5, 3, lambda: install(knows_failsafe=True))
+    return f"{member.key} restarts with a release that has no failsafe mode"
+
+
+@_on_group
+def port_cannot_be_opened(sim: FaultContext, group: Target) -> str:
+    member = sim.rng.one_of(group.members)
+    member.kernel.ports_exhausted = True
+    if isinstance(member, SimAgent):
+        member.reload()
+    else:
+        _restart(member)
+    group.later(0.2, 2, lambda: setattr(member.kernel, "ports_exhausted", False))
+    return f"{member.key} restarts and cannot open its port"
+
+
+@_on_group
+def member_joins(sim: FaultContext, group: Target) -> str:
+    """It later leaves, or dies and is removed by an operator."""
+    name = f"{group.name}{sim.rng.one_of(NEWCOMERS)}"
+    if any(member.name == name for member in sim.members):
+        return ""
+    member = sim.add_member(name, group.name, sim.request_id(f"{name}'s host"))
+    member.start()
+
+    def ends() -> None:
+        remove_duplicate(sim, member)
+        group.repeat(lambda: remove_absent_successors(sim, group.name, name))
+
+    def leaves() -> None:
+        if sim.rng.happens(0.7):
+            member.leave()
+        group.later(0.1, 0.2, ends)
+
+    group.later(1, 4, leaves)
+    return f"{member.key} joins"
+
+
+@_on_group
+def member_is_cloned(sim: FaultContext, group: Target) -> str:
+    """The copy has its state directory, and may run in the same network namespace."""
+    member = sim.rng.one_of(group.members)
+    if member.host != member.name:
+        return ""
+    clone = sim.add_member(member.name, group.name, sim.request_id(f"{member.name}'s clone"))
+    clone.kernel.files = dict(member.kernel.files)
+    if same_place := sim.rng.happens(0.3):
+        clone.kernel.network_namespace = member.kernel.network_namespace
+    clone.start()
+    group.later(1, 4, lambda: remove_duplicate(sim, clone))
+    return f"a copy of {member.key} starts {'beside it' if same_place else 'on another host'}"
+
+
+# ---- operators ----
+
+
+def change_group(sim: FaultContext, name: GroupName, **changes: Any) -> bool:
+    """Submits a change of the group's spec. False if there is no leader or no such group."""
+    leader = sim.ready_leader
+    group = leader.replica.state.groups.get(name) if leader else None
+    if group is None:
+        return False
+    spec = replace(group.spec, **changes)
+    request_id = sim.request_id("set")
+    submit(sim, PutGroup(request_id=request_id, name=name, spec=spec, generation=group.generation))
+    return True
+
+
+def remove_absent_successors(sim: FaultContext, name: GroupName, only: str = "") -> bool:
+    """Removes the successors that are gone for good. True if there are none."""
+    leader = sim.ready_leader
+    if leader is None:
+        return False
+    group = leader.replica.state.groups.get(name)
+    present = {member.name for member in sim.members}
+    absent = [
+        entry.member
+        for entry in (group.failsafe.successors if group and group.failsafe else ())
+        if entry.member not in present and only in ("", entry.member)
+    ]
+    for member in absent:
+        submit(sim, RemoveMember(request_id=sim.request_id("remove"), group=name, member=member))
+    return not absent
+
+
+@_on_group
+def operator_turns_failsafe_off(sim: FaultContext, group: Target) -> str:
+    def turn_on() -> bool:
+        leader = sim.ready_leader
+        current = leader.replica.state.groups.get(group.name) if leader else None
+        if current is not None and current.spec.failsafe_ms:
+            return True
+        change_group(sim, group.name, failsafe_ms=draw_limit_ms(group.lease_ms, sim.rng))
+        return False
+
+    if not change_group(sim, group.name, failsafe_ms=0):
+        return ""
+    group.later(0, 2, lambda: group.repeat(turn_on))
+    return f"an operator turns failsafe mode of {group.name} off, and later on"
+
+
+@_on_group
+def operator_changes_the_limit(sim: FaultContext, group: Target) -> str:
+    lease_ms = int(group.lease_ms * sim.rng.one_of([0.75, 1, 1, LEASE_FACTOR_MAX]))
+    lease_ms = min(lease_ms, sim.options.settings.lease_max_ms)
+    limit_ms = draw_limit_ms(group.lease_ms, sim.rng)
+    if not change_group(sim, group.name, failsafe_ms=limit_ms, lease_ms=lease_ms):
+        return ""
+    return f"an operator gives {group.name} a lease of {lease_ms} ms and a limit of {limit_ms} ms"
+
+
+@_on_group
+def operator_recreates_a_failsafe_group(sim: FaultContext, group: Target) -> str:
+    def create() -> bool:
+        leader = sim.ready_leader
+        current = leader.replica.state.groups.get(group.name) if leader else None
+        if leader is not None and current is None:
+            request_id = sim.request_id("make")
+            submit(sim, PutGroup(request_id=request_id, name=group.name, spec=group.plan.spec))
+        return current is not None and not current.deleting
+
+    if sim.ready_leader is None:
+        return ""
+    submit(sim, DeleteGroup(request_id=sim.request_id("delete"), name=group.name))
+    group.repeat(create)
+    return f"an operator deletes and recreates {group.name}"
+
+
+@_on_group
+def operator_fails_over_now(sim: FaultContext, group: Target) -> str:
+    """The operator may be wrong, so the primaries so far may overlap with later ones."""
+    leader = sim.ready_leader
+    if leader is None:
+        return ""
+    view, to = leader.replica.leader.view(leader.replica.state), sim.rng.one_of(group.members)
+    request_id = sim.request_id("failover")
+    try:
+        command, _ = failover(
+            view, group.name, SlotIndex(0), to.name, now=True, request_id=request_id
+        )
+    except Rejected:
+        return ""
+    sim.checker.failsafe.declare_dead(group.name, view.state.groups[group.name].slots[0].term)
+    submit(sim, command)
+    return f"an operator fails {group.name} over to {to.name} with --now"
+
+
+FAILSAFE_FAULTS: dict[Fault, float] = {
+    nodes_are_down: 1,
+    members_lose_the_nodes: 4,
+    cut_path_to_a_node: 12,
+    cut_path_between_members: 15,
+    slow_path_between_members: 25,
+    member_stalls: 10,
+    member_restarts: 0.7,
+    member_reboots: 0.3,
+    agent_is_reloaded: 3,
+    member_is_downgraded: 0.2,
+    port_cannot_be_opened: 0.2,
+    member_joins: 1,
+    member_is_cloned: 1,
+    operator_turns_failsafe_off: 0.5,
+    operator_changes_the_limit: 1,
+    operator_recreates_a_failsafe_group: 0.2,
+    operator_fails_over_now: 0.2,
+}
