@@ -13,7 +13,7 @@ from pathlib import Path
 from coord.errors import ConfigError
 from coord.sim.campaign import Campaign, Summary, run_all, shrink
 from coord.sim.mutants import catalog as mutants
-from coord.sim.runner import Result
+from coord.sim.runner import Result, failsafe_options
 from coord.system import SystemClock, process_cpu_s
 
 PROGRESS_S = 5
@@ -129,11 +129,13 @@ def _run_mutants(args: argparse.Namespace) -> int:
         names = ", ".join(mutant.name for mutant in mutants.MUTANTS)
         print(f"unknown mutant {error}; choose from: {names}", file=sys.stderr)
         return 2
+    if args.failsafe and not args.mutants:
+        selected = [mutant for mutant in selected if mutant.failsafe]
     seeds = [str(args.first + number) for number in range(args.seeds or mutants.RUNS_MAX)]
     survivors, total_s, rows = 0, 0.0, []
     for mutant in selected:
         started_s = process_cpu_s()
-        outcome = mutants.run_mutant(mutant, seeds)
+        outcome = mutants.run_mutant(mutant, seeds, failsafe_options if args.failsafe else None)
         seconds = process_cpu_s() - started_s
         survivors += outcome.result is None
         total_s += seconds

@@ -1,7 +1,7 @@
 """What failsafe mode is for, checked in a cluster that has recovered from all faults.
 
-A primary keeps its role and term through an outage of the nodes and their return. If it alone is cut
-off from them, a standby takes over at most one lease later than without the mode.
+A primary keeps its role and term through an outage of the nodes and their return. If it alone is
+cut off from them, a standby takes over at most one lease later than without the mode.
 """
 
 from collections.abc import Callable

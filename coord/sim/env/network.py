@@ -97,7 +97,9 @@ class Network:
         this, but safety must not depend on the transport."""
         self.stale_replies: StaleReplies | None = None
         self.slow_paths: dict[tuple[str, str], float] = {}
-        """The longest extra delay of `deliver_unordered` in a direction, in ms."""
+        """The longest extra delay in a direction, in ms."""
+        self.lossy_paths: set[tuple[str, str]] = set()
+        """The next message of `deliver_unordered` in this direction is lost."""
         self._arrived_us: dict[tuple[str, str], int] = {}
         self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
 
@@ -123,6 +125,7 @@ class Network:
     def heal(self) -> None:
         self._blocked.clear()
         self.slow_paths.clear()
+        self.lossy_paths.clear()
         self.links_changed()
 
     def deliver(
@@ -134,7 +137,7 @@ class Network:
     ) -> None:
         """Delivers one message after a delay, in order. Calls `lost` instead if the path is blocked
         now or on arrival."""
-        delay_us = (self.delay_ms + self._rng.fraction() * self.jitter_ms) * MS
+        delay_us = self._draw_delay_us((start, end))
         arrives_us = max(
             self._world.now_us + int(delay_us), self._arrived_us.get((start, end), 0) + 1
         )
@@ -149,12 +152,15 @@ class Network:
     ) -> None:
         """As `deliver`, but later messages may overtake this one."""
         path, blocked = (start, end), self._blocked
-        if path in blocked:
+        if path in blocked or path in self.lossy_paths:
+            self.lossy_paths.discard(path)
             lost()
             return
+        self._world.after(self._draw_delay_us(path), lambda: lost() if path in blocked else call())
+
+    def _draw_delay_us(self, path: tuple[str, str]) -> float:
         spread_ms = self.jitter_ms + self.slow_paths.get(path, 0)
-        delay_us = (self.delay_ms + self._rng.fraction() * spread_ms) * MS
-        self._world.after(delay_us, lambda: lost() if path in blocked else call())
+        return (self.delay_ms + self._rng.fraction() * spread_ms) * MS
 
     # ---- the nodes' links ----
 

@@ -129,14 +129,35 @@ def members_lose_the_nodes(sim: FaultContext, group: Target) -> str:
 @_on_group
 def cut_path_to_a_node(sim: FaultContext, group: Target) -> str:
     """Briefly and in one direction, so that heartbeats, reports or roles arrive late."""
-    nodes = [node.name for node in sim.nodes if node.running]
-    if not nodes:
+    if (path := _node_path(sim, group)) is None:
         return ""
-    path = sim.rng.one_of(_both_ways(sim.rng.one_of(group.members).host, nodes))
-    if not sim.network.reachable(*path):
-        return ""
-    group.later(0.15, 0.7, _cut(sim, [path]))
+    group.later(0.15, 0.5, _cut(sim, [path]))
     return f"the path from {path[0]} to {path[1]} is cut"
+
+
+@_on_group
+def slow_path_to_a_node(sim: FaultContext, group: Target) -> str:
+    path = _node_path(sim, group)
+    return _slow_down(sim, group, path, 0.02 * 25 ** sim.rng.fraction()) if path else ""
+
+
+def _node_path(sim: FaultContext, group: Target) -> tuple[str, str] | None:
+    nodes = [node.name for node in sim.nodes if node.running]
+    return _pick_intact(
+        sim, [path for one in group.members for path in _both_ways(one.host, nodes)]
+    )
+
+
+def _pick_intact(sim: FaultContext, paths: Sequence[tuple[str, str]]) -> tuple[str, str] | None:
+    network = sim.network
+    intact = [path for path in paths if network.reachable(*path) and path not in network.slow_paths]
+    return sim.rng.one_of(intact) if intact else None
+
+
+def _slow_down(sim: FaultContext, group: Target, path: tuple[str, str], leases: float) -> str:
+    delay_ms = sim.network.slow_paths[path] = group.lease_ms * leases
+    group.later(0.1, 0.35, lambda: sim.network.slow_paths.pop(path, None))
+    return f"messages from {path[0]} to {path[1]} take up to {delay_ms:.0f} ms"
 
 
 # ---- links between members. Only those of the primary carry messages. ----
@@ -146,30 +167,30 @@ def _open_path(sim: FaultContext, group: Target) -> tuple[str, str] | None:
     if group.primary is None:
         return None
     others = [one.host for one in group.members if one is not group.primary]
-    paths = [
-        path
-        for path in _both_ways(group.primary.host, others)
-        if sim.network.reachable(*path) and path not in sim.network.slow_paths
-    ]
-    return sim.rng.one_of(paths) if paths else None
+    return _pick_intact(sim, _both_ways(group.primary.host, others))
+
+
+@_on_group
+def lose_message_between_members(sim: FaultContext, group: Target) -> str:
+    if (path := _open_path(sim, group)) is None or path in sim.network.lossy_paths:
+        return ""
+    sim.network.lossy_paths.add(path)
+    return f"the next message from {path[0]} to {path[1]} is lost"
 
 
 @_on_group
 def cut_path_between_members(sim: FaultContext, group: Target) -> str:
     if (path := _open_path(sim, group)) is None:
         return ""
-    group.later(0.1, 2 if sim.rng.happens(0.05) else 0.3, _cut(sim, [path]))
+    group.later(0.1, 2 if sim.rng.happens(0.03) else 0.2, _cut(sim, [path]))
     return f"the path from {path[0]} to {path[1]} is cut"
 
 
 @_on_group
 def slow_path_between_members(sim: FaultContext, group: Target) -> str:
     """Requests and replies are delayed, reordered and duplicated."""
-    if (path := _open_path(sim, group)) is None:
-        return ""
-    delay_ms = sim.network.slow_paths[path] = group.lease_ms * 0.05 * 30 ** sim.rng.fraction()
-    group.later(0.1, 0.4, lambda: sim.network.slow_paths.pop(path, None))
-    return f"messages from {path[0]} to {path[1]} take up to {delay_ms:.0f} ms"
+    path = _open_path(sim, group)
+    return _slow_down(sim, group, path, 0.02 * 75 ** sim.rng.fraction()) if path else ""
 
 
 # ---- members ----
@@ -181,7 +202,7 @@ def member_stalls(sim: FaultContext, group: Target) -> str:
     if member.frozen:
         return ""
     member.freeze(machine=sim.rng.happens(0.3))
-    group.later(0.1, 1.5 if sim.rng.happens(0.05) else 0.3, member.thaw)
+    group.later(0.05, 1.5 if sim.rng.happens(0.02) else 0.2, member.thaw)
     return f"{member.key} is frozen"
 
 
@@ -367,19 +388,21 @@ def operator_fails_over_now(sim: FaultContext, group: Target) -> str:
 
 
 FAILSAFE_FAULTS: dict[Fault, float] = {
-    nodes_are_down: 1,
+    nodes_are_down: 1.1,
     members_lose_the_nodes: 4,
-    cut_path_to_a_node: 12,
-    cut_path_between_members: 15,
-    slow_path_between_members: 25,
-    member_stalls: 10,
+    cut_path_to_a_node: 10,
+    slow_path_to_a_node: 40,
+    lose_message_between_members: 12,
+    cut_path_between_members: 8,
+    slow_path_between_members: 50,
+    member_stalls: 20,
     member_restarts: 0.7,
     member_reboots: 0.3,
     agent_is_reloaded: 3,
     member_is_downgraded: 0.2,
     port_cannot_be_opened: 0.2,
-    member_joins: 1,
-    member_is_cloned: 1,
+    member_joins: 2,
+    member_is_cloned: 1.5,
     operator_turns_failsafe_off: 0.5,
     operator_changes_the_limit: 1,
     operator_recreates_a_failsafe_group: 0.2,

@@ -7,6 +7,9 @@ from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import GroupOptions, Options, draw_brief_outages, draw_options, node_names
 from coord.sim.patches import Patches
+from coord.sim.runner import failsafe_options
+
+FAILSAFE_RUN_LEASES = 30
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,9 +51,14 @@ class Mutant:
     """See `Options.stale_replies`."""
     group: GroupOptions | None = None
     """The only group, run with a workload; None: the groups are drawn."""
+    failsafe: bool = False
+    """Use runs with `Options.failsafe_only`. Of the fields above, `faults`, `drift_ppm`, `agents`
+    and `nodes` apply. A fault that is listed several times is that much more frequent."""
 
     def options(self, seed: str) -> Options:
         """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
+        if self.failsafe:
+            return self._failsafe_options(seed)
         rng = SimRandomSource(f"{seed}/options")
         if self.brief_outages:
             options = draw_brief_outages(1.0, rng)
@@ -86,4 +94,20 @@ class Mutant:
             fault_scale=(0.05 if self.rapid_faults else self.fault_scale) * options.time_scale,
             duration_s=60 * options.time_scale,
             snapshot_every=10 if self.short_log else 30,
+        )
+
+    def _failsafe_options(self, seed: str) -> Options:
+        options = failsafe_options(seed)
+        plan, settings = options.groups[0], options.settings
+        lease_s = plan.spec.lease_ms / 1000
+        return replace(
+            options,
+            nodes=node_names(self.nodes or 1),
+            groups=(replace(plan, members=3),),
+            settings=replace(settings, drift_ppm=self.drift_ppm or settings.drift_ppm),
+            faults=self.faults,
+            agents=float(self.agents),
+            fault_every_s=lease_s / 2,
+            # With several nodes, the check at the end of the run is what matters.
+            duration_s=lease_s * (3 if self.nodes else FAILSAFE_RUN_LEASES),
         )

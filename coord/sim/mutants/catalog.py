@@ -9,16 +9,18 @@ compare-and-set protects one that was renewed. Collecting only spares such a mem
 """
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
 from coord.sim.aliases import MUTANT_ALIASES
 from coord.sim.mutants import core, member, node
 from coord.sim.mutants.base import Mutant
+from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
 from coord.sim.mutants.host import HOST_MUTANTS
 from coord.sim.mutants.raft import RAFT_MUTANTS
 from coord.sim.mutants.settings import SETTINGS_MUTANTS
+from coord.sim.options import Options
 from coord.sim.patches import PatchError, Patches
 from coord.sim.runner import Result, Simulation
 
@@ -326,6 +328,7 @@ MUTANTS = (
     ),
     *RAFT_MUTANTS,
     *SETTINGS_MUTANTS,
+    *FAILSAFE_MUTANTS,
 )
 
 
@@ -358,9 +361,12 @@ class MutantResult:
         return (self.result.violations or self.result.liveness_failures)[0]
 
 
-def run_mutant(mutant: Mutant, seeds: Collection[str]) -> MutantResult:
+def run_mutant(
+    mutant: Mutant, seeds: Collection[str], draw: Callable[[str], Options] | None = None
+) -> MutantResult:
+    """`draw` replaces the options that are adjusted to the mutant."""
     for count, seed in enumerate(seeds, 1):
-        options = mutant.options(seed)
+        options = (draw or mutant.options)(seed)
         with apply_mutant(mutant):
             result = Simulation(seed, options).run()
         for violation in result.violations:
@@ -368,7 +374,8 @@ def run_mutant(mutant: Mutant, seeds: Collection[str]) -> MutantResult:
                 raise PatchError(f"mutant {mutant.name} does not fit the code: {violation}")
         if result.failed:
             # The failure counts only if the same run passes without the mutation.
-            until_s = result.virtual_s if result.violations else None
+            early = result.violations and result.virtual_s <= options.duration_s
+            until_s = result.virtual_s if early else None
             baseline = Simulation(seed, options).run(until_s)
             return MutantResult(mutant, count, None if baseline.failed else result, baseline)
     return MutantResult(mutant, len(seeds), None)

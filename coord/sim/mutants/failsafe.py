@@ -1,0 +1,328 @@
+"""Mutants of failsafe mode: the member's rules in `client.failsafe.tracker`, and the coordinator's
+in `core.failsafe`. Where both sides enforce a rule, the mutant removes it from both.
+
+One safeguard has no mutant: a member that works as primary promises nothing. Only a primary with a
+lower term could ask it, and the comparison of terms refuses that one too.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from coord.client.failsafe import tracker
+from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
+from coord.client.handoff import HandoffTracker
+from coord.client.session import Authority, LeaseTracker
+from coord.core import failsafe
+from coord.core.fsm import failsafe as handlers
+from coord.core.fsm.transaction import Transaction
+from coord.core.ids import GroupName, LogIndex, Term
+from coord.core.leases import LeaseClock
+from coord.core.state import Failsafe, Group, State, Successor
+from coord.sim.mutants.base import Mutant
+from coord.sim.patches import Patches
+
+Original = Callable[..., Any]
+
+# ---- the member ----
+
+
+def extension_from_answer(patches: Patches) -> None:
+    def answered(
+        original: Original, self: FailsafeTracker, now: int, number: int, peer: Peer
+    ) -> None:
+        if round_ := self._rounds.get(number):
+            round_.at_ms = now
+        original(self, now, number, peer)
+
+    patches.wrap(FailsafeTracker, "answered", answered)
+
+
+def promise_without_margins(patches: Patches) -> None:
+    patches.replace(tracker, "holder_deadline_ms", lambda at_ms, span_ms, _: at_ms + span_ms)
+    patches.replace(tracker, "expiry_wait_ms", lambda span_ms, _: span_ms)
+
+
+def one_promise_suffices(patches: Patches) -> None:
+    unanimous = staticmethod(lambda round_, view: bool(round_.answered) or not view.peers)
+    patches.replace(FailsafeTracker, "_is_unanimous", unanimous)
+
+
+def no_limit(patches: Patches) -> None:
+    patches.replace(FailsafeTracker, "_limit_ms", staticmethod(lambda view, lease: 1 << 60))
+
+
+def late_promise_revives(patches: Patches) -> None:
+    def promised(original: Original, self: LeaseTracker, now: int, *args: Any) -> Any:
+        actions = original(self, now, *args)
+        view, ended_ms = self.failsafe.view, self.authority.until_ms
+        if view and self.session and not self._terms and 0 in self._given_up and now >= ended_ms:
+            self.failsafe._extend(view, self._lease_facts())
+            if self.failsafe.extended_ms > now:
+                self._terms[0] = self._given_up[0]
+                self.authority = Authority(self.failsafe.extended_ms, self._terms)
+        return actions
+
+    patches.wrap(LeaseTracker, "promised", promised)
+
+
+def promises_to_old_terms(patches: Patches) -> None:
+    def promise(
+        original: Original,
+        self: FailsafeTracker,
+        now: int,
+        peer: Peer,
+        term: int,
+        *args: Any,
+        **kwargs: Any,
+    ) -> Any:
+        return original(self, now, peer, max(term, self._lowest_term), *args, **kwargs)
+
+    patches.wrap(FailsafeTracker, "promise", promise)
+
+
+def grant_ignores_promises(patches: Patches) -> None:
+    patches.replace(FailsafeTracker, "may_take_up", lambda self, now: True)
+
+
+def restart_forgets_promises(patches: Patches) -> None:
+    def free_at_ms(original: Original, self: FailsafeTracker, view: FailsafeView) -> Any:
+        return original(self, replace(view, former_promise_ms=0))
+
+    patches.wrap(FailsafeTracker, "_free_at_ms", free_at_ms)
+
+
+def acknowledged_while_extended(patches: Patches) -> None:
+    def may_acknowledge(
+        original: Original, self: FailsafeTracker, now: int, view: FailsafeView, lease: LeaseFacts
+    ) -> Any:
+        return original(self, now, view, lease._replace(deadline_ms=self.extended_ms))
+
+    patches.wrap(FailsafeTracker, "_may_acknowledge", may_acknowledge)
+
+
+def reported_while_promising(patches: Patches) -> None:
+    def has_outwaited(original: Original, self: FailsafeTracker, now: int, *args: Any) -> Any:
+        return original(self, 1 << 60, *args)
+
+    patches.wrap(FailsafeTracker, "_has_outwaited_former", has_outwaited)
+
+
+def handoff_forgets_extension(patches: Patches) -> None:
+    def state(original: Original, self: HandoffTracker) -> Any:
+        saved = original(self)
+        return saved and replace(saved, extension_ms=0)
+
+    patches.wrap(HandoffTracker, "_failsafe_state", state)
+
+
+# ---- the coordinator ----
+
+
+def unconfirmed_are_eligible(patches: Patches) -> None:
+    def why_ineligible(original: Original, *args: Any, asserted: bool = False) -> Any:
+        return original(*args, asserted=True)
+
+    patches.wrap(failsafe, "why_ineligible", why_ineligible)
+
+
+def confirmed_despite_former(patches: Patches) -> None:
+    def acknowledged(original: Original, record: Failsafe, *args: Any) -> Any:
+        changed = original(replace(record, former_term=Term(0)), *args)
+        return replace(changed, former_term=record.former_term)
+
+    def may_acknowledge(
+        original: Original, self: FailsafeTracker, now: int, view: FailsafeView, lease: LeaseFacts
+    ) -> Any:
+        return original(self, now, replace(view, former_term=0), lease)
+
+    patches.wrap(failsafe, "acknowledged", acknowledged)
+    patches.wrap(FailsafeTracker, "_may_acknowledge", may_acknowledge)
+
+
+def unconfirmed_may_report(patches: Patches) -> None:
+    def register(original: Original, *args: Any, **kwargs: Any) -> Any:
+        record, entry = original(*args, **kwargs)
+        return record, replace(entry, since=LogIndex(0))
+
+    def send_report(
+        original: Original, self: FailsafeTracker, now: int, view: FailsafeView, lease: LeaseFacts
+    ) -> Any:
+        return original(self, now, replace(view, confirmed=True), lease)
+
+    patches.wrap(handlers, "_register", register)
+    patches.wrap(FailsafeTracker, "_send_report", send_report)
+
+
+def clone_is_same_successor(patches: Patches) -> None:
+    def registered(
+        original: Original, state: State, record: Failsafe, new: Successor, **kwargs: Any
+    ) -> Any:
+        entries = tuple(
+            replace(entry, incarnation=new.incarnation) if entry.member == new.member else entry
+            for entry in record.successors
+        )
+        return original(state, replace(record, successors=entries), new, **kwargs)
+
+    patches.wrap(failsafe, "registered", registered)
+
+
+def turned_off_at_once(patches: Patches) -> None:
+    def limit_changed(original: Original, group: Group, *args: Any) -> Any:
+        record = original(group, *args)
+        return record if group.spec.failsafe_ms else replace(record, armed=False)
+
+    patches.wrap(failsafe, "limit_changed", limit_changed)
+
+
+def restore_ignores_limit(patches: Patches) -> None:
+    def restored(original: Original, *args: Any) -> Any:
+        return failsafe.former_stopped(original(*args))
+
+    patches.wrap(failsafe, "restored", restored)
+
+
+def limit_not_awaited(patches: Patches) -> None:
+    def owner_expired(original: Original, *args: Any) -> Any:
+        record = original(*args)
+        return replace(record, former_wait_ms=record.former_promise_ms)
+
+    patches.wrap(failsafe, "owner_expired", owner_expired)
+
+
+def deleted_name_reused(patches: Patches) -> None:
+    def is_in_use(self: Transaction, group: GroupName) -> bool:
+        return any(member.session for member in self.state.members.get(group, {}).values())
+
+    patches.replace(Transaction, "_is_in_use", is_in_use)
+
+
+def no_grace_after_outage(patches: Patches) -> None:
+    patches.replace(LeaseClock, "grace_until_ms", lambda *_: 0)
+
+
+CUT_OFF = ("members_lose_the_nodes",)
+SLOW = (*CUT_OFF, "slow_path_between_members")
+JOINS = (*CUT_OFF, "member_joins", "member_joins", "member_joins")
+_mutant = partial(Mutant, failsafe=True, faults=CUT_OFF)
+
+FAILSAFE_MUTANTS = (
+    _mutant(
+        name="extension-from-answer",
+        safeguard="an extension runs from before the request, not from the answer",
+        change=extension_from_answer,
+        faults=SLOW,
+    ),
+    _mutant(
+        name="promise-without-margins",
+        safeguard="a promise is longer, and an extension shorter, than the lease",
+        change=promise_without_margins,
+        drift_ppm=50_000,
+    ),
+    _mutant(
+        name="one-promise-suffices",
+        safeguard="an extension needs a promise from every other successor",
+        change=one_promise_suffices,
+    ),
+    _mutant(
+        name="no-failsafe-limit",
+        safeguard="promises extend a lease only up to the limit",
+        change=no_limit,
+    ),
+    _mutant(
+        name="late-promise-revives",
+        safeguard="a deadline that has passed is never extended",
+        change=late_promise_revives,
+        faults=SLOW,
+    ),
+    _mutant(
+        name="promises-to-old-terms",
+        safeguard="a member that knows a later term promises nothing, so that it can take over",
+        change=promises_to_old_terms,
+        faults=("member_stalls",),
+        nodes=3,
+    ),
+    _mutant(
+        name="grant-ignores-promises",
+        safeguard="a member takes up no grant before its promises have ended",
+        change=grant_ignores_promises,
+    ),
+    _mutant(
+        name="restart-forgets-promises",
+        safeguard="a restarted member waits for the promises of its earlier process",
+        change=restart_forgets_promises,
+    ),
+    _mutant(
+        name="acknowledged-while-extended",
+        safeguard="the owner acknowledges a new set only when no promise extends its lease",
+        change=acknowledged_while_extended,
+        faults=(*JOINS, *JOINS, "slow_path_to_a_node"),
+    ),
+    _mutant(
+        name="reported-while-promising",
+        safeguard="a member reports the former primary as stopped only after its promises",
+        change=reported_while_promising,
+    ),
+    _mutant(
+        name="handoff-forgets-extension",
+        safeguard="a reloaded agent knows which part of its deadline comes from promises",
+        change=handoff_forgets_extension,
+        faults=(*CUT_OFF, "agent_is_reloaded"),
+        agents=True,
+    ),
+    _mutant(
+        name="unconfirmed-are-eligible",
+        safeguard="only a successor that every running primary knows is granted the slot",
+        change=unconfirmed_are_eligible,
+        faults=JOINS,
+    ),
+    _mutant(
+        name="confirmed-despite-former",
+        safeguard="a new owner confirms no successor while a former primary may be running",
+        change=confirmed_despite_former,
+        faults=JOINS,
+    ),
+    _mutant(
+        name="unconfirmed-may-report",
+        safeguard="only a confirmed successor can show that the former primary has stopped",
+        change=unconfirmed_may_report,
+        faults=JOINS,
+    ),
+    _mutant(
+        name="clone-is-same-successor",
+        safeguard="a process with another incarnation is a new successor",
+        change=clone_is_same_successor,
+        faults=(*CUT_OFF, "member_is_cloned", "member_is_cloned"),
+    ),
+    _mutant(
+        name="turned-off-at-once",
+        safeguard="failsafe mode stays in force until the owner has acknowledged its end",
+        change=turned_off_at_once,
+        faults=(*CUT_OFF, *("operator_turns_failsafe_off",) * 4),
+    ),
+    _mutant(
+        name="restore-ignores-limit",
+        safeguard="a restored cluster waits for the failsafe limit",
+        change=restore_ignores_limit,
+        faults=(*CUT_OFF, *("restore_from_backup",) * 5),
+    ),
+    _mutant(
+        name="limit-not-awaited",
+        safeguard="without a report, a former primary counts as running until its limit",
+        change=limit_not_awaited,
+    ),
+    _mutant(
+        name="deleted-name-reused",
+        safeguard="a deleted group keeps its name while a former primary may be running",
+        change=deleted_name_reused,
+        faults=(*CUT_OFF, *("operator_recreates_a_failsafe_group",) * 5),
+    ),
+    _mutant(
+        name="no-grace-after-outage",
+        safeguard="after an outage, members have a whole lease to reconnect",
+        change=no_grace_after_outage,
+        faults=("member_stalls",),
+        nodes=3,
+    ),
+)
