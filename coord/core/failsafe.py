@@ -145,6 +145,26 @@ def removed(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:
     )
 
 
+def left(record: Failsafe, member: MemberId, index: LogIndex) -> Failsafe:
+    """A member has left cleanly. While a former primary may be running, a confirmed one is kept:
+    when it returns, it may be the only one that can take over."""
+    entry = find(record, member)
+    if entry is None or not record.former_term or entry.since > record.confirmed:
+        return removed(record, member, index)
+    kept = replace(entry, session=NO_SESSION)
+    return replace(
+        record, successors=tuple(kept if one is entry else one for one in record.successors)
+    )
+
+
+def without_left(record: Failsafe, index: LogIndex) -> Failsafe:
+    """Drops the members that `left` has kept, once no former primary may be running."""
+    for entry in record.successors:
+        if entry.session == NO_SESSION and not record.former_term:
+            record = removed(record, entry.member, index)
+    return record
+
+
 def acknowledged(record: Failsafe, spec: GroupSpec, version: LogIndex) -> Failsafe:
     """The owner uses this version or a later one, and no earlier promise extends its lease."""
     if record.former_term or not record.confirmed < version <= record.version:

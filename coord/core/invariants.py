@@ -5,7 +5,7 @@ Each function returns one message for each violation.
 """
 
 from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS
-from coord.core.state import State
+from coord.core.state import Group, State
 
 
 def check(state: State) -> list[str]:
@@ -14,6 +14,7 @@ def check(state: State) -> list[str]:
     seen: dict[int, str] = {}
     ceiling = state.settings.epoch << TERM_COUNTER_BITS | state.highest_term
     for group in state.groups.values():
+        violations += [f"{group.name}: {problem}" for problem in _check_failsafe(group)]
         for index, slot in enumerate(group.slots):
             where = f"{group.name}/{index}"
             if slot.term > ceiling:
@@ -41,6 +42,26 @@ def check(state: State) -> list[str]:
     if len(state.handles) != len(state.sessions) or len(state.renewed) != len(state.sessions):
         violations.append("ids or renewals of ended sessions are left over")
     return violations
+
+
+def _check_failsafe(group: Group) -> list[str]:
+    record, limit_ms = group.failsafe, group.spec.failsafe_ms
+    if record is None:
+        return ["failsafe mode is on, but has no record"] if limit_ms else []
+    members = {entry.member for entry in record.successors}
+    owner = group.slots[0].owner
+    registered = owner != NO_SESSION and any(entry.session == owner for entry in record.successors)
+    versions = [record.confirmed, record.tested, *(entry.since for entry in record.successors)]
+    checks = [
+        (len(group.slots) == 1, "failsafe mode is in force with several slots"),
+        (len(members) == len(record.successors), "a successor is listed twice"),
+        (max(versions) <= record.version, "the successor set has a change later than its version"),
+        (record.limit_ms >= limit_ms, "the failsafe record has a shorter limit than the group"),
+        (registered or not record.armed, "an owner that is not a successor may outlast its lease"),
+        (record.armed or not registered, "the owner would not be waited for after an expiry"),
+        (record.former_wait_ms or not record.former_term, "there is no wait for a former primary"),
+    ]
+    return [message for valid, message in checks if not valid]
 
 
 def check_step(before: State, after: State) -> list[str]:

@@ -64,7 +64,8 @@ class LeaseClock:
         self._stalls: deque[tuple[MonoMs, int]] = deque(maxlen=STALLS_KEPT)
         """The time and duration of each recent stall of this node."""
         self._outages: deque[tuple[MonoMs, float]] = deque(maxlen=OUTAGES_KEPT)
-        """The end and the duration of each recent period in which this node knew no leader."""
+        """The end and the duration of each recent period in which this node knew no leader, or was
+        stalled."""
         # One dictionary per wait duration, ordered by renewal time. Entries arrive in log order, so
         # moving a renewed session to the end keeps the order.
         self._waits: dict[int, dict[Handle, tuple[MonoMs, LogIndex]]] = {}
@@ -83,6 +84,7 @@ class LeaseClock:
             if elapsed_ms > step_ms:
                 if self.now_ms:  # Before the first reading the node was not running yet.
                     self._stalls.append((self.now_ms, elapsed_ms))
+                    self._outages.append((MonoMs(self.now_ms + step_ms), elapsed_ms))
                 elapsed_ms = step_ms
         self.now_ms = MonoMs(self.now_ms + max(0, elapsed_ms))
         return self.now_ms

@@ -269,7 +269,7 @@ class Successor:
 
     member: MemberId
     session: Handle = NO_SESSION
-    """The session that registered it. The entry outlasts that session."""
+    """The session that registered it, which the entry outlasts. NO_SESSION: the member has left."""
     incarnation: str = ""
     """At most one process at a time has this value (see `coord.client.failsafe.incarnation`)."""
     address: str = ""

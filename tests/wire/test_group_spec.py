@@ -74,6 +74,7 @@ def test_a_value_below_the_minimum_is_rejected(setting):
 def test_validation_messages_are_stable():
     """They are stored in the replicated state, so all versions must produce the same list."""
     spec = GroupSpec(probe="x", **{setting.attribute: -1 for setting in NUMERIC})
+    spec = replace(spec, failsafe_ms=0)  # No older version is ever sent another value.
     negative = (
         "failback_hold_ms max_lag max_failovers flap_window_ms start_grace_ms hold_ms max_moves "
         "objective_ms drill_every_ms"

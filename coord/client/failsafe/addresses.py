@@ -9,6 +9,9 @@ from coord.errors import InvalidArgument
 from coord.limits.addresses import is_loopback, parse_listen
 from coord.limits.sockets import ALL_INTERFACES, bound_ip, resolve, wildcard
 
+LENGTH_MAX = 190
+"""With a port added, the address must fit a node's limit for text. It would end the stream."""
+
 
 @dataclass(frozen=True, slots=True)
 class Addresses:
@@ -51,6 +54,10 @@ class Choice:
 
 
 def _parse(option: str, text: str) -> tuple[str, int | None]:
+    if not isinstance(text, str) or len(text) > LENGTH_MAX:
+        raise InvalidArgument(
+            f"{option} must be a string of at most {LENGTH_MAX} characters, such as '10.0.0.1:7301'"
+        )
     try:
         return parse_listen(text) if text else ("", None)
     except ValueError as error:

@@ -52,16 +52,16 @@ class FailsafeDriver:
         """Opens or closes the links after the tracker's view has changed."""
         view = self._tracker.failsafe.view
         if view is None:
-            if self._serving is not None:
+            if self._links is not None and self._serving is not None:
                 self._serving.cancel()
-                self._serving = self._links = None
+                self._links = None
                 self._tracker.failsafe.listening(self._now(), None)
             return
         if self._links is None:
             self._links = self._pool.failsafe_links(
                 self._group, self._member, self._addresses, self._answer
             )
-            self._serving = self._spawn(self._serve(self._links, view.cluster_id))
+            self._serving = self._spawn(self._serve(self._links, view.cluster_id, self._serving))
         self._links.set_peers(view.peers)
         for member in self._errors.keys() - {peer.member for peer in view.peers}:
             del self._errors[member]
@@ -87,11 +87,16 @@ class FailsafeDriver:
         if self._tasks:
             await asyncio.wait(self._tasks)
 
-    async def _serve(self, links: Links, cluster_id: str) -> None:
-        """Listens until it is cancelled."""
+    async def _serve(
+        self, links: Links, cluster_id: str, previous: asyncio.Task[None] | None
+    ) -> None:
+        """Listens until it is cancelled. `previous` may still hold the port and the incarnation."""
         tracker, logged = self._tracker, ""
         inherited = tracker.endpoint if isinstance(tracker, HandoffTracker) else None
         try:
+            if previous is not None:
+                await asyncio.wait([previous])
+                del previous
             while True:
                 try:
                     listener, endpoint = await links.open(

@@ -14,11 +14,14 @@ import os
 import socket
 from contextlib import suppress
 from pathlib import Path
+from weakref import WeakSet
 
 from coord.ports import RandomSource
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 NETWORK_NAMESPACE = "/proc/thread-self/ns/net"
+
+_sockets: WeakSet[socket.socket] = WeakSet()
 
 
 class Incarnation:
@@ -35,9 +38,20 @@ class Incarnation:
         place = f"{BOOT_ID.read_text().strip()}/{os.stat(NETWORK_NAMESPACE).st_ino}"
         name = hashlib.sha256(f"{place}/{member}".encode()).hexdigest()[:32]
         self._socket = socket.socket(socket.AF_UNIX)
+        _sockets.add(self._socket)
         self._socket.bind(f"\0coord-failsafe-{name}")
         return name
 
     def release(self) -> None:
         if self._socket is not None:
             self._socket.close()
+
+
+def _release_in_child() -> None:
+    """A forked child is never a member, and must not keep the name from its parent's successor."""
+    for inherited in list(_sockets):
+        inherited.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_release_in_child)

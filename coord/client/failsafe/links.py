@@ -1,6 +1,7 @@
 """The gRPC connections between the members of a group: a server, and a channel to each peer."""
 
 import asyncio
+import socket
 import ssl
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -18,6 +19,7 @@ from coord.client.failsafe.incarnation import Incarnation
 from coord.client.failsafe.tracker import Listener, Peer
 from coord.errors import Unavailable
 from coord.limits.addresses import join_address
+from coord.limits.sockets import NOT_LOCAL, bind
 from coord.ports import RandomSource
 
 Answer: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]
@@ -118,6 +120,16 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
         else:
             host, listen_host, port = inherited.host, inherited.listen_host, inherited.port
             listen_port = inherited.listen_port
+        target = join_address(listen_host, listen_port)
+        try:  # gRPC would not tell the cause, and would write to stderr at each attempt.
+            bind(listen_host, listen_port, socket.SOCK_STREAM).close()
+        except OSError as error:
+            remedy = (
+                "behind NAT, set failsafe_listen"
+                if error.errno in NOT_LOCAL
+                else ("choose another port in failsafe_address")
+            )
+            raise OSError(f"cannot listen on {target}: {error.strerror}; {remedy}") from None
         server = grpc.aio.server(options=list(SERVER_OPTIONS.items()))
         failsafe_pb2_grpc.add_FailsafeServiceServicer_to_server(self, server)
         credentials = grpc.dynamic_ssl_server_credentials(
@@ -125,17 +137,13 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
             self._reconfigure,  # type: ignore[arg-type]  # None means unchanged, as gRPC documents.
             require_client_authentication=True,
         )
-        target = join_address(listen_host, listen_port)
         try:
             listen_port = server.add_secure_port(target, credentials)
         except RuntimeError:
-            raise OSError(
-                f"cannot listen on {target}: the port is in use, or the address is not this "
-                f"host's (behind NAT, set failsafe_listen)"
-            ) from None
-        self._incarnation = Incarnation(cluster_id, self._group, self._member, self._rng)
+            raise OSError(f"cannot listen on {target}: the port is in use") from None
         self._server = server
         await server.start()
+        self._incarnation = Incarnation(cluster_id, self._group, self._member, self._rng)
         address = join_address(host, port or listen_port)
         return (
             Listener(self._incarnation.name, address, self._certificate),

@@ -4,7 +4,8 @@
    then asks every other successor for a promise. It repeats that in rounds.
 2. When all of them have answered one round, its deadline becomes that round's start plus
    lease * (1 - drift), but never more than the limit after its last acknowledged heartbeat. A
-   deadline that has passed is never extended.
+   deadline that has passed is never extended. Nor is that of a process that does not hold its
+   registered incarnation, because whichever process holds it may report this one as stopped.
 3. A member promises only if it does not work as primary and knows no later term. The promise lasts
    lease * (1 + drift).
 4. While a former primary may be running, a member takes up no grant before its promises have ended.
@@ -197,7 +198,9 @@ class FailsafeTracker:
 
     def may_take_up(self, now: int) -> bool:
         """Rule 4."""
-        if self.view is None or not self.view.former_term:
+        if self.view is None:  # A cluster restored from an older backup may not know of the mode.
+            return now >= self._promised_until_ms
+        if not self.view.former_term:
             return True
         free_ms = self._free_at_ms(self.view)
         return free_ms is not None and now >= free_ms
@@ -208,6 +211,10 @@ class FailsafeTracker:
             return None
         return max(self._promised_until_ms, self._listening_since_ms + view.former_promise_ms)
 
+    def _holds_incarnation(self, view: FailsafeView) -> bool:
+        own, registered = self.listener, view.registered
+        return bool(own and registered and own.incarnation == registered.incarnation)
+
     def why_not_extended(self, lease: LeaseFacts) -> str:
         """Why failsafe mode did not prevent an expiry. Empty if the mode is off."""
         view = self.view
@@ -215,6 +222,8 @@ class FailsafeTracker:
             return ""
         if view.registered is None:
             return "this member had not registered for failsafe mode"
+        if not self._holds_incarnation(view):
+            return "this process does not listen as the incarnation that it registered"
         if self.extended_ms >= self._limit_ms(view, lease):
             return f"the failsafe limit of {view.limit_ms} ms was reached"
         ended_ms = max(self.extended_ms, lease.deadline_ms or 0)
@@ -234,7 +243,7 @@ class FailsafeTracker:
         if view is None or not self.is_current(lease.session):
             return []
         actions: list[FailsafeAction] = []
-        if lease.term is not None and view.registered is not None and view.limit_ms:
+        if lease.term is not None and self._holds_incarnation(view) and view.limit_ms:
             actions += self._ask(now, view, lease, lease.term)
             self._extend(view, lease)
         actions += self._send_report(now, view, lease)

@@ -134,7 +134,7 @@ class Transaction:
 
     def put_failsafe(self, name: GroupName, record: Failsafe) -> None:
         group = self.state.groups[name]
-        settled = failsafe.settle(record, group.spec)
+        settled = failsafe.settle(failsafe.without_left(record, self.index), group.spec)
         if settled != group.failsafe:
             self.state.groups[name] = replace(group, failsafe=settled)
             self.events.append(FailsafeChanged(name))
@@ -226,11 +226,10 @@ class Transaction:
         slot = self.slots(session.group)[0]
         if slot.owner == session.handle and cause in (Cause.EXPIRED, Cause.RESTORED):
             record = failsafe.owner_expired(record, session, slot.term)
-        # While a former primary may be running, a member that leaves is kept: when it returns, it
-        # may be the only one that can take over.
-        left = cause == Cause.CLOSED and not record.former_term
-        if left or self.state.members[session.group][session.member].removing:
+        if self.state.members[session.group][session.member].removing:
             record = failsafe.removed(record, session.member, self.index)
+        elif cause == Cause.CLOSED:
+            record = failsafe.left(record, session.member, self.index)
         self.put_failsafe(session.group, record)
 
     def _forget_departed(self, group: GroupName) -> None:

@@ -7,6 +7,7 @@ Planning a handover, granting and explaining all use `rank_for` (which members a
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from coord.core import failsafe
 from coord.core.commands import Grant
 from coord.core.fsm.transfers import at_capacity, count_slots
 from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, Handle, SlotIndex, WallMs
@@ -182,9 +183,13 @@ class _Assignment:
         if not self._group.spec.resume:
             return False
         if (queued := self._queued.get(slot.owner)) is not None:
+            if self._group.failsafe is not None:
+                return self._wait_for_registration(queued)
             if self._group.spec.max_lag:
                 return self._wait_for(queued)
             return self._grant(index, queued)
+        if (resumed := awaited_successor(self._view, self._group)) is not None:
+            return self._wait_for_registration(resumed)
         last = self._eligible.get(slot.last_member)
         if last is None or slot.owner != NO_SESSION:
             return False
@@ -216,6 +221,10 @@ class _Assignment:
         self.waiting = f"waiting for a heartbeat of {session.member}, with its health and progress"
         return True
 
+    def _wait_for_registration(self, session: Session) -> bool:
+        self.waiting = f"waiting for {session.member} to become a successor in failsafe mode"
+        return True
+
     def _distribute(self, indexes: list[SlotIndex]) -> None:
         group = self._group
         if group.spec.by_progress:
@@ -242,6 +251,20 @@ class _Assignment:
             indexes = [index for index in indexes if index not in self.grants]
             if not indexes:
                 return
+
+
+def awaited_successor(view: View, group: Group) -> Session | None:
+    """In failsafe mode, the resumed session of the last owner, while it is not yet eligible. The
+    slot is reserved for it for one lease at most."""
+    slot, now_ms = group.slots[0], view.leases.now_ms
+    if group.failsafe is None or not group.spec.resume or slot.owner != NO_SESSION:
+        return None
+    session = view.state.session_of(group.name, slot.last_member)
+    if session is None or session.opened_at_ms != slot.vacant_since_ms:
+        return None
+    waited_ms = now_ms - view.vacant_ms.get((group.name, SlotIndex(0)), now_ms)
+    is_awaited = waited_ms < session.ttl_ms and failsafe.why_ineligible(view.state, session)
+    return session if is_awaited else None
 
 
 def must_hold(group: Group, cause: Cause) -> bool:

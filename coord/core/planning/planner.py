@@ -38,7 +38,14 @@ from coord.core.events import (
 )
 from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term
 from coord.core.planning import moves
-from coord.core.planning.assignment import OPERATOR_CAUSES, Choice, choose, is_paused, must_hold
+from coord.core.planning.assignment import (
+    OPERATOR_CAUSES,
+    Choice,
+    awaited_successor,
+    choose,
+    is_paused,
+    must_hold,
+)
 from coord.core.planning.drain_order import DrainQueue
 from coord.core.planning.view import View
 from coord.core.state import Cause, Group, Slot
@@ -434,7 +441,8 @@ class Planner:
             return []
         choice = choose(view, group, free)
         if not choice.grants:
-            if any(candidate.awaiting_report for candidate in view.candidates(group)):
+            awaiting = any(candidate.awaiting_report for candidate in view.candidates(group))
+            if awaiting or awaited_successor(view, group):
                 self._wake_at(MonoMs(now_ms + REPORT_DELAY_MS), group.name)
             elif group.spec.max_failovers:
                 self._wake_at(MonoMs(now_ms + 1000), group.name)
