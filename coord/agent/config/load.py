@@ -10,6 +10,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from coord.agent.config.failsafe import check_ports
 from coord.agent.config.member import MemberConfig, read_connection, read_member
 from coord.agent.config.service import find_service_state
 from coord.agent.startup import missing_file_error
@@ -87,6 +88,7 @@ def load(
         if command:
             top.error("member", "each [[member]] has its own command: remove the one after '--'")
         _check_conflicts(tables, members)
+    check_ports(tables, members)
     config = AgentConfig(
         members=tuple(member for member in members if member.program.command),
         **connection,

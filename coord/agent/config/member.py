@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
+from coord.agent.config.failsafe import read_addresses
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
 
@@ -62,6 +63,8 @@ class Identity:
     nofailover: bool = False
     drillable: bool = False
     """A drill may kill or freeze this agent and its program, to simulate a host failure."""
+    failsafe_address: str = ""
+    failsafe_listen: str = ""
     endpoints: tuple[str, ...] = ()
     tls: "Tls | None" = None
     token: str | Path = ""
@@ -224,6 +227,7 @@ def _read_identity(
         priority=table.integer("priority", 0, most=1_000_000),
         nofailover=table.flag("nofailover", False),
         drillable=table.flag("drillable", False),
+        **read_addresses(table),
         **connection,
     )
 
