@@ -24,6 +24,7 @@ from coord.agent.actions import (
 )
 from coord.agent.config.member import About, MemberConfig, Run
 from coord.agent.drivers.base import DatabaseDriver, Driver, RetryLater, RoleContext
+from coord.agent.failsafe import FailsafeState
 from coord.agent.health.checks import Checks
 from coord.agent.health.condition import Condition
 from coord.agent.pending_settings import PendingSettings, fixed_settings
@@ -92,6 +93,9 @@ class ManagedMember:
         """Set when `condition` is as accurate as the previous agent's was."""
         if handoff is None:
             self.resumed.set()
+        self._failsafe = FailsafeState(clock)
+        if self._database is not None:
+            self._database.use_failsafe(self._failsafe)
         self._member = self._new_member(handoff)
         self._program: GuardedProcess | None = None
         self._preparing: asyncio.Future[None] | None = None
@@ -146,14 +150,14 @@ class ManagedMember:
     def condition(self) -> Condition:
         """Reads the lease clock directly, so the result does not depend on a timer having fired."""
         supervisor, member = self._supervisor, self._member
-        active, primary = supervisor.active_grant, member.primary()
+        active, primary = supervisor.active_grant, self._primary()
         leader = active is not None and member.term(active.slot) == active.term
         return Condition(
             leader=leader,
             serving=leader and supervisor.serves(self._now()),
             standby=active is None,
             running=supervisor.phase == Phase.READY,
-            connected=member.lease_left_ms() > 0,
+            connected=self._connected(),
             has_primary=primary is not None,
             problem=supervisor.problem or self._driver.problem,
             replication=self._replication(),
@@ -182,6 +186,7 @@ class ManagedMember:
             "guardian": self._processes.guardian,
             "primary": self._role_context(None).primary,
             "lease_left_ms": self._member.lease_left_ms(),
+            **self._failsafe.status_fields(),
             "trouble": self._join_error or condition.problem or self._waiting or unfit,
             "restart_needed": self._pending.describe(),
             **condition.replication_fields(),
@@ -267,6 +272,9 @@ class ManagedMember:
         session = SessionHandoff.from_json(handoff.state["session"]) if handoff else None
         until_ms = handoff.until_ms if handoff else 0
         lease_tracker = HandoffTracker(self._set_session, session, until_ms)
+        self._failsafe.tracker = lease_tracker
+        if handoff and session and session.failsafe and "failsafe" in handoff.state:
+            self._failsafe.restore(handoff.state["failsafe"], session.failsafe.view)
         if self._database is not None:
             self._database.lease_tracker = lease_tracker
         return _create_member(
@@ -296,11 +304,11 @@ class ManagedMember:
         await self._stopped.wait()
 
     def _handle_update(self) -> None:
-        """Handles a message from the coordinator."""
+        """Handles a message from the coordinator, or promises that extend the lease."""
         now, member = self._now(), self._member
         # Also pass on that there is no primary, so that the same primary's return counts as a
         # change.
-        primary = member.primary()
+        primary = self._failsafe.primary = self._primary()
         other = primary.member if primary and primary.member != member.member else ""
         self._apply(self._supervisor.follow(now, other))
         self._apply(
@@ -338,6 +346,8 @@ class ManagedMember:
             session, program = self._session.to_json(), saved.to_json()
             state = {"agent": os.getpid(), "session": session, "program": program}
             state["settings"] = self._pending.to_json()
+            if self._failsafe.enabled:
+                state["failsafe"] = self._failsafe.to_json()
             if replication := self._replication():
                 state["replication"] = int(replication.state)
         if state != self._saved_state:
@@ -414,7 +424,7 @@ class ManagedMember:
         def prepared(done: asyncio.Future[None]) -> None:
             self._preparing = None
             reason = _error_message(done)
-            retry = self._must_retry(done, offline=not self._member.lease_left_ms())
+            retry = self._must_retry(done, offline=not self._connected())
             # A Stop that came after the task was done could not cancel it.
             if reason or self._supervisor.phase == Phase.STOPPING:
                 self._apply(self._supervisor.exited(self._now(), reason, retry=retry))
@@ -518,8 +528,16 @@ class ManagedMember:
 
     # ---- helpers ----
 
+    def _connected(self) -> bool:
+        """Whether the coordinator renews the lease."""
+        return self._member.lease_left_ms() > 0 and not self._member.in_failsafe()
+
+    def _primary(self) -> records.Primary | None:
+        """As last reported. In failsafe mode, that may have been to the previous agent."""
+        return self._failsafe.primary if self._failsafe.inherited else self._member.primary()
+
     def _role_context(self, grant: Grant | None, *, demoting: bool = False) -> RoleContext:
-        primary = self._member.primary()
+        primary = self._primary()
         return RoleContext(
             group=self._member.group,
             member=self._member.member,
@@ -627,6 +645,8 @@ def _create_member(
         priority=identity.priority,
         nofailover=identity.nofailover,
         drillable=identity.drillable,
+        failsafe_address=identity.failsafe_address,
+        failsafe_listen=identity.failsafe_listen,
         capacity=1,  # One program serves one slot; more slots are for more members.
         on_promote=on_promote,
         on_demote=on_demote,

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from coord.agent.actions import RoleChange
+from coord.agent.failsafe import FailsafeState
 from coord.client.session import LeaseTracker
 from coord.core.replication import Replication
 from coord.errors import Unavailable
@@ -117,6 +118,9 @@ class DatabaseDriver(Driver):
         """Polled until the checks first pass. Whenever the value changes, the start timeout begins
         again. None: unknown."""
         return None
+
+    def use_failsafe(self, failsafe: FailsafeState) -> None:
+        """Called once, before any other method."""
 
     def session(self) -> bytes | None:
         """The member's current session id."""

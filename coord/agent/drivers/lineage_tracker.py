@@ -274,6 +274,8 @@ class LineageTracker:
                 promotable=old.promotable if promotable is None else promotable,
             )
             continuity.mark(self._directory)
+            if promotable is None and self._sync_state.failsafe.offline:
+                return  # Waiting for a node would only delay the caller's checks.
             written = self._written
             due = self._clock.member_ms() - self._written_ms >= REFRESH_MS
             moved = due and new != written and self._sync_state.has_lineage

@@ -14,6 +14,7 @@ import grpc.aio
 from coord.agent.config.member import Identity
 from coord.agent.drivers.history import History
 from coord.agent.drivers.lineage import Record
+from coord.agent.failsafe import FailsafeState
 from coord.api.v1 import member_pb2, member_pb2_grpc
 from coord.client.channel import OPTIONS
 from coord.client.discovery import Client
@@ -62,6 +63,8 @@ class SyncState:
         self._session = session
         self.has_lineage = False
         """As in the last response."""
+        self.failsafe = FailsafeState(clock)
+        """Replaced by the member's."""
         self._sequence = 0
         self._group = identity.group
         self._clock = clock
@@ -139,6 +142,7 @@ class SyncState:
 
     def _record_from_proto(self, response: member_pb2.HeirsResponse) -> GroupState:
         promotable, stored = tuple(response.heirs), response.lineage
+        self.failsafe.promotable = promotable
         self.has_lineage = response.HasField("lineage")
         if stored.sequence > self._sequence:
             self._sequence = stored.sequence + SEQUENCE_GAP

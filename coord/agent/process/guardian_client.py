@@ -27,7 +27,8 @@ GUARDIAN_KILLED = "its guardian was killed"
 POLL_S = 0.02
 READ_S = 0.005
 """Time allowed for reading what the guardian sent while this process was stalled."""
-LINE_MAX = 1 << 16
+LINE_MAX = 1 << 20
+"""As in the guardian. In failsafe mode, the handoff state has every successor's certificate."""
 
 
 class GuardedProcess:

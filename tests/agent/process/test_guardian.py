@@ -358,3 +358,15 @@ async def test_a_demotion_hook_runs_although_its_guardian_is_killed(tmp_path, ca
     output = capfd.readouterr()
     assert "out\n" in output.out
     assert "err\n" in output.err
+
+
+async def test_the_next_agent_gets_the_certificates_of_a_full_group(tmp_path: Path) -> None:
+    state = {"peers": ["ab" * 2048] * 16}
+    async with guarded(tmp_path) as (processes, parent):
+        processes.set_handoff(state)
+        processes.close()
+        successor = GuardianClient(SystemClock(), parent.connect)
+        handoff = await successor.open()
+        successor.close()
+    assert handoff is not None
+    assert handoff.state == state

@@ -149,7 +149,8 @@ class Primary:
         standbys = await self._probe()
         own = await self._verify()
         listed = self._promotable.update(context.now(), own, standbys)
-        if listed != self._recorded:
+        # In failsafe mode without nodes the list is frozen, and commits keep waiting for it.
+        if listed != self._recorded and not context.sync_state.failsafe.offline:
             await self._change_list(listed)
         position = own.history or own.applied
         for name in listed:
@@ -161,7 +162,8 @@ class Primary:
             self._confirmed = own.applied
         if self._control.commits_block_clones and self._synchronous_mode == SynchronousMode.STRICT:
             await self._allow_first_clone(own)
-        self._peers = await context.peers()
+        if not context.sync_state.failsafe.offline:
+            self._peers = await context.peers()
 
     async def _resume(self) -> None:
         """Take over from the previous agent, if it had completed the promotion."""

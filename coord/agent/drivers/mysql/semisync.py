@@ -29,6 +29,7 @@ from coord.agent.drivers.mysql.standby import Standby
 from coord.agent.drivers.mysql.startup import Startup
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
+from coord.agent.failsafe import FailsafeState
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, OutcomeUnknown, Unavailable
 from coord.ports import Clock
@@ -72,6 +73,9 @@ class SemisyncDriver(DatabaseDriver):
         if self._lock.server_runs():
             # The first heartbeat precedes `resume`, and an objection would cost a primary its role.
             self._cold_start, self._fallback_status = False, None
+
+    def use_failsafe(self, failsafe: FailsafeState) -> None:
+        self._context.sync_state.failsafe = failsafe
 
     @property
     def problem(self) -> str:  # type: ignore[override]

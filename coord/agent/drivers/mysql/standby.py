@@ -29,6 +29,8 @@ JOIN_MS: Final = 3000
 """After a change of primary or source, cycles are short for at most this long."""
 RETRY_MS: Final = 5000
 """The delay between restarts of a replication thread that fails."""
+UNANSWERED_MS: Final = 1500
+"""In failsafe mode, the last known primary is queried when no node has answered for this long."""
 REINIT: Final = "fix the cause, or replace this copy: coord-agent reinit"
 
 
@@ -54,10 +56,17 @@ class Standby:
         self._relay_log_error = ""
         self._waiting = ""
         """Why replication has not been started."""
+        self._answered_ms: int | None = None
+        """When a node last answered."""
+        self._changing = asyncio.Lock()
+        """Held while replication is started or stopped."""
 
     async def run(self) -> None:
         self._joining_until = self._context.now() + JOIN_MS
-        await repeat(self._cycle, lambda: JOIN_CYCLE_S if self._joining() else CYCLE_S)
+        await asyncio.gather(
+            repeat(self._cycle, lambda: JOIN_CYCLE_S if self._joining() else CYCLE_S),
+            repeat(self._check_last_primary, lambda: CYCLE_S),
+        )
 
     def _joining(self) -> bool:
         return not self.following.is_set() and self._context.now() < self._joining_until
@@ -96,8 +105,10 @@ class Standby:
             own = await self._read()
             group_state = await context.sync_state.read()
         except Unavailable:
-            self._lag = None
+            if not context.sync_state.failsafe.enabled:
+                self._lag = None
             raise
+        self._answered_ms = context.now()
         if group_state.data and group_state.data != server.name():
             context.restart("the group has another database")
             return
@@ -125,11 +136,50 @@ class Standby:
             return
         decision = self._compare(own, source, group_state)
         if decision.action is Action.FOLLOW:
-            await self._follow(own, source, group_state)
+            async with self._changing:
+                await self._follow(own, source, group_state)
         elif decision.action is Action.WAIT:
             context.set_objection(decision.reason)
         else:
             self._reclone(decision)
+
+    async def _check_last_primary(self) -> None:
+        """In failsafe mode the primary continues without nodes. This keeps the lag known, and
+        resumes replication after a restart of this server, for which commits may be waiting."""
+        context, failsafe = self._context, self._context.sync_state.failsafe
+        primary, promotable = failsafe.primary, failsafe.promotable
+        if not failsafe.enabled or self._is_answered():
+            return
+        if primary is None or primary.member == context.member or promotable is None:
+            self._lag = None
+            return
+        self._listed = not promotable or context.member in promotable
+        try:
+            own = await self._control.read()
+            source = Source(
+                primary.address, primary.term, await self._control.read(primary.address)
+            )
+        except Unavailable:
+            self._lag = None
+            raise
+        if not source.state.writable:
+            self._lag = None
+            return
+        self._lag = max(0, source.state.applied.progress - own.applied.progress)
+        # Anything but reconnecting to the same primary in the same term needs the group's record.
+        same = own.replica is not None and own.replica.source == primary.address
+        if same and failsafe.promised and not self._term and not context.server.marked(EMPTY):
+            async with self._changing:
+                group_state = GroupState(context.server.name(), promotable)
+                follows = self._compare(own, source, group_state).action is Action.FOLLOW
+                if follows and not self._term and not self._is_answered():
+                    self._source = source
+                    context.set_objection(self._defect(own))
+                    await self._follow(own, source, group_state)
+
+    def _is_answered(self) -> bool:
+        at_ms = self._answered_ms
+        return at_ms is not None and self._context.now() - at_ms < UNANSWERED_MS
 
     async def _read(self) -> ServerState:
         """After a restart, apply the relay log: a successor can fetch only what is applied."""

@@ -32,6 +32,7 @@ from coord.agent.drivers.postgres.configuration import MANAGED_CONF
 from coord.agent.drivers.postgres.health import HealthCheck, RecoveryProgress
 from coord.agent.drivers.postgres.monitor import CYCLE_S, Context
 from coord.agent.drivers.postgres.primary import Primary
+from coord.agent.drivers.postgres.resumed_primary import ResumedPrimary
 from coord.agent.drivers.postgres.server import CLONE, FIRST, PID_FILE, REWIND, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.postgres.settings import Postgres
@@ -40,6 +41,7 @@ from coord.agent.drivers.postgres.state import ServerState, read_final_state
 from coord.agent.drivers.postgres.timeline import Control
 from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.drivers.sync_state import GroupState, SyncState
+from coord.agent.failsafe import FailsafeState
 from coord.agent.process.guardian_client import GuardianClient
 from coord.core.replication import Replication
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
@@ -86,7 +88,7 @@ class PostgresDriver(DatabaseDriver):
         )
         self._health = HealthCheck(server, clock)
         self._recovery = RecoveryProgress(settings.data)
-        self._monitor: Primary | Standby | None = None
+        self._monitor: Primary | ResumedPrimary | Standby | None = None
         self._problem = ""
         """Why the server could not be prepared or promoted."""
         self._refusal = ""
@@ -97,6 +99,9 @@ class PostgresDriver(DatabaseDriver):
         """Data that no agent has run yet, until the group is known to have a database."""
         with suppress(StorageError, OSError):  # `prepare` reports it.
             self._unadopted = None if server.marked(MANAGED_CONF) else server.control()
+
+    def use_failsafe(self, failsafe: FailsafeState) -> None:
+        self._sync_state.failsafe = failsafe
 
     async def _read_peer(self, address: str) -> History | None:
         return await eligibility.read_peer(self._context, address)
@@ -308,10 +313,16 @@ class PostgresDriver(DatabaseDriver):
             self._monitor = Standby(self._context, self._cloner.directory)
             self._monitor.start()
         elif not self._server.is_standby:
+            if self._sync_state.failsafe.enabled:
+                self._monitor = ResumedPrimary(self._context)
+                self._monitor.start()
             self._resuming = asyncio.create_task(self._resume_primary(role_context))
 
     async def _resume_primary(self, role_context: RoleContext) -> None:
         while True:
+            if self._sync_state.failsafe.offline:
+                await asyncio.sleep(CYCLE_S)
+                continue
             try:
                 return await self._open(role_context)
             except (CoordError, OSError) as error:

@@ -156,6 +156,8 @@ class Primary(Monitor):
         sync, clock = self._sync, self._context.clock
         now = clock.member_ms()
         while step := sync.next(now, position, streaming):
+            if isinstance(step, SetPromotable) and self._context.sync_state.failsafe.offline:
+                return  # The list is frozen, and commits keep waiting for all of it.
             sync.tried(step)
             match step:
                 case SetPromotable(members):
@@ -180,6 +182,8 @@ class Primary(Monitor):
         await self._context.lineage.refresh(state.applied, complete)
 
     async def _maintain_slots(self) -> float:
+        if self._context.sync_state.failsafe.offline:
+            return SLOTS_CYCLE_S
         self._members = await self._context.other_members()
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)
         version = data_version(self._server.data) or 0

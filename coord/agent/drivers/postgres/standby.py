@@ -29,6 +29,8 @@ SLOTS_CYCLE_MS: Final = 2000
 PRIMARY_TIMEOUT_S: Final = 3.0
 RECENT_MS: Final = 3000
 """How long an observation counts for the status."""
+UNANSWERED_MS: Final = 1000
+"""In failsafe mode, the last known primary is queried when no node has answered for this long."""
 STALLED_MS: Final = 5000
 """A starting server whose recovery does nothing for this long waits for WAL."""
 SLOT_SYNC: Final = "coord.slotsync"
@@ -64,7 +66,10 @@ class Standby(Monitor):
         """It has replayed what it has, and needs more WAL before it accepts connections."""
         self.session = Session(context.server)
         self._remote = Session(context.server)
-        self._sessions = [self.session, self._remote]
+        self._last_primary = Session(context.server)
+        self._sessions = [self.session, self._remote, self._last_primary]
+        self._answered_ms: int | None = None
+        """When a node last named the primary."""
         self._context = context
         self._server = context.server
         self._directory = directory
@@ -87,6 +92,7 @@ class Standby(Monitor):
         self._repeat("check the standby's role", self._check_role)
         self._repeat("check the standby", self._check_server)
         self._repeat("compare the standby with the primary", self._check_group)
+        self._repeat("query the last known primary", self._check_last_primary)
 
     async def write_settings(self, address: str) -> None:
         server = self._server
@@ -210,6 +216,23 @@ class Standby(Monitor):
             return ReplicationState.DISCONNECTED, f"no WAL from {self._address}; see the server log"
         return ReplicationState.DISCONNECTED, "read-only until the group has a primary"
 
+    async def _check_last_primary(self) -> None:
+        """In failsafe mode the primary continues without nodes. This keeps lag and sync state
+        known, and releases the WAL that this server retains for other members."""
+        context, failsafe = self._context, self._context.sync_state.failsafe
+        now, primary = context.clock.member_ms(), failsafe.primary
+        answered = self._answered_ms is not None and now - self._answered_ms < UNANSWERED_MS
+        other = primary is not None and primary.member != context.identity.id
+        if primary is None or not other or not failsafe.enabled or answered or self.candidate:
+            self._last_primary.close()
+            return
+        own = await read_state(self.session)
+        self._upstream = await self._read_primary(primary.address, self._last_primary)
+        if self._upstream and own.streaming and primary.address == self._address:
+            local = await slots.read_slots(self.session)
+            remote = await slots.read_slots(self._last_primary)
+            await slots.mirror_slots(self.session, local, remote, own.applied_lsn)
+
     # ---- with the coordinator ----
 
     async def _check_group(self) -> float | None:
@@ -221,6 +244,7 @@ class Standby(Monitor):
             self._restart(reason)
             return None
         owner = await context.sync_state.client.primary(context.identity.group)
+        self._answered_ms = context.clock.member_ms()
         if owner is not None and owner.member == context.identity.id:
             if self.stalled and self._server.marked(REWIND):
                 self._restart("it cannot open read-only")
@@ -252,15 +276,16 @@ class Standby(Monitor):
             await self._compare(own, upstream.state, group_state)
         return UNVERIFIED_CYCLE_S if upstream and not context.lineage.verified else None
 
-    async def _read_primary(self, address: str) -> Upstream | None:
+    async def _read_primary(self, address: str, session: Session | None = None) -> Upstream | None:
         """None unless the server there answers and accepts writes."""
-        if self._remote.address != address:
-            self._remote.close()
-            self._remote.address = address
+        remote = session or self._remote
+        if remote.address != address:
+            remote.close()
+            remote.address = address
         try:
             async with asyncio.timeout(PRIMARY_TIMEOUT_S):
-                state = await read_state(self._remote)
-                sender = await self._remote.query(SENDER, slot_of(self._context.identity.id))
+                state = await read_state(remote)
+                sender = await remote.query(SENDER, slot_of(self._context.identity.id))
         except (CoordError, TimeoutError) as error:
             log.debug("the primary does not answer: %s", error)
             return None

@@ -1,0 +1,30 @@
+"""Reports on a primary that this agent has taken over, until it can read the group's record."""
+
+from coord.agent.drivers.postgres import verify
+from coord.agent.drivers.postgres.monitor import Context, Monitor
+from coord.agent.drivers.postgres.session import Session
+from coord.agent.drivers.postgres.state import read_state
+from coord.core.replication import Replication, ReplicationState, SyncMode
+
+
+class ResumedPrimary(Monitor):
+    """For failsafe mode, in which that may take a whole outage. It changes nothing, so commits keep
+    waiting for the standbys that the previous agent chose."""
+
+    def __init__(self, context: Context) -> None:
+        super().__init__()
+        self._session = Session(context.server)
+        self._sessions.append(self._session)
+
+    def start(self) -> None:
+        self._repeat("check the primary", self._report)
+
+    async def _report(self) -> None:
+        state = await read_state(self._session)
+        settings = await verify.read_settings(self._session)
+        self.progress = state.applied_lsn
+        self.replication = Replication(
+            state=ReplicationState.PRIMARY,
+            sync=SyncMode.SYNC if settings.awaited else SyncMode.ASYNC,
+            timeline=state.timeline,
+        )
