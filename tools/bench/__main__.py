@@ -18,7 +18,17 @@ from coord.errors import CoordError
 from tools.bench import cases
 from tools.bench.timing import Timing
 
-OPTIONS = ("peers", "times", "minutes", "members", "streams", "seconds", "lease_ms", "tls")
+OPTIONS = (
+    "peers",
+    "times",
+    "minutes",
+    "members",
+    "streams",
+    "seconds",
+    "lease_ms",
+    "tls",
+    "failsafe",
+)
 """Options that are passed to the benchmarks whose `measure` has a parameter of that name."""
 
 
@@ -102,7 +112,16 @@ def main() -> None:
         default=None,
         help="run `overload` without TLS and tokens",
     )
-    options.add_argument("--seconds", type=float, help="duration of `members` and `overload`")
+    options.add_argument(
+        "--no-failsafe",
+        dest="failsafe",
+        action="store_false",
+        default=None,
+        help="run `outage` without failsafe mode",
+    )
+    options.add_argument(
+        "--seconds", type=float, help="duration of `members`, `overload` and `outage`"
+    )
     options.add_argument(
         "--lease", type=int, dest="lease_ms", help="lease in `members` and `overload`, in ms"
     )
@@ -115,7 +134,7 @@ def main() -> None:
     given = {name: value for name in OPTIONS if (value := getattr(args, name)) is not None}
     if unknown := given.keys() - inspect.signature(module.measure).parameters.keys():
         option = unknown.pop()
-        flag = {"lease_ms": "lease", "tls": "no-tls"}.get(option, option)
+        flag = {"lease_ms": "lease", "tls": "no-tls", "failsafe": "no-failsafe"}.get(option, option)
         options.error(f"`{args.name}` does not accept --{flag}")
     # The usual limit of 1,024 open files is too low for the nodes and load generators.
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
