@@ -58,6 +58,21 @@ async def open_dashboard(page, port):
     return errors
 
 
+async def test_a_group_in_failsafe_mode_shows_its_readiness_and_successors(serving, page):
+    async with serving() as port:
+        set_up_payments(port)
+        payments = group("payments", member("gateway-1", 0))
+        payments.spec.failsafe.FromSeconds(3600)
+        payments.failsafe.state = "exposed"
+        payments.failsafe.successors.add(member="gateway-2", state="no_session")
+        port.api.set_status(payments)
+        errors = await open_dashboard(page, port)
+        facts = page.locator("dl.facts")
+        await expect(facts).to_contain_text("would not survive an outage, limit 1 h")
+        await expect(facts).to_contain_text("gateway-2 (no session)")
+        assert not errors
+
+
 async def test_group_shows_its_primary_successor_and_failovers(serving, page):
     async with serving() as port:
         set_up_payments(port)
