@@ -65,8 +65,12 @@ def run_with_fake_agent(tmp_path, script, *options):
 
 
 def test_half_a_minute_of_chaos_violates_no_guarantee() -> None:
-    done = run_campaign("--minutes=0.5")
+    done = run_campaign("--minutes=0.5", "--skip=failsafe", "--keep")
     assert done.returncode == CLEAN, done.stdout + done.stderr
+    folder = Path(re.search(r"logs are in (.+)", done.stderr)[1])
+    verification = (folder / "coordctl.log").read_text()
+    shutil.rmtree(folder)
+    assert "Same state on 3 nodes" in verification
     found = json.loads(done.stdout)
     assert found["faults"] > 0
     assert found["payments"] > 0
@@ -136,6 +140,7 @@ def test_faults_are_selected_by_name_pattern_and_target():
         "nodes": ["killed"],
         "members": [],
         "agents": ["guardian frozen", "guardian killed"],
+        "failsafe": [],
     }
 
 

@@ -9,6 +9,11 @@ A second group runs a program under coord-agent. Its hosts get blocked logs, slo
 disks, exhausted resources, frozen and killed processes, and clones, with and without a network cut.
 The programs' own output must show that no two ran at once and that one ran after every fault.
 
+For the last quarter of the run, both groups are in failsafe mode. They get outages of all nodes,
+alone and with a cut, a killed or a frozen member, and are cut off from the nodes. The run checks
+that primaries never overlap and that the groups recover. With --failsafe, it also checks that each
+primary continues, stops and hands over on time, which needs a machine that is not overloaded.
+
 Exit status:
 
     0   passed
@@ -31,8 +36,7 @@ import tempfile
 from pathlib import Path
 
 from tools.chaos import cgroups
-from tools.chaos.catalog import select
-from tools.chaos.faults import Fault
+from tools.chaos.catalog import AnyFault, select
 from tools.chaos.namespaces import UNSUPPORTED, build_namespace_prefix
 from tools.chaos.nemesis import CLEAN, NO_FUSE, OUTAGE, VIOLATION
 
@@ -63,8 +67,8 @@ def parse_options() -> argparse.Namespace:
         default=[],
         metavar="FAULT",
         help='inject only these: a name ("without power"), a pattern ("guardian *"), a target '
-        "(nodes, members, agents) or a kind (disks, clocks); repeat the option or separate "
-        "with commas",
+        "(nodes, members, agents, failsafe) or a kind (disks, clocks); repeat the option or "
+        "separate with commas",
     )
     parser.add_argument(
         "--skip",
@@ -75,6 +79,12 @@ def parse_options() -> argparse.Namespace:
         help="do not inject these; same syntax as --only",
     )
     parser.add_argument("--list", action="store_true", help="list the selected faults and exit")
+    parser.add_argument(
+        "--failsafe",
+        action="store_true",
+        help="use failsafe mode for the whole run, give half of the time to its faults, and fail "
+        "if a primary does not continue, stop or hand over on time",
+    )
     parser.add_argument("--no-agents", action="store_true", help="run no programs under agents")
     parser.add_argument(
         "--agent",
@@ -93,7 +103,7 @@ def split_patterns(text: str) -> list[str]:
     return [pattern.strip() for pattern in text.split(",") if pattern.strip()]
 
 
-def summarize(fault: Fault) -> str:
+def summarize(fault: AnyFault) -> str:
     """Return the first line of a fault's docstring. Parameterized faults have none."""
     return (fault.__doc__ or "").partition("\n")[0] if inspect.isfunction(fault) else ""
 
@@ -110,7 +120,7 @@ def main() -> int:
     if args.list:
         names = {target: sorted(faults) for target, faults in selected.items()}
         lines = (
-            f"{target:<9}{name:<25}{summarize(selected[target][name])}".rstrip()
+            f"{target:<9}{name:<26}{summarize(selected[target][name])}".rstrip()
             for target in names
             for name in names[target]
         )

@@ -1,15 +1,20 @@
 """All faults by name, and the selection of those that a run injects."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
+from typing import Any
 
 from tools.chaos.agent_faults import AGENT_FAULTS, NEED_CGROUPS, NEED_DISKS
-from tools.chaos.faults import CLOCK_FAULTS, DISK_FAULTS, MEMBER_FAULTS, NODE_FAULTS, Fault
+from tools.chaos.failsafe_faults import FAILSAFE_FAULTS
+from tools.chaos.faults import CLOCK_FAULTS, DISK_FAULTS, MEMBER_FAULTS, NODE_FAULTS
 
-TARGETS = {
+AnyFault = Callable[..., Any]
+"""A `FailsafeFault` for the target "failsafe", and otherwise a `Fault`."""
+TARGETS: dict[str, Mapping[str, AnyFault]] = {
     "nodes": NODE_FAULTS,
     "members": MEMBER_FAULTS,
     "agents": AGENT_FAULTS,
+    "failsafe": FAILSAFE_FAULTS,
 }
 REQUIREMENTS = {
     "disks": {*DISK_FAULTS, *NEED_DISKS},
@@ -22,7 +27,7 @@ REQUIREMENTS = {
 
 def select(
     only: Sequence[str], skip: Sequence[str], missing: Sequence[str] = ()
-) -> dict[str, dict[str, Fault]]:
+) -> dict[str, dict[str, AnyFault]]:
     """Return the selected faults by target and name.
 
     A pattern is a target, a key of REQUIREMENTS, or a name with optional wildcards. Raises

@@ -1,7 +1,8 @@
 """Inject faults and evaluate the run.
 
 Faults affect at the same time as many nodes as the cluster tolerates, one member and one agent's
-host. `__main__` runs this module in private namespaces and passes its options as one JSON argument.
+host. The faults of failsafe mode follow, one at a time. `__main__` runs this module in private
+namespaces and passes its options as one JSON argument.
 """
 
 import argparse
@@ -15,10 +16,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from coord.daemon.local import spawn
 from coord.errors import CoordError
-from tools.chaos.agents import AGENTS
-from tools.chaos.catalog import REQUIREMENTS, select
+from tools.chaos.agents import AGENTS, TIMEOUT_S
+from tools.chaos.catalog import REQUIREMENTS, AnyFault, select
 from tools.chaos.checker import (
     Outage,
     Overlap,
@@ -29,6 +29,8 @@ from tools.chaos.checker import (
     outages,
     program_overlaps,
 )
+from tools.chaos.failsafe_faults import FailsafeFault, Subject, Trial
+from tools.chaos.failsafe_groups import Agents, FailsafeGroup, Gateways
 from tools.chaos.faults import CLUSTER_WIDE, EXEMPT_FROM_BOUND, Fault
 from tools.chaos.testbed import Testbed
 from tools.harness.payments import GATEWAYS, LEASE_MS
@@ -41,6 +43,8 @@ LEASE_S = LEASE_MS / 1000
 """The pause between faults of one target. A returning node needs it before it can expire leases."""
 LEADER_BIAS = 0.7
 """The probability that a single-host fault targets the leader or the primary."""
+FAILSAFE_SHARE, STRICT_FAILSAFE_SHARE = 0.25, 0.5
+"""The part of the time for the faults of failsafe mode, without and with --failsafe."""
 
 
 @dataclass(slots=True)
@@ -55,6 +59,8 @@ class Campaign:
     """The hosts that have a fault now."""
     unrecovered: list[str] = field(default_factory=list)
     """What did not recover after its fault ended."""
+    failsafe_missed: list[str] = field(default_factory=list)
+    """Where a primary in failsafe mode did not continue, stop or hand over on time."""
     started_ns: int = field(default_factory=time.monotonic_ns)
 
     def log_event(self, message: str) -> None:
@@ -124,18 +130,79 @@ class Campaign:
             index = self.exempt_spans.index(Span(at_ns, sys.maxsize))
             self.exempt_spans[index] = Span(at_ns, time.monotonic_ns() + LEASE_MS * 1_000_000)
 
+    async def inject_in_failsafe(
+        self,
+        groups: Sequence[FailsafeGroup],
+        faults: Mapping[str, FailsafeFault],
+        rng: random.Random,
+    ) -> None:
+        """As `inject_repeatedly`. The failover bound does not apply. Raises CoordError and
+        TimeoutError if the groups do not recover."""
+        since_ns = time.monotonic_ns()
+        try:
+            for group in groups:
+                await group.turn_on()
+            while True:
+                for fault_name in rng.sample(list(faults), len(faults)):
+                    await self._try_in_failsafe(groups, fault_name, faults[fault_name], rng)
+                    if time.monotonic() > self.until_s:
+                        return
+        finally:
+            self.exempt_spans.append(Span(since_ns, sys.maxsize))
 
-async def verify_cluster(testbed: Testbed) -> bool:
-    """Run `coordctl verify`: all nodes must hold the same state, and it must be valid."""
-    program = (sys.executable, "-m", "coord.cli.main", "verify", "--config")
-    verify = await spawn(*program, str(testbed.cluster.config), log=testbed.folder / "verify.log")
-    return await verify.wait() == 0
+    async def _try_in_failsafe(
+        self,
+        groups: Sequence[FailsafeGroup],
+        fault_name: str,
+        fault: FailsafeFault,
+        rng: random.Random,
+    ) -> None:
+        subjects, missed = [], []
+        for group in groups:
+            if reason := await group.why_not_ready():
+                missed.append(f"{group.name} was not ready: {reason}")
+            if (primary := await group.primary(TIMEOUT_S)) is None:
+                raise TimeoutError(f"{group.name} has no primary before {fault_name}")
+            standbys = [member for member in group.members if member != primary.member]
+            subjects.append(Subject(group, primary, rng.choice(standbys)))
+        self.log_event(f"failsafe: {fault_name}")
+        self.faults[fault_name] += 1
+        await fault(Trial(self.testbed, subjects, missed))
+        for message in dict.fromkeys(missed):
+            self.log_event(f"failsafe: {message}")
+            self.failsafe_missed.append(f"{fault_name}: {message}")
+        self.log_event(f"failsafe: {fault_name} is over")
+        await self.testbed.wait_until_healthy()
+        await self.testbed.wait_for_agents()
+        self.log_event("failsafe: recovered")
+
+
+def failsafe_groups(testbed: Testbed, agent: Path | None) -> list[FailsafeGroup]:
+    """Another `coord-agent` than this checkout's may be too old for failsafe mode."""
+    own_agent = agent == Path(sys.executable).with_name("coord-agent")
+    return [Gateways(testbed), *([Agents(testbed)] if own_agent else [])]
+
+
+async def verify_cluster(campaign: Campaign) -> bool:
+    """Run `coordctl verify`: all nodes must hold the same state, and it must be valid. Nodes that
+    cannot be compared count as not recovered."""
+    status = await campaign.testbed.coordctl("verify", f"--wait={TIMEOUT_S}s")
+    if status > 1:
+        campaign.unrecovered.append(f"coordctl verify exited with {status}; see coordctl.log")
+    return status != 1
 
 
 async def inject(
-    campaign: Campaign, testbed: Testbed, faults: dict[str, dict[str, Fault]], seed: int
+    campaign: Campaign,
+    groups: Sequence[FailsafeGroup],
+    faults: dict[str, dict[str, AnyFault]],
+    args: argparse.Namespace,
 ) -> None:
     """Injects faults until the time is up, then waits for everything to recover."""
+    testbed, seed, end_s = campaign.testbed, args.seed, campaign.until_s
+    if faults["failsafe"]:
+        share = STRICT_FAILSAFE_SHARE if args.failsafe else FAILSAFE_SHARE
+        campaign.until_s -= share * args.minutes * 60
     await asyncio.gather(
         *(
             campaign.inject_repeatedly(
@@ -150,6 +217,9 @@ async def inject(
         await testbed.wait_until_healthy()
         if not campaign.unrecovered:
             await testbed.wait_for_agents()
+        if faults["failsafe"] and not campaign.unrecovered and time.monotonic() < end_s:
+            campaign.until_s, rng = end_s, random.Random(f"{seed} failsafe")
+            await campaign.inject_in_failsafe(groups, faults["failsafe"], rng)
         await testbed.stop_clients()
     except (CoordError, TimeoutError) as error:
         campaign.unrecovered.append(f"the end: {error!r}")
@@ -177,10 +247,15 @@ async def run(args: argparse.Namespace) -> int:
         tasks += [
             asyncio.create_task(testbed.supervise_agent(name)) for name in testbed.agent_names
         ]
+        groups = failsafe_groups(testbed, agent)
         try:
             faults = select(args.only, args.skip, list(testbed.unavailable))
             await testbed.wait_for_agents()
-        except (ValueError, TimeoutError) as error:
+            for group in groups if args.failsafe else ():
+                await group.turn_on()
+                if reason := await group.why_not_ready():
+                    raise TimeoutError(f"{group.name} is not ready for an outage: {reason}")
+        except (ValueError, TimeoutError, CoordError) as error:
             print(f"chaos cannot start: {error}", file=sys.stderr)
             for task in tasks:
                 task.cancel()
@@ -189,9 +264,9 @@ async def run(args: argparse.Namespace) -> int:
         campaign = Campaign(testbed, time.monotonic() + args.minutes * 60, quiet=args.json)
         for part, reason in testbed.unavailable.items():
             campaign.log_event(f"skipping the faults that need {part}: {reason}")
-        await inject(campaign, testbed, faults, seed)
+        await inject(campaign, groups, faults, args)
         ended_ns = time.monotonic_ns()
-        agreed = campaign.unrecovered or await verify_cluster(testbed)
+        agreed = campaign.unrecovered or await verify_cluster(campaign)
         for task in tasks:
             task.cancel()
         for host in testbed.agents.values():
@@ -199,12 +274,15 @@ async def run(args: argparse.Namespace) -> int:
         runs = testbed.programs.runs()
         overlapping = program_overlaps(runs)
         claims = testbed.claims().values()
+        # In failsafe mode, members get a lease to reconnect, and a promise lasts another.
+        bound_ms = testbed.bound_ms + (2 * LEASE_MS if args.failsafe else 0)
+        late = campaign.failsafe_missed if args.failsafe else []
         found = outages(
             find_gaps(claims, Span(campaign.started_ns, ended_ns)),
             campaign.injected_ns,
             campaign.exempt_spans,
             testbed.stalls,
-            testbed.bound_ms,
+            bound_ms,
         )
         accounts = testbed.accounts()
         result = {
@@ -218,16 +296,19 @@ async def run(args: argparse.Namespace) -> int:
             "terms_back": count_term_regressions(claims, testbed.ledger_terms())
             + count_program_term_regressions(runs),
             "nodes_disagree": int(not agreed),
-            "outages": sum(outage.too_long for outage in found) + len(campaign.unrecovered),
+            "outages": sum(outage.too_long for outage in found)
+            + len(campaign.unrecovered)
+            + len(late),
             "payments": accounts.acknowledged,
             "terms": len({claim.term for own in claims for claim in own}),
             "program_runs": len(runs),
             "program_terms": len({run.term for run in runs}),
             "program_overlaps": len(overlapping),
-            "bound_ms": testbed.bound_ms,
+            "bound_ms": bound_ms,
             "longest_outage_ms": round(max((outage.span.ms for outage in found), default=0)),
             "machine_late_ms": round(sum(stall.late_ms for stall in testbed.stalls)),
             "by_fault": dict(sorted(campaign.faults.items())),
+            "failsafe_missed": campaign.failsafe_missed,
             "left_out": testbed.unavailable,
             "not_recovered": campaign.unrecovered,
         }

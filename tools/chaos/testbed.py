@@ -238,6 +238,12 @@ class Testbed(PaymentService):
                 return roles.get(name) in ("primary", "standby")
         return False
 
+    async def coordctl(self, *arguments: str) -> int:
+        """Run `coordctl` with its output in coordctl.log, and return its exit status."""
+        program, log = Path(sys.executable).with_name("coordctl"), self.folder / "coordctl.log"
+        process = await spawn(str(program), *arguments, log=log, endpoints=self.cluster.endpoints)
+        return await process.wait()
+
     def impair(
         self, senders: Collection[str], receivers: Collection[str], conditions: LinkConditions
     ) -> AbstractContextManager[None]:
