@@ -5,6 +5,11 @@ import os
 # gRPC's fork handlers crash forked children, and a node forks none. Read when grpc is imported.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
+from coord.daemon.imports import fast_imports
+
+with fast_imports():
+    from coord.daemon.wiring import coord_version, start_node
+
 import asyncio
 import logging
 import shutil
@@ -25,7 +30,6 @@ from coord.daemon.gc_tuning import tune_gc
 from coord.daemon.local import LocalCluster
 from coord.daemon.logs import configure_logging
 from coord.daemon.service_status import report_status
-from coord.daemon.wiring import coord_version, start_node
 from coord.errors import ConfigError, CoordError
 from coord.limits.addresses import PORTS, parse_listen
 from coord.limits.fatal_errors import exit_on_fatal_errors

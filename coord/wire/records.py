@@ -58,7 +58,9 @@ class Codec(Generic[Record]):
         # Records are built as a mutable class of the same layout, and then change class. A frozen
         # constructor takes three times as long, and a large snapshot has hundreds of thousands of
         # records.
-        self._mutable_kind: Any = make_dataclass(kind.__name__, self.names, slots=True)
+        self._mutable_kind: Any = make_dataclass(
+            kind.__name__, self.names, slots=True, repr=False, eq=False
+        )
 
     def _read_one(self, source: object) -> tuple[Any, ...]:
         return (getattr(source, self.names[0]),)
