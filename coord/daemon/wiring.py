@@ -112,6 +112,7 @@ async def start_node(
         bindings = await retry_while_unavailable(lambda: choose_bindings(config, node_config))
         others = [node.name for node in config.nodes if node.name != name]
         guard = JoinGuard(disk, others, first_start=first_start, joins=joins)
+        is_new = not guard.admitted.is_set()
         peers = Peers(config, node_config.name, guard, authorizer, identity.incarnation)
         links = _DeferredLinks(credentials)
         coordinator, replica, engine = _create_coordinator(config, clock, rng, disk, links, peers)
@@ -158,6 +159,9 @@ async def start_node(
                 engine.join()
             with gc_disabled():
                 replica.start()
+            if is_new and not guard.joins:
+                # All nodes have just connected for the first time: there is no leader to wait for.
+                engine.expire_election_timer()
             peers.set_roster_from_log(*engine.roster)
             peers.update_roster(replica.state)
             coordinator.subscribe(lambda events: peers.update_roster(replica.state))

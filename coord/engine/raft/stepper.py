@@ -115,6 +115,11 @@ class Stepper(ABC):
             return None
         return StateSnapshot(LogIndex(snapshot.index), snapshot.raft_term, snapshot.payload)
 
+    def expire_election_timer(self) -> None:
+        """Has the next step start a pre-vote, which a cluster with a leader rejects."""
+        with _EngineContext(self):
+            self._replicator.core.expire_election_timer()
+
     # ---- inputs ----
 
     def propose(self, command: bytes) -> int:

@@ -167,3 +167,18 @@ def test_a_leader_that_falls_silent_is_replaced_within_two_timeouts() -> None:
     cluster.run(0.2)
     cluster.cut(leader)
     cluster.until(lambda: len(cluster.leaders) == 2, limit_s=0.8)
+
+
+def test_an_expired_timer_starts_a_pre_vote_at_once_and_changes_no_term() -> None:
+    node = SingleEngine()
+    node.engine.expire_election_timer()
+    requests = [message.vote_request for _, message in node.step().outbox]
+    assert [request.pre for request in requests] == [True, True]
+    assert node.engine.status().raft_term == 0
+
+
+def test_an_expired_timer_starts_no_pre_vote_if_a_leader_has_already_written() -> None:
+    node = SingleEngine()
+    node.engine.expire_election_timer()
+    ready = node.deliver("n3", 4, append=Append(previous_index=1))
+    assert [message.WhichOneof("kind") for _, message in ready.outbox] == ["append_reply"]
