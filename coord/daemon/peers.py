@@ -56,7 +56,7 @@ class Peers:
         self._config = config
         self.name = name
         self._guard = guard
-        self.check_peer = guard.check_peer
+        self._initial_roster: Roster | None = None
         self._authorizer = authorizer
         names = [] if guard.joins else [name, *guard.others]
         self.hello = peer_pb2.Hello(
@@ -69,12 +69,20 @@ class Peers:
         )
         """The handshake message that this node sends on each new connection."""
 
+    def check_peer(self, peer: NodeName, hello: peer_pb2.Hello) -> str | None:
+        """See `JoinGuard.check_peer`."""
+        self._initial_roster = None  # The guard may learn the peer's incarnation.
+        return self._guard.check_peer(peer, hello)
+
     def initial_roster(self) -> Roster:
-        """The initial nodes, which apply until the log has a cluster configuration."""
+        """The initial nodes, which apply until the log has a cluster configuration. Cached, because
+        it is read after every applied entry."""
         if self._guard.joins:
             return Roster()
-        names = {self.name, *self._guard.others}
-        return Roster(nodes=tuple(map(self._initial_node, sorted(names))))
+        if self._initial_roster is None:
+            names = {self.name, *self._guard.others}
+            self._initial_roster = Roster(nodes=tuple(map(self._initial_node, sorted(names))))
+        return self._initial_roster
 
     def _initial_node(self, name: NodeName) -> Node:
         node = Node(name=name)

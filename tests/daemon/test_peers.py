@@ -92,3 +92,11 @@ def test_a_node_below_the_feature_level_fails_with_an_error() -> None:
     state.roster = type(new)(epoch=1, level=FEATURE_LEVEL + 1, nodes=new.nodes)
     with pytest.raises(ConfigError, match="upgrade this node"):
         peers.update_roster(state)
+
+
+def test_the_initial_nodes_include_an_incarnation_learned_after_they_were_read() -> None:
+    peers = make_peers()
+    assert peers.initial_roster().nodes[1].incarnation == b""
+    hello = peer_pb2.Hello(incarnation=b"two", feature_level=FEATURE_LEVEL)
+    assert peers.check_peer(N2, hello) is None
+    assert peers.initial_roster().nodes[1].incarnation == b"two"
