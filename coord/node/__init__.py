@@ -8,6 +8,7 @@
     waiters       delivers applied events to member streams and waiting calls
     forwarding    forwards API calls to the leader
     replay        computes the state at the end of a log, for a backup without a majority
+    threads       hands the journal's sync to its thread
 
 The path of a member's heartbeat:
 

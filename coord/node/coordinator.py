@@ -29,6 +29,7 @@ from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
 from coord.node.state_check import StateCheck
 from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
+from coord.node.threads import run_in_thread
 from coord.node.waiters import Waiters
 from coord.ports import RandomSource
 from coord.store.v1 import peer_pb2
@@ -178,7 +179,7 @@ class Coordinator:
                 for peer, message in ready.early:
                     self._links.send(peer, peer_pb2.Envelope(raft=message))
                 if ready.must_sync:
-                    await loop.run_in_executor(self._journal_thread, self._engine.sync)
+                    await run_in_thread(self._journal_thread, self._engine.sync)
                 self._process(self._replica.finish(ready))
                 due_ms = self._replica.due_in_ms()
                 if self._wake.is_set() or due_ms == 0:
