@@ -57,6 +57,22 @@ async def test_members_count_as_lost_when_their_lease_expires_locally() -> None:
         await until(held=0, lost=6)
 
 
+async def test_members_resume_on_another_node() -> None:
+    plan = Plan(members=6, streams=3, seconds=0, lease_ms=6000)
+    settings = '[[group]]\nname = "group-0"\nlease = "6s"\n'
+    async with start_cluster(settings=settings) as cluster, AsyncExitStack() as stack:
+        reports = await start_generators(cluster, plan, "coord", stack)
+        async with asyncio.timeout(40):
+            while reports.held.total() < 6:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+            await cluster.kill(await cluster.leader())
+            acks = reports.acks.total()
+            while reports.acks.total() < acks + 12 and not reports.lost:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        assert (reports.held.total(), reports.lost) == (6, {})
+        assert reports.reconnects.total() > 0
+
+
 async def test_overload_reconnects_every_member_during_reads() -> None:
     figures = await overload.measure(quick=True, members=8, seconds=4, lease_ms=6000, streams=8)
     assert (figures["roles_lost"], figures["primaries"], figures["reconnected"]) == (0, 2, 8)

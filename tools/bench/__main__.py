@@ -28,6 +28,9 @@ OPTIONS = (
     "lease_ms",
     "tls",
     "failsafe",
+    "rounds",
+    "out",
+    "only",
 )
 """Options that are passed to the benchmarks whose `measure` has a parameter of that name."""
 
@@ -52,7 +55,7 @@ def format_summaries(benchmarks: Mapping[str, str]) -> str:
 
 def format_table(measurements: Mapping[str, object]) -> str:
     width = max(map(len, measurements)) + 2
-    return "\n".join(f"{name:<{width}}{value:>10}" for name, value in measurements.items())
+    return "\n".join(f"{name:<{width}}{value!s:>10}" for name, value in measurements.items())
 
 
 async def run(module: ModuleType, **options: object) -> Mapping[str, object]:
@@ -120,7 +123,20 @@ def main() -> None:
         help="run `outage` without failsafe mode",
     )
     options.add_argument(
-        "--seconds", type=float, help="duration of `members`, `overload` and `outage`"
+        "--tls", action="store_true", default=None, help="run `members` and `writes` with TLS"
+    )
+    options.add_argument(
+        "--seconds",
+        type=float,
+        help="duration of `members`, `overload` and `outage`; "
+        "when `failovers` and `postgres` stop killing",
+    )
+    options.add_argument("--rounds", type=int, help="number of kills or other repetitions")
+    options.add_argument("--out", type=Path, metavar="DIR", help="where `all` keeps its results")
+    options.add_argument(
+        "--only",
+        metavar="PARTS",
+        help="the parts of `all` to run, separated by commas; `none` only installs and renders",
     )
     options.add_argument(
         "--lease", type=int, dest="lease_ms", help="lease in `members` and `overload`, in ms"
@@ -134,7 +150,8 @@ def main() -> None:
     given = {name: value for name in OPTIONS if (value := getattr(args, name)) is not None}
     if unknown := given.keys() - inspect.signature(module.measure).parameters.keys():
         option = unknown.pop()
-        flag = {"lease_ms": "lease", "tls": "no-tls", "failsafe": "no-failsafe"}.get(option, option)
+        flag = {"lease_ms": "lease"}.get(option, option)
+        flag = f"no-{flag}" if given[option] is False else flag
         options.error(f"`{args.name}` does not accept --{flag}")
     # The usual limit of 1,024 open files is too low for the nodes and load generators.
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -149,6 +166,8 @@ def main() -> None:
     print(output, file=sys.stderr if args.json else sys.stdout, flush=True)
     if args.json:
         print(json.dumps(measurements))
+    if measurements.get("failed_parts"):
+        sys.exit(1)
 
 
 if __name__ == "__main__":

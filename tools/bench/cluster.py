@@ -20,7 +20,8 @@ from coord.errors import Unavailable
 GROUP = "bench"
 TIMEOUT_S = 45.0
 """Most steps take a second or two, but Sentinel checks a restarted replica only every 10 s."""
-POLL_S = 0.005
+POLL_S = 0.05
+"""No result depends on it: members report the times of their role changes themselves."""
 
 
 class RoleChange(NamedTuple):
@@ -57,9 +58,12 @@ class MemberProcess:
 class MemberGroup:
     """The cluster and the members of one group."""
 
-    def __init__(self, cluster: LocalCluster, names: Sequence[str]) -> None:
+    settle_poll_s = 2 * POLL_S
+
+    def __init__(self, cluster: LocalCluster, names: Sequence[str], lease_ms: int = 0) -> None:
         self.cluster = cluster
         self.names = names
+        self._timeout_s = TIMEOUT_S + 2 * lease_ms / 1000
         self.witness = ""
         """The socket of the agent that reports member exits, if there is one."""
         self.members: dict[str, MemberProcess] = {}
@@ -92,7 +96,7 @@ class MemberGroup:
     async def deadline(self, awaited: str) -> AsyncIterator[None]:
         """A timeout whose error names what was awaited and each member's state."""
         try:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with asyncio.timeout(self._timeout_s):
                 yield
         except TimeoutError:
             states = "; ".join(
@@ -100,7 +104,7 @@ class MemberGroup:
             )
             subject = f"{awaited} on {type(self.cluster).__name__}"
             raise Unavailable(
-                f"timed out after {TIMEOUT_S:g} s waiting for {subject} ({states})"
+                f"timed out after {self._timeout_s:g} s waiting for {subject} ({states})"
             ) from None
 
     async def primary(self, after_ns: int = 0) -> tuple[MemberProcess, RoleChange]:
@@ -127,7 +131,7 @@ class MemberGroup:
                     if (code := member.process.returncode) not in (None, -signal.SIGKILL):
                         log = (self.cluster.folder / f"{member.name}.log").read_text()
                         raise Unavailable(f"{member.name} exited with {code}: {log[-200:]}")
-                await asyncio.sleep(POLL_S)
+                await asyncio.sleep(self.settle_poll_s)
         member, _ = await self.primary()
         await asyncio.sleep(random.uniform(0.3, 0.7))
         return member

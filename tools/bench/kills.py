@@ -1,6 +1,7 @@
 """Kill primaries and cluster leaders, in the same way for every system."""
 
 import asyncio
+import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
@@ -10,9 +11,15 @@ from tools.bench.report import print_progress
 from tools.bench.systems.registry import System
 
 
-async def measure_failover_ms(group: MemberGroup, *, with_leader: bool = False) -> float:
-    """Kill the primary and return the time until the next promotion. Restart what was killed."""
+async def measure_failover_ms(
+    group: MemberGroup, *, with_leader: bool = False, spread_s: float = 0
+) -> float:
+    """Kill the primary and return the time until the next promotion. Restart what was killed.
+
+    With the heartbeat interval as `spread_s`, the kill is equally likely at any point of it.
+    """
     await group.wait_until_healthy()
+    await asyncio.sleep(random.uniform(0, spread_s))
     leader = await group.cluster.leader()
     victim, _ = await group.primary()
     at_ns = time.monotonic_ns()

@@ -1,64 +1,30 @@
-"""Run a load generator against a cluster, and measure the cost for all its nodes together."""
+"""Start a cluster and run a write load against it, in the same way for every system."""
 
 import asyncio
 import json
 import sys
+import time
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Unavailable
-from tools.bench.generators.members import LEASE_S
-from tools.bench.process_stats import cpu_ms, rss_mb
+from tools.bench.process_stats import rss_mb
+from tools.bench.programs import build_client_command
+from tools.bench.systems.registry import System, client_variables
 
-MEMBERS = 1000
-TIMEOUT_S = 180.0
 WRITES_TIMEOUT_S = 60.0
 """The write benchmark normally takes 15 s."""
 
 
-class Cost(NamedTuple):
-    cpu_ms_per_heartbeat: float
-    kib_per_member: float
-    """Growth of the nodes' resident memory."""
-    lost: int
-
-
-async def measure_heartbeats(cluster: LocalCluster, program: Sequence[str], seconds: float) -> Cost:
-    """Run a system's `heartbeats` generator and measure the nodes for `seconds`."""
-    pids = [node.process.pid for node in cluster.running if node.process]
-    before_mb = sum(map(rss_mb, pids))
-    generator = await spawn(
-        *(*program, str(MEMBERS)),
-        log=cluster.folder / "heartbeats.log",
-        pipe=True,
-        endpoints=cluster.endpoints,
-    )
-    assert generator.stdout is not None
-    count = {"acks": 0, "lost": 0}
-
-    async def read_counts(stream: asyncio.StreamReader) -> None:
-        async for line in stream:
-            count.update(json.loads(line))
-
-    reader = asyncio.create_task(read_counts(generator.stdout))
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            while count["acks"] < 2 * MEMBERS:  # noqa: ASYNC110
-                await asyncio.sleep(0.1)
-        await asyncio.sleep(LEASE_S)
-        used_ms, acks = -sum(map(cpu_ms, pids)), -count["acks"]
-        await asyncio.sleep(seconds)
-        used_ms, acks = used_ms + sum(map(cpu_ms, pids)), acks + count["acks"]
-        if generator.returncode is not None:
-            raise Unavailable((cluster.folder / "heartbeats.log").read_text()[-1000:])
-        grown_mb = sum(map(rss_mb, pids)) - before_mb
-        return Cost(used_ms / max(acks, 1), grown_mb * 1e6 / 1024 / MEMBERS, count["lost"])
-    finally:
-        reader.cancel()
-        if generator.returncode is None:
-            generator.kill()
-        await generator.wait()
+async def measure_start_and_writes(name: str, system: System) -> dict[str, float]:
+    """Start a new cluster, and measure that and its writes."""
+    with system.prepare_nodes() as cluster:
+        started_s = time.monotonic()
+        async with cluster:
+            start_s = time.monotonic() - started_s
+            idle_mb = sum(rss_mb(node.process.pid) for node in cluster.running if node.process)
+            writes = await measure_writes(cluster, build_client_command(name, "writes"))
+    return {"start_s": start_s, "idle_mb": idle_mb, **writes}
 
 
 async def measure_writes(cluster: LocalCluster, program: Sequence[str]) -> dict[str, float]:
@@ -67,7 +33,9 @@ async def measure_writes(cluster: LocalCluster, program: Sequence[str]) -> dict[
     # The generator writes to the first endpoint. For a fair comparison that is always the leader.
     leader = cluster.nodes[await cluster.leader()].api
     endpoints = sorted(cluster.endpoints, key=lambda endpoint: endpoint != leader)
-    load = await spawn(*program, log=log, pipe=True, endpoints=endpoints)
+    load = await spawn(
+        *program, log=log, pipe=True, endpoints=endpoints, variables=client_variables(cluster)
+    )
     try:
         async with asyncio.timeout(WRITES_TIMEOUT_S):
             output, _ = await load.communicate()

@@ -1,10 +1,19 @@
-"""Command lines of the child processes in tools/bench/systems."""
+"""Where the other systems are installed, and the command lines of tools/bench/systems."""
 
+import os
+import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from coord.errors import Unavailable
 
 ROOT = Path(__file__).parents[2]
-CLIENTS = ROOT / ".venv/peers/clients"
+PEERS = Path("/var/cache/coord-bench") if os.geteuid() == 0 else ROOT / ".venv/peers"
+"""Under root, Patroni runs as another user, who may have no access to the checkout."""
+UNPACKED = PEERS / "debian"
+CLIENTS = PEERS / "clients"
 """A virtual environment with the other systems' client libraries, and without coord."""
 
 
@@ -22,3 +31,15 @@ def build_client_command(system: str, program: str) -> tuple[str, ...]:
         return build_command(system, program)
     _, *arguments = build_command(system, program)
     return "/usr/bin/env", "-C", str(ROOT), str(CLIENTS / "bin/python"), *arguments
+
+
+def unpack(packages: Sequence[str], target: Path, apt_options: Sequence[str] = ()) -> None:
+    """Download and extract Debian packages. Their maintainer scripts do not run."""
+    print(f"unpacking {' '.join(packages)} into {target} ...", file=sys.stderr)
+    target.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory() as downloads:
+        download = ("apt-get", "-qq", *apt_options, "download", *packages)
+        if subprocess.run(download, cwd=downloads, stdout=sys.stderr).returncode:
+            raise Unavailable(f"cannot download {' '.join(packages)}: run `apt-get update` as root")
+        for archive in Path(downloads).glob("*.deb"):
+            subprocess.run(("dpkg-deb", "--extract", archive, target), check=True)

@@ -8,7 +8,9 @@ from typing import Any, NamedTuple
 POSTGRES, SCALE = "postgres", "scale"
 TITLES = {
     "coord, agent": "coord, an agent on each host",
+    "coord_same_lease": "coord, Patroni's lease",
     "patroni": "Patroni",
+    "patroni_tuned": "Patroni, tuned",
     "zookeeper": "ZooKeeper",
     "sentinel": "Redis Sentinel",
 }
@@ -32,12 +34,13 @@ class Samples:
             print_progress(f"{self._system}: {name} {format_number(value)}")
 
     def summarize(self) -> dict[str, Any]:
-        """Return the medians, each with its range (NAME_spread) and sample count (NAME_n)."""
+        """Return the medians, each with NAME_spread (its range), NAME_n and NAME_samples."""
         found: dict[str, Any] = {}
         for name, values in self._values.items():
             found[name] = round(median(values), 4)
             found[f"{name}_spread"] = [round(min(values), 4), round(max(values), 4)]
             found[f"{name}_n"] = len(values)
+            found[f"{name}_samples"] = [round(value, 4) for value in values]
         return found
 
 
@@ -92,10 +95,12 @@ POSTGRES_ROWS = (
     Row("write downtime, only the server killed", "server_s", "s"),
     Row("failovers when only the cluster leader is killed", "lost_of"),
     Row("acknowledged commits lost (asynchronous replication)", "lost_transactions"),
+    Row("trials that failed, after which the group was rebuilt", "stuck"),
 )
 SCALE_ROWS = (
     Row("sessions per node", "held_per_node"),
     Row("sessions lost", "lost"),
+    Row("reconnects", "reconnects"),
     Row("CPU per heartbeat, all nodes", "cpu_ms_per_heartbeat", "ms"),
     Row("memory per member", "kib_per_member", "KiB"),
     Row("ack p50", "ack_p50_ms", "ms"),
@@ -118,7 +123,7 @@ def format_table(measurements: Mapping[str, Any]) -> str:
 def format_postgres_table(measurements: Mapping[str, Any]) -> str:
     return format_comparison(
         "PostgreSQL",
-        {system: measurements[system] for system in ("coord", "patroni")},
+        {name: one for name, one in measurements.items() if isinstance(one, dict)},
         POSTGRES_ROWS,
     )
 
@@ -130,7 +135,7 @@ def format_scale_table(scenarios: Mapping[str, Mapping[str, Mapping[str, object]
         columns = [row.format_cells(list(systems.values())) for row in SCALE_ROWS]
         for index, (name, *cells) in enumerate(zip(systems, *columns, strict=True)):
             lines.append(["" if index else scenario, TITLES.get(name, name), *cells])
-    return _format_rows(lines)
+    return format_rows(lines)
 
 
 def format_comparison(
@@ -139,10 +144,10 @@ def format_comparison(
     lines = [[title, *(TITLES.get(name, name) for name in systems)]]
     cells = {row.title: row.format_cells(list(systems.values())) for row in rows}
     lines += [[title, *text] for title, text in cells.items() if any(text)]
-    return _format_rows(lines)
+    return format_rows(lines)
 
 
-def _format_rows(lines: Sequence[Sequence[str]]) -> str:
+def format_rows(lines: Sequence[Sequence[str]]) -> str:
     head, *rest = lines
     return "\n".join(f"| {' | '.join(cells)} |" for cells in (head, ["---"] * len(head), *rest))
 

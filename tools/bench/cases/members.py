@@ -1,7 +1,8 @@
 """Heartbeat latency and cost with many members.
 
 1,000 members (--members) are spread over the nodes, each on its own connection (or on --streams
-connections). With --peers etcd,zookeeper those systems get the same load.
+connections). With --peers etcd,zookeeper those systems get the same load. --tls encrypts all
+connections.
 """
 
 import asyncio
@@ -14,18 +15,24 @@ from statistics import quantiles
 from typing import NamedTuple
 
 from coord.daemon.local import LocalCluster, spawn
-from tools.bench.cluster import start_cluster
+from coord.errors import Unavailable
 from tools.bench.process_stats import cpu_ms, rss_mb
 from tools.bench.programs import build_command
 from tools.bench.report import SCALE_ROWS, Samples, format_comparison, print_progress
 from tools.bench.systems.base import PeerCluster
 from tools.bench.systems.coord.sessions import GROUP_SIZE
-from tools.bench.systems.registry import COORD, configure_peer, install_peers
+from tools.bench.systems.registry import (
+    COORD,
+    client_variables,
+    configure_defaults,
+    configure_for_load,
+    install_peers,
+)
 
 LEASE_MS = 3000
 STREAMS_PER_PROCESS = 5000
 """Connections per generator process, to stay within the usual limit on open files."""
-JOINING_PER_S = 200
+CONNECTIONS_PER_S, JOINING_PER_S = 200, 500
 TIMEOUT_S = 30.0
 """Extra time for the last members to join. Those that have not joined by then count as lost."""
 INTERVALS = 3
@@ -40,6 +47,10 @@ class Plan(NamedTuple):
     lease_ms: int
 
     @property
+    def joining_s(self) -> float:
+        return max(self.streams / CONNECTIONS_PER_S, self.members / JOINING_PER_S)
+
+    @property
     def description(self) -> str:
         each = self.members // self.streams
         times = f"lease {self.lease_ms / 1000:g} s, for {self.seconds:g} s"
@@ -52,6 +63,8 @@ class Reports:
     def __init__(self) -> None:
         self.held: Counter[int] = Counter()
         self.acks: Counter[int] = Counter()
+        self.reconnects: Counter[int] = Counter()
+        self.generators: list[asyncio.subprocess.Process] = []
         self.ack_ms: list[float] = []
         self.lost: Counter[str] = Counter()
         """By reason."""
@@ -60,6 +73,7 @@ class Reports:
         async for line in output:
             report = json.loads(line)
             self.held[number], self.acks[number] = report["held"], report["acks"]
+            self.reconnects[number] = report["reconnects"]
             self.ack_ms += report["ack_ms"]
             self.lost.update(report["lost"])
 
@@ -71,26 +85,24 @@ async def measure(
     seconds: float = 0,
     lease_ms: int = LEASE_MS,
     peers: str = "",
+    tls: bool = False,
 ) -> dict[str, object]:
     """`streams` is the number of connections; 0 means one for each member."""
     plan = Plan(members, streams or members, seconds or (20 if quick else 60), lease_ms)
-    found = await compare(plan, install_peers(peers, *PEERS))
-    return {**plan._asdict(), **(found if peers else found[COORD])}
+    found = await compare(plan, install_peers(peers, *PEERS), tls=tls)
+    return {**plan._asdict(), "tls": tls, **(found if peers else found[COORD])}
 
 
 async def compare(
-    plan: Plan, peer_clusters: Mapping[str, type[PeerCluster]]
+    plan: Plan, peer_clusters: Mapping[str, type[PeerCluster]], *, tls: bool = False
 ) -> dict[str, dict[str, object]]:
     """Return the results by system. ZooKeeper is skipped if sessions have to share connections."""
-    groups = "".join(
-        f'[[group]]\nname = "group-{number}"\nlease = "{plan.lease_ms}ms"\n'
-        for number in range(ceil(plan.members / GROUP_SIZE))
-    )
-    async with start_cluster(settings=groups) as cluster:
-        found = {COORD: await _measure_system(cluster, plan, COORD)}
-    for name, peer in peer_clusters.items():
+    groups = [f"group-{number}" for number in range(ceil(plan.members / GROUP_SIZE))]
+    coord = configure_defaults(plan.lease_ms, groups=groups, tls=tls)
+    found = {}
+    for name, system in configure_for_load(peer_clusters, coord, tls=tls).items():
         if name != "zookeeper" or plan.streams == plan.members:
-            async with configure_peer(peer, peer.default_timing).start_nodes() as cluster:
+            async with system.start_nodes() as cluster:
                 found[name] = await _measure_system(cluster, plan, name)
     return found
 
@@ -110,7 +122,7 @@ async def _measure_system(cluster: LocalCluster, plan: Plan, name: str) -> dict[
         before_mb = sum(map(rss_mb, pids))
         reports, samples = await start_generators(cluster, plan, name, stack), Samples(name)
         with suppress(TimeoutError):
-            async with asyncio.timeout(TIMEOUT_S + plan.members / JOINING_PER_S):
+            async with asyncio.timeout(TIMEOUT_S + plan.joining_s):
                 while reports.held.total() + reports.lost.total() < plan.members:  # noqa: ASYNC110
                     await asyncio.sleep(0.1)
         await asyncio.sleep(plan.lease_ms / 1000)
@@ -122,9 +134,13 @@ async def _measure_system(cluster: LocalCluster, plan: Plan, name: str) -> dict[
             if acks:
                 per_s = acks * INTERVALS / plan.seconds
                 samples.add({"cpu_ms_per_heartbeat": used_ms / acks, "heartbeats_per_s": per_s})
+        for number, generator in enumerate(reports.generators):
+            if generator.returncode is not None:
+                raise Unavailable((cluster.folder / f"sessions-{number}.log").read_text()[-1000:])
         held = reports.held.total()
         found: dict[str, object] = {"lost": plan.members - held, "held_per_node": held // len(pids)}
         found["lost_by"] = dict(reports.lost)
+        found["reconnects"] = reports.reconnects.total()
         if len(reports.ack_ms) > 1:
             percentiles = quantiles(reports.ack_ms, n=100)
             grown_mb = sum(map(rss_mb, pids)) - before_mb
@@ -148,14 +164,21 @@ async def start_generators(
         generator = await spawn(
             *build_command(system, "sessions"),
             *(str(first), str(last - first), str(ceil(plan.streams / processes))),
-            *(str(plan.members / JOINING_PER_S), str(plan.lease_ms / 1000)),
+            *(str(plan.joining_s), str(plan.lease_ms / 1000)),
             log=cluster.folder / f"sessions-{number}.log",
             pipe=True,
             endpoints=cluster.endpoints,
+            variables=client_variables(cluster),
         )
         assert generator.stdout is not None
         stack.push_async_callback(generator.wait)
-        stack.callback(generator.kill)
+        stack.callback(_kill, generator)
+        reports.generators.append(generator)
         reader = asyncio.create_task(reports.read(number, generator.stdout))
         stack.callback(reader.cancel)
     return reports
+
+
+def _kill(process: asyncio.subprocess.Process) -> None:
+    if process.returncode is None:
+        process.kill()

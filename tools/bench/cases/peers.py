@@ -9,21 +9,16 @@ role. That setting is searched for first; --times fixes coord's. The run include
 `postgres` if `patroni` is among the peers.
 """
 
-import os
-import platform
-import time
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from functools import partial
-from pathlib import Path
 
 from coord.errors import Unavailable
 from tools.bench.cases import members, scale
 from tools.bench.cluster import MemberGroup
 from tools.bench.kills import find_failure, find_smallest_stable, measure_failover_ms
-from tools.bench.load import measure_heartbeats, measure_writes
-from tools.bench.process_stats import rss_mb
-from tools.bench.programs import build_client_command
+from tools.bench.load import measure_start_and_writes
+from tools.bench.machine import describe_machine
 from tools.bench.report import POSTGRES, SCALE, Samples, print_progress
 from tools.bench.report import format_table as format_table
 from tools.bench.systems.base import PeerCluster
@@ -32,6 +27,7 @@ from tools.bench.systems.registry import (
     PEER_CLUSTERS,
     System,
     configure_coord,
+    configure_for_load,
     configure_peer,
     install_peers,
 )
@@ -40,6 +36,7 @@ from tools.bench.timing import CANDIDATES, DEFAULT_TIMING, Timing
 PATRONI = "patroni"
 WITNESSED = "coord, agent"
 """The recommended setup: default timing, and an agent on the primary's host."""
+HEARTBEAT_COSTS = ("cpu_ms_per_heartbeat", "kib_per_member", "lost")
 KILLS = {"failover_ms": False, "failover_leader_ms": True}
 """For each result, whether the cluster leader is killed together with the primary."""
 
@@ -81,27 +78,15 @@ async def compare_loads(
     seconds: float,
 ) -> None:
     """Load one system at a time, because each needs the whole machine. Repeat `rounds` times."""
-    systems = {COORD: configure_coord(DEFAULT_TIMING)} | {
-        name: configure_peer(peer, peer.default_timing)
-        for name, peer in peer_clusters.items()
-        if peer.has_load_generators
-    }
+    systems = configure_for_load(peer_clusters, configure_coord(DEFAULT_TIMING), tls=False)
+    plan = members.Plan(1000, 1000, seconds, members.LEASE_MS)
     for _ in range(rounds):
         for name, system in systems.items():
-            heartbeats, writes = (
-                build_client_command(name, one) for one in ("heartbeats", "writes")
-            )
-            started_s = time.monotonic()
-            async with system.start_nodes() as cluster:
-                samples[name].add({"start_s": time.monotonic() - started_s})
-                pids = [node.process.pid for node in cluster.running if node.process]
-                samples[name].add({"idle_mb": sum(map(rss_mb, pids))})
-                samples[name].add(await measure_writes(cluster, writes))
-            # Use new nodes: the members would reuse the memory that the watchers freed.
-            async with system.start_nodes() as cluster:
-                samples[name].add(
-                    (await measure_heartbeats(cluster, heartbeats, seconds))._asdict()
-                )
+            samples[name].add(await measure_start_and_writes(name, system))
+        # Use new nodes: the members would reuse the memory that the watchers freed.
+        for name, found in (await members.compare(plan, peer_clusters)).items():
+            costs = {key: found.get(key) for key in HEARTBEAT_COSTS}
+            samples[name].add({k: v for k, v in costs.items() if isinstance(v, int | float)})
 
 
 async def measure(
@@ -146,11 +131,3 @@ async def measure(
 
         measurements[POSTGRES] = await postgres.measure(quick)
     return measurements
-
-
-def describe_machine() -> str:
-    lines = Path("/proc/cpuinfo").read_text().splitlines()
-    models = [line.partition(": ")[2] for line in lines if line.startswith("model name")]
-    model = models[0] if models else platform.machine()
-    linux = platform.release().partition("-")[0]
-    return f"{os.cpu_count()} cores of {model}, Linux {linux}, Python {platform.python_version()}"

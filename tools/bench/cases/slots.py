@@ -12,7 +12,7 @@ import grpc.aio
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, member_pb2, member_pb2_grpc
 from tools.bench.cluster import GROUP, TIMEOUT_S, start_cluster
-from tools.bench.systems.coord.heartbeats import OPTIONS
+from tools.bench.generators.grpc_client import OPTIONS
 
 SLOTS, MEMBERS = 10_000, 100
 LEASE_MS = 3000
@@ -66,8 +66,9 @@ async def wait_until_assigned(owners: list[Owner], slots: int) -> None:
             await asyncio.sleep(0.01)
 
 
-async def measure(quick: bool) -> dict[str, float]:
+async def measure(quick: bool, rounds: int = 0) -> dict[str, float]:
     worst_ms, entries = 0.0, 0
+    rounds = min(rounds or (2 if quick else 10), MEMBERS - 1)
     async with start_cluster(LEASE_MS) as cluster:
         owners = [
             Owner(cluster.endpoints[number % 3], f"member-{number}") for number in range(MEMBERS)
@@ -90,7 +91,7 @@ async def measure(quick: bool) -> dict[str, float]:
                 )
             )
             await wait_until_assigned(owners, SLOTS)
-            for _ in range(2 if quick else 10):
+            for _ in range(rounds):
                 dead = owners.pop()
                 tasks.pop(dead.name).cancel()
                 await wait_until_assigned(owners, SLOTS)
@@ -111,6 +112,7 @@ async def measure(quick: bool) -> dict[str, float]:
     return {
         "slots": SLOTS,
         "members": MEMBERS,
+        "n": rounds,
         "entries": entries,
         "told_worst_ms": round(worst_ms, 1),
     }

@@ -8,10 +8,10 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from tools.bench.cluster import GROUP, start_group
 
 
-async def measure(quick: bool) -> dict[str, float]:
+async def measure(quick: bool, rounds: int = 0) -> dict[str, float]:
     gaps_ms = []
     async with start_group() as group:
-        for _ in range(10 if quick else 50):
+        for _ in range(rounds or (10 if quick else 50)):
             old = await group.wait_until_healthy()
             async with grpc.aio.insecure_channel(group.cluster.endpoints[0]) as channel:
                 await admin_pb2_grpc.AdminServiceStub(channel).Switchover(

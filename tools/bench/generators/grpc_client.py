@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -10,7 +9,6 @@ import grpc
 import grpc.aio
 
 from coord.client.channel import metadata_for
-from tools.bench.generators.sessions import Connection, Stats
 
 OPTIONS = (
     # Otherwise all channels to one node share a connection.
@@ -49,46 +47,3 @@ async def write_all(
     with suppress(grpc.aio.BaseError, asyncio.InvalidStateError):
         while True:
             await call.write(await unsent.get())
-
-
-class GrpcConnection(Connection):
-    """One bidirectional stream that lasts as long as its connection."""
-
-    path: str
-
-    def __init__(self, stats: Stats, numbers: Sequence[int]) -> None:
-        super().__init__(stats, numbers)
-        # A lease has three heartbeats, of at most one message for each member.
-        self._unsent: asyncio.Queue[bytes] = asyncio.Queue(5 * len(numbers))
-
-    async def join(self, channel: grpc.aio.Channel) -> None:
-        raise NotImplementedError
-
-    def handle(self, message: bytes) -> None:
-        raise NotImplementedError
-
-    def send(self, message: bytes) -> None:
-        try:
-            self._unsent.put_nowait(message)
-        except asyncio.QueueFull:
-            self.lose("too many unsent messages")
-
-    async def serve(self, address: str) -> None:
-        async with open_channel(address) as channel:
-            call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(self.path)()
-            writing = asyncio.create_task(write_all(call, self._unsent))
-            joining = asyncio.create_task(self._join(channel))
-            try:
-                async for message in call:
-                    self.handle(message)
-            except grpc.aio.AioRpcError as error:
-                self.lose(f"the stream failed: {error.code().name}")
-            finally:
-                writing.cancel()
-                joining.cancel()
-
-    async def _join(self, channel: grpc.aio.Channel) -> None:
-        try:
-            await self.join(channel)
-        except grpc.aio.AioRpcError as error:
-            self.lose(f"joining failed: {error.code().name}")

@@ -1,7 +1,8 @@
 """The base of every system's `sessions` generator: members that only send heartbeats.
 
-It decides when they connect, when they send heartbeats and when they count as lost. They never
-retry.
+It decides when they connect and when they send heartbeats. A broken connection is replaced by one
+to the next node, and the members keep their sessions. Each system supplies the pauses, the repeats
+and the end of a lease as its real client has them.
 """
 
 import asyncio
@@ -11,9 +12,12 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from itertools import count
 
 SAMPLES_MAX = 2000
 """Ack latencies per output line, whose length the reader limits. Larger sets are sampled."""
+FIRST_ACK_S = 5.0
+"""The least time that a new member waits for its first ack, as in etcd's client."""
 
 
 class Stats:
@@ -21,7 +25,7 @@ class Stats:
 
     def __init__(self, lease_s: float) -> None:
         self.lease_s = lease_s
-        self.held = self.acks = 0
+        self.held = self.acks = self.reconnects = 0
         self.lost: Counter[str] = Counter()
         """By reason."""
         self.ack_ms: list[float] = []
@@ -30,72 +34,99 @@ class Stats:
         while True:
             ack_ms, self.ack_ms = self.ack_ms[:: 1 + len(self.ack_ms) // SAMPLES_MAX], []
             line = {"held": self.held, "acks": self.acks, "ack_ms": ack_ms, "lost": self.lost}
-            print(json.dumps(line), flush=True)
+            print(json.dumps(line | {"reconnects": self.reconnects}), flush=True)
             self.lost.clear()
             await asyncio.sleep(0.1)
 
 
 class Connection:
-    """A connection for the members with these numbers.
+    """A client with the members of these numbers.
 
-    They count as lost when it ends, or when their lease expires by the local clock, even if the
-    nodes still consider them alive.
+    A member is lost when a node says so or its lease ends by the local clock. It does not rejoin.
     """
 
     def __init__(self, stats: Stats, numbers: Sequence[int]) -> None:
         self.stats, self.numbers = stats, numbers
         self.loop = asyncio.get_running_loop()
-        self.lost = False
-        self._opened = 0
+        self.deadlines: dict[int, float] = {}
+        """When the lease of each live member ends."""
+        self.joined: set[int] = set()
+        """Includes the lost members."""
+        self.acked_s: dict[int, float] = {}
+        """When each member's last acknowledged heartbeat was sent."""
+        self._failures = 0
+        self._tasks: list[asyncio.Task[None]] = []
 
     async def serve(self, address: str) -> None:
-        """Connects, lets the members join, and handles replies until the connection ends."""
+        """Connects, opens or resumes the sessions, and handles replies until disconnected."""
         raise NotImplementedError
 
     def send_heartbeats(self) -> None:
-        """Sends a heartbeat for each member that has joined."""
+        """Sends a heartbeat for each live member, if there is a connection."""
         raise NotImplementedError
 
-    def start(self, address: str) -> None:
-        self._serving = self.loop.create_task(self._run(address))
+    def backoff_s(self, failures: int) -> float:
+        """The pause after this many connections in a row ended without a renewal."""
+        raise NotImplementedError
 
-    def opened(self) -> None:
-        """Counts a member that has joined."""
-        if self.lost:
+    def start(self, addresses: Sequence[str]) -> None:
+        """Keeps a connection to one of these nodes, starting with the first."""
+        self.addresses = addresses
+        self._tasks.append(self.loop.create_task(self._stay_connected(addresses)))
+
+    def opened(self, number: int) -> None:
+        if number in self.joined:
             return
+        self.joined.add(number)
+        self.deadlines[number] = time.monotonic() + max(self.stats.lease_s, FIRST_ACK_S)
         self.stats.held += 1
-        self._opened += 1
-        if self._opened == 1:
-            self._renewed_s = time.monotonic()
-            self._tick(self._renewed_s)
+        if len(self.joined) == 1:
+            self._tick(time.monotonic())
 
-    def renewed(self, sent_s: float) -> None:
-        self.stats.ack_ms.append(round(1000 * (time.monotonic() - sent_s), 1))
-        if self._check_lease():
-            self._renewed_s = max(self._renewed_s, sent_s)
-
-    def lose(self, reason: str) -> None:
-        if not self.lost:
-            self.lost = True
-            self.stats.held -= self._opened
-            self.stats.lost[reason] += len(self.numbers)
-            self._serving.cancel()
-
-    async def _run(self, address: str) -> None:
-        try:
-            await self.serve(address)
-        except Exception as error:
-            self.lose(f"connection lost: {error!r}")
+    def renewed(self, number: int, *, sent_s: float, lease_from_s: float) -> None:
+        """A heartbeat may be acknowledged twice. Only the first ack counts."""
+        deadline_s = self.deadlines.get(number)
+        if deadline_s is None or sent_s <= self.acked_s.get(number, 0):
+            return
+        self.acked_s[number] = sent_s
+        now_s, self._failures = time.monotonic(), 0
+        self.stats.acks += 1
+        self.stats.ack_ms.append(round(1000 * (now_s - sent_s), 1))
+        if now_s > deadline_s:
+            self.lose(number, "no ack within the lease")
         else:
-            self.lose("the node ended the stream")
+            self.deadlines[number] = lease_from_s + self.stats.lease_s
 
-    def _check_lease(self) -> bool:
-        if time.monotonic() > self._renewed_s + self.stats.lease_s:
-            self.lose("no ack within the lease")
-        return not self.lost
+    def lose(self, number: int, reason: str) -> None:
+        if self.deadlines.pop(number, None) is not None:
+            self.stats.held -= 1
+            self.stats.lost[reason] += 1
+
+    @property
+    def all_lost(self) -> bool:
+        return len(self.joined) == len(self.numbers) and not self.deadlines
+
+    async def _stay_connected(self, addresses: Sequence[str]) -> None:
+        for attempt in count():
+            try:
+                await self.serve(addresses[attempt % len(addresses)])
+            except (OSError, EOFError) as error:
+                print(f"connection lost: {error!r}", file=sys.stderr)
+            if self.all_lost:
+                return
+            self._failures += 1
+            self.stats.reconnects += 1
+            await asyncio.sleep(self.backoff_s(self._failures))
 
     def _tick(self, due_s: float) -> None:
-        if self._check_lease():
+        now_s = time.monotonic()
+        for number in [one for one, end_s in self.deadlines.items() if end_s < now_s]:
+            self.lose(number, "no ack within the lease")
+        for task in self._tasks:
+            if task.done() and not task.cancelled() and (error := task.exception()):
+                # A fault of this program must not count against the system.
+                sys.exit(f"the load generator failed: {error!r}")
+        if not self.all_lost:
             self.send_heartbeats()
             due_s += self.stats.lease_s / 3
             self.loop.call_later(due_s - time.monotonic(), self._tick, due_s)
@@ -104,7 +135,8 @@ class Connection:
 async def run_members(connection: Callable[[Stats, Sequence[int]], Connection]) -> None:
     """Start the members and print their counts ten times a second.
 
-    Arguments: FIRST MEMBERS STREAMS JOINING_S LEASE_S. The nodes are in COORD_ENDPOINTS.
+    Arguments: FIRST MEMBERS STREAMS JOINING_S LEASE_S. The nodes are in COORD_ENDPOINTS. With
+    COORD_CA, connections use TLS.
     """
     first, members, streams = map(int, sys.argv[1:4])
     joining_s, lease_s = map(float, sys.argv[4:6])
@@ -117,5 +149,6 @@ async def run_members(connection: Callable[[Stats, Sequence[int]], Connection]) 
         # Stagger the connections, so that heartbeats are spread evenly from the start.
         await asyncio.sleep(started_s + joining_s * number / streams - loop.time())
         connections.append(connection(stats, range(first + number, first + members, streams)))
-        connections[-1].start(addresses[number % len(addresses)])
+        node = number % len(addresses)
+        connections[-1].start(addresses[node:] + addresses[:node])
     await reporting

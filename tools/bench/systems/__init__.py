@@ -4,7 +4,6 @@ Where they apply, modules have the same name in each package:
 
 cluster     starts the system's nodes and finds their leader
 member      one election candidate in its own process, so that it can be killed
-heartbeats  1,000 members that only send heartbeats, for the `peers` benchmark
-sessions    any number of such members, on shared connections too, for `members` and `scale`
+sessions    many members that only send heartbeats, on shared connections too
 writes      small writes and their watchers
 """

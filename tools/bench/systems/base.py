@@ -10,15 +10,13 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import ClassVar, NamedTuple
 
 from coord.daemon.local import POLL_S, START_S, LocalCluster, LocalNode, spawn
 from coord.errors import Unavailable
 from tools.bench.cluster import GROUP, MemberGroup
-from tools.bench.programs import CLIENTS, ROOT, build_client_command
+from tools.bench.programs import CLIENTS, ROOT, UNPACKED, build_client_command, unpack
 
-UNPACKED = ROOT / ".venv/peers/debian"
 LIBRARIES = ("aetcd", "kazoo", "redis")
 """The commonly used client libraries, from PyPI."""
 
@@ -36,7 +34,7 @@ class PeerCluster(LocalCluster):
     name: ClassVar[str]
     """Its package in tools.bench.systems."""
     unpacked_packages: ClassVar[tuple[str, ...]] = ()
-    """Debian packages to unpack into .venv. Installing them would enable and start a service."""
+    """Debian packages to unpack only. Installing them would enable and start a service."""
     system_packages: ClassVar[tuple[str, ...]] = ()
     """Debian packages to install. They must not contain a service."""
     program: ClassVar[str]
@@ -50,6 +48,8 @@ class PeerCluster(LocalCluster):
     default_timing: ClassVar[PeerTiming]
     """The setting for all other benchmarks. Short timers cost CPU and cause elections under
     load."""
+    shipped_timing: ClassVar[PeerTiming]
+    """What a user gets who changes nothing in the server and its usual client."""
     when_partitioned: ClassVar[str]
     """What a primary does when it is partitioned from all nodes."""
     has_load_generators: ClassVar[bool] = True
@@ -68,6 +68,10 @@ class PeerCluster(LocalCluster):
         """Return the executable's path, or its bare name if it is not installed."""
         unpacked = UNPACKED / "usr/bin" / cls.program
         return shutil.which(cls.program) or shutil.which(unpacked) or cls.program
+
+    @classmethod
+    def upgrade(cls) -> None:
+        """Get a newer version if the installed one is too old to compare with."""
 
     def command(self, node: LocalNode) -> Sequence[str]:
         """Return a node's arguments, and write its configuration file if it needs one."""
@@ -109,6 +113,9 @@ class PeerCluster(LocalCluster):
 class PeerMemberGroup(MemberGroup):
     """Members of another system. Each reports by itself that it has joined."""
 
+    settle_poll_s = 0.5
+    """Asking the sentinels starts six processes."""
+
     def member_command(self, name: str) -> Sequence[str]:
         assert isinstance(self.cluster, PeerCluster)
         return self.cluster.member_command(name)
@@ -132,6 +139,8 @@ def install(peer_clusters: Sequence[type[PeerCluster]]) -> None:
         pip = (CLIENTS / "bin/python", "-m", "pip", "install", "--quiet", *LIBRARIES)
         subprocess.run(pip, check=True, stdout=sys.stderr)
         (CLIENTS / "installed").touch()
+    for peer in peer_clusters:
+        peer.upgrade()
     missing = [peer for peer in peer_clusters if not peer.is_installed()]
     for peer in missing:
         if peer.system_packages:
@@ -143,15 +152,3 @@ def install(peer_clusters: Sequence[type[PeerCluster]]) -> None:
         if not peer.is_installed():
             packages = " ".join(sorted({*peer.system_packages, *peer.unpacked_packages}))
             raise Unavailable(f"{peer.name} is missing: install it (on Debian: {packages})")
-
-
-def unpack(packages: Sequence[str], target: Path) -> None:
-    """Download and extract Debian packages. Their maintainer scripts do not run."""
-    print(f"unpacking {' '.join(packages)} into {target} ...", file=sys.stderr)
-    target.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory() as downloads:
-        download = ("apt-get", "-qq", "download", *packages)
-        if subprocess.run(download, cwd=downloads, stdout=sys.stderr).returncode:
-            raise Unavailable(f"cannot download {' '.join(packages)}: run `apt-get update` as root")
-        for archive in Path(downloads).glob("*.deb"):
-            subprocess.run(("dpkg-deb", "--extract", archive, target), check=True)

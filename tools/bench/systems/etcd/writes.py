@@ -4,6 +4,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import grpc.aio
 from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
@@ -11,6 +12,7 @@ from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 from tools.bench.generators.writes import run_benchmark
 
 KEY = b"load"
+CA = Path(os.environ["COORD_CA"]).read_bytes() if "COORD_CA" in os.environ else None
 
 
 class EtcdStore:
@@ -38,7 +40,10 @@ class EtcdStore:
 @asynccontextmanager
 async def open_store() -> AsyncIterator[EtcdStore]:
     channels = [
-        grpc.aio.insecure_channel(address) for address in os.environ["COORD_ENDPOINTS"].split(",")
+        grpc.aio.secure_channel(address, grpc.ssl_channel_credentials(CA))
+        if CA
+        else grpc.aio.insecure_channel(address)
+        for address in os.environ["COORD_ENDPOINTS"].split(",")
     ]
     try:
         yield EtcdStore(channels)

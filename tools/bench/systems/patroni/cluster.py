@@ -1,8 +1,4 @@
-"""Three PostgreSQL servers under Patroni and etcd, to compare with coord's PostgreSQL driver.
-
-The ttl of 20 s is the shortest that Patroni accepts with its default loop_wait of 10 s: ttl must be
-at least loop_wait + 2 * retry_timeout.
-"""
+"""Three PostgreSQL servers under Patroni and etcd, to compare with coord's PostgreSQL driver."""
 
 import asyncio
 import json
@@ -13,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
@@ -22,14 +19,17 @@ import psycopg
 
 from coord.daemon.local import LOOPBACK, spawn
 from coord.errors import Unavailable
-from tools.bench.programs import ROOT
+from tools.bench.programs import PEERS
 from tools.bench.systems import base
 from tools.bench.systems.etcd.cluster import Etcd
 
-VENV = ROOT / ".venv/peers/patroni"
+VENV = PEERS / "patroni"
 MEMBERS = ("db-1", "db-2", "db-3")
 PASSWORD = "only-for-this-measurement"
-SETTINGS = {"ttl": 20, "loop_wait": 10, "retry_timeout": 5}
+DEFAULTS = {"ttl": 30, "loop_wait": 10, "retry_timeout": 10}
+TUNED = {"ttl": 20, "loop_wait": 1, "retry_timeout": 9}
+"""The shortest loop_wait and ttl: Patroni raises a shorter ttl to 20. The retry_timeout is the
+longest that loop_wait + 2 * retry_timeout <= ttl allows."""
 TIMEOUT_S = 180.0
 
 
@@ -48,8 +48,8 @@ def install() -> None:
 class PatroniGroup:
     """Three Patroni instances on a three-node etcd. Entering waits until both standbys stream."""
 
-    def __init__(self, programs: Path) -> None:
-        self._programs = programs
+    def __init__(self, programs: Path, settings: Mapping[str, int]) -> None:
+        self._programs, self._settings = programs, settings
         self.folder = Path(tempfile.mkdtemp(prefix="coord-patroni-"))
         self.folder.chmod(0o755)
         self.cluster = Etcd(self.folder / "etcd", Etcd.default_timing)
@@ -104,7 +104,7 @@ class PatroniGroup:
             "restapi": {"listen": rest, "connect_address": rest},
             "etcd3": {"hosts": self.cluster.endpoints},
             "bootstrap": {
-                "dcs": {**SETTINGS, "postgresql": {"use_pg_rewind": True, "use_slots": True}},
+                "dcs": {**self._settings, "postgresql": {"use_pg_rewind": True, "use_slots": True}},
                 "initdb": [{"encoding": "UTF8"}, "data-checksums"],
             },
             "postgresql": {
@@ -144,7 +144,7 @@ class PatroniGroup:
                             )
                             if await cursor.fetchone() == (2,):
                                 return name
-                await asyncio.sleep(0.2)
+                await asyncio.sleep(1)
 
     def server_pid(self, name: str) -> int:
         return int((self.folder / name / "data/postmaster.pid").read_text().split()[0])

@@ -27,6 +27,7 @@ class Sentinel(PeerCluster):
     candidates = tuple(PeerTiming(ms, FAILOVER_TIMEOUT_MS) for ms in (50, 100, 200, 300, 500, 1000))
     """The shortest is half a tick: Sentinel checks its servers ten times a second."""
     default_timing = PeerTiming(3000, FAILOVER_TIMEOUT_MS)
+    shipped_timing = PeerTiming(30_000, 180_000)
     when_partitioned = "stays primary (split brain)"
     timer = "failover-timeout {} ms"
     has_load_generators = False

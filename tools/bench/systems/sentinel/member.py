@@ -15,6 +15,8 @@ from tools.bench.generators.members import parse_arguments, print_event
 
 HOST = "127.0.0.1"
 POLL_S = 0.005
+POLLS_PER_LEASE = 200
+"""With a long lease, polling less often saves CPU and adds at most 0.5 % to a failover."""
 PR_SET_PDEATHSIG = 1
 
 
@@ -54,7 +56,7 @@ def main() -> None:
         if role != before and (role == b"master" or rest[2:3] == [b"connected"]):
             print_event("joined" if role == b"slave" else "promoted")
             before = role
-        time.sleep(POLL_S)
+        time.sleep(max(POLL_S, args.lease_s / POLLS_PER_LEASE))
 
 
 if __name__ == "__main__":

@@ -21,6 +21,8 @@ class ZooKeeper(PeerCluster):
         PeerTiming(ms, TICK_MS) for ms in (400, 600, 800, 1000, 1250, 1500, 2000, 3000, 5000)
     )
     default_timing = PeerTiming(3000, 1000)
+    shipped_timing = PeerTiming(10_000, 2000)
+    """kazoo's session timeout, and the tick of zoo_sample.cfg."""
     when_partitioned = "steps down if the client checks its clock"
     timer = "tick {} ms"
 

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, suppress
 from itertools import count
 
 from tools.bench.generators.writes import run_benchmark
-from tools.bench.systems.zookeeper.heartbeats import PING, encode_connect, read_reply
+from tools.bench.systems.zookeeper.wire import PING, encode_connect, read_reply
 
 PATH = struct.pack(">i5s", 5, b"/load")
 DATA = struct.pack(">i50x", 50)

@@ -1,0 +1,73 @@
+"""`scripts/bench all` keeps its results, and publishes only those of a full run."""
+
+import json
+import shutil
+
+import pytest
+
+from coord.errors import ConfigError
+from tools.bench.cases.all import prepare, run_part
+from tools.bench.programs import ROOT
+from tools.bench.publish.pages import PAGE, render
+from tools.bench.publish.parts import Part, load_records, save_record
+from tools.bench.systems.etcd import install
+
+
+def make_record(results, *, quick=False, etcd="3.5.16"):
+    context = {"date": "2026-01-01", "commit": "abc", "machine": "two cores", "quick": quick}
+    run = {"command": "idle", "took_s": 1, "cpu_busy_percent": 5, "versions": {"etcd": etcd}}
+    return context | run | {"results": results}
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    root = tmp_path / "checkout"
+    (root / "docs").mkdir(parents=True)
+    for page in (PAGE, "README.md"):
+        shutil.copy(ROOT / page, root / page)
+    return root
+
+
+def test_a_partial_run_is_rendered_with_its_gaps_and_an_outdated_etcd(checkout, tmp_path):
+    records = {"idle": make_record({"cpu_percent": 2.5, "rss_mb": 71}, etcd="3.4.23")}
+    text = render(records, tmp_path, checkout).read_text()
+    assert "| 2.5 % of a core | 71 MB |" in text
+    assert "| failed requests | not measured |" in text
+    assert "this etcd is outdated" in text
+    assert render(records, tmp_path, checkout).read_text() == text
+    assert json.loads((checkout / "docs/performance.json").read_text()) == records
+
+
+def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tmp_path):
+    before = (checkout / PAGE).read_text()
+    assert render({"idle": make_record({}, quick=True)}, tmp_path, checkout) == tmp_path / PAGE
+    assert (checkout / PAGE).read_text() == before
+    save_record(tmp_path, "idle", make_record({}))
+    with pytest.raises(ConfigError, match="would overwrite"):
+        prepare(tmp_path, quick=True)
+
+
+async def test_a_failing_part_keeps_its_earlier_result(tmp_path):
+    earlier = make_record({"rss_mb": 71})
+    save_record(tmp_path, "idle", earlier)
+    assert not await run_part(Part("idle", "idle --members 1", 1), tmp_path, {"quick": False}, 0)
+    assert load_records(tmp_path) == {"idle": earlier}
+    assert "does not accept --members" in (tmp_path / "idle.log").read_text()
+
+
+def test_the_newest_etcd_is_chosen(tmp_path, monkeypatch):
+    for folder, version in (
+        ("path", "3.4.23"),
+        ("usr/bin", "3.10.0"),
+        ("trixie/usr/bin", "3.5.16"),
+    ):
+        program = tmp_path / folder / "etcd"
+        program.parent.mkdir(parents=True)
+        program.write_text(f"#!/bin/sh\necho etcd Version: {version}\n")
+        program.chmod(0o755)
+    monkeypatch.setattr(install, "UNPACKED", tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path / "path"))
+    monkeypatch.delenv("ETCD_BIN", raising=False)
+    assert str(install.find_newest()) == str(tmp_path / "usr/bin/etcd")
+    monkeypatch.setenv("ETCD_BIN", str(tmp_path / "path"))
+    assert install.is_outdated()

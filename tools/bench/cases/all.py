@@ -1,0 +1,110 @@
+"""Everything in docs/performance.md, as one run (25 minutes).
+
+Each part writes its result and its log to --out as soon as it ends. A part that fails keeps its
+earlier result, and --only repeats it. At the end the tables and plots in docs/ are rewritten from
+all results in that directory. Results of --quick are rendered into that directory instead.
+"""
+
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from coord.daemon.local import spawn
+from coord.errors import ConfigError
+from tools.bench import machine
+from tools.bench.process_stats import MachineLoad
+from tools.bench.publish.pages import render
+from tools.bench.publish.parts import PARTS, STAGES, Part, load_records, save_record
+from tools.bench.report import print_progress
+from tools.bench.systems.patroni import cluster as patroni
+from tools.bench.systems.registry import PEER_CLUSTERS, install_peers
+
+CLEANUP_S = 40.0
+"""For a part to stop its servers. PostgreSQL's would outlive a SIGKILL."""
+
+
+async def measure(quick: bool, out: Path | None = None, only: str = "") -> dict[str, object]:
+    if out is None:
+        raise ConfigError("name a directory for the results with --out")
+    chosen = set(only.split(",")) - {"none"} if only else set(PARTS)
+    if unknown := chosen - PARTS.keys():
+        raise ConfigError(f"unknown part: {', '.join(unknown)}; choose from {', '.join(PARTS)}")
+    context = prepare(out, quick=quick and bool(chosen))
+    succeeded: dict[str, bool] = {}
+    for stage in STAGES:
+        parts = [part for part in stage if part.name in chosen]
+        async with asyncio.TaskGroup() as group:
+            tasks = {
+                part.name: group.create_task(
+                    run_part(part, out, context, 0 if quick or len(parts) == 1 else part.delay_s)
+                )
+                for part in parts
+            }
+        succeeded |= {name: task.result() for name, task in tasks.items()}
+    records = load_records(out)
+    return {
+        "failed_parts": [name for name, success in succeeded.items() if not success],
+        "missing_parts": [name for name in PARTS if name not in records],
+        "page": str(render(records, out) or "none"),
+    }
+
+
+def prepare(out: Path, *, quick: bool) -> dict[str, Any]:
+    """Install the other systems, and return what is recorded with every result."""
+    out.mkdir(parents=True, exist_ok=True)
+    if quick and not all(record["quick"] for record in load_records(out).values()):
+        raise ConfigError(f"--quick would overwrite full results in {out}: use another directory")
+    install_peers(",".join(PEER_CLUSTERS), *PEER_CLUSTERS)
+    patroni.install()
+    context = {
+        "quick": quick,
+        "date": datetime.now(UTC).date().isoformat(),
+        "commit": machine.describe_commit(),
+        "machine": f"{machine.describe_machine()}, {machine.memory_gib()} GiB of memory",
+        "versions": machine.list_versions(),
+    }
+    print_progress(json.dumps(context))
+    return context
+
+
+async def run_part(part: Part, out: Path, context: Mapping[str, Any], delay_s: float) -> bool:
+    await asyncio.sleep(delay_s)
+    arguments, log = part.arguments(quick=context["quick"]), out / f"{part.name}.log"
+    print_progress(f"{part.name}: started, normally takes {part.expected_s} s")
+    started_s, load, output = time.monotonic(), MachineLoad(), b""
+    command = (sys.executable, "-m", "tools.bench", *arguments, "--json")
+    process = await spawn(*command, log=log, pipe=True)
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(120 + 1.5 * part.expected_s):
+                output, _ = await process.communicate()
+    finally:
+        await stop(process)
+    took_s = round(time.monotonic() - started_s)
+    if not output:
+        print_progress(f"{part.name}: FAILED after {took_s} s; see {log}")
+        return False
+    record = {
+        **context,
+        "command": " ".join(arguments),
+        "took_s": took_s,
+        "cpu_busy_percent": round(load.percent()),
+        "results": json.loads(output.splitlines()[-1]),
+    }
+    save_record(out, part.name, record)
+    print_progress(f"{part.name}: done in {took_s} s, CPU {record['cpu_busy_percent']} % busy")
+    return True
+
+
+async def stop(process: asyncio.subprocess.Process) -> None:
+    for end in (process.terminate, process.kill):
+        if process.returncode is None:
+            end()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(process.wait(), CLEANUP_S)

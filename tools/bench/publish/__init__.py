@@ -1,0 +1,7 @@
+"""The run that docs/performance.md publishes.
+
+parts   the commands of that run, and which of them run together
+tables  their results as Markdown
+plots   their results as images
+pages   puts both into the documentation
+"""

@@ -1,0 +1,44 @@
+"""Rewrite the generated blocks of docs/performance.md and the README. Other text is kept."""
+
+import json
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from coord.errors import ConfigError
+from tools.bench.programs import ROOT
+from tools.bench.publish.parts import Records
+from tools.bench.publish.plots import PLOTS
+from tools.bench.publish.tables import MISSING, TABLES
+
+PAGE = "docs/performance.md"
+BLOCK = re.compile(r"^<!-- bench: (\S+) -->$.*?^<!-- end -->$", re.M | re.S)
+
+
+def render(records: Records, out: Path, root: Path = ROOT) -> Path | None:
+    """Return the page. If any result is from a quick run, write copies below `out` instead."""
+    if not records:
+        return None
+    target = out if any(record["quick"] for record in records.values()) else root
+    (target / "docs/images").mkdir(parents=True, exist_ok=True)
+    blocks = {name: format_table(records) for name, format_table in TABLES.items()}
+    for name, plot in PLOTS.items():
+        blocks[name] = f"Plot: {MISSING}."
+        if figure := plot.draw(records):
+            image = f"images/{name.removesuffix('-plot')}.png"
+            figure.savefig(target / "docs" / image, dpi=110)
+            blocks[name] = f"![{plot.description}]({image})"
+    for page in (PAGE, "README.md"):
+        (target / page).write_text(fill_blocks((root / page).read_text(), blocks))
+    lines = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in records.items())
+    (target / PAGE).with_suffix(".json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    return target / PAGE
+
+
+def fill_blocks(text: str, blocks: Mapping[str, str]) -> str:
+    def fill(block: re.Match[str]) -> str:
+        if (name := block[1]) not in blocks:
+            raise ConfigError(f"unknown block '{name}'; choose from {', '.join(blocks)}")
+        return f"<!-- bench: {name} -->\n\n{blocks[name]}\n\n<!-- end -->"
+
+    return BLOCK.sub(fill, text)

@@ -1,0 +1,76 @@
+"""The parts of the published run. Each is one benchmark command, with a result file of its own."""
+
+import json
+from pathlib import Path
+from typing import Any, NamedTuple
+
+Records = dict[str, dict[str, Any]]
+"""By part: `results`, which the command printed, and how it was run."""
+
+
+class Part(NamedTuple):
+    name: str
+    command: str
+    expected_s: int
+    """On two idle cores."""
+    quick: str = ""
+    """Further arguments for --quick, which override those of `command`."""
+    delay_s: int = 0
+    """How long after the start of its stage it starts."""
+
+    def arguments(self, *, quick: bool) -> list[str]:
+        return [*self.command.split(), *(["--quick", *self.quick.split()] if quick else [])]
+
+
+SHORT = "--times 130,25,55,70"
+FEW = "--rounds 2"
+MANY = "--members 20000 --streams 200 --lease 10000"
+SMALL = "--members 60 --seconds 3"
+STAGES = (
+    (
+        Part("failovers", "failovers", 500),
+        Part("postgres", "postgres", 510),
+        Part("outage", "outage", 440, delay_s=60),
+    ),
+    (Part("writes", "writes --peers etcd,zookeeper", 90),),
+    (Part("writes-tls", "writes --peers etcd --tls", 55),),
+    (Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),),
+    (Part("members-tls", "members --peers etcd --tls --seconds 12", 45, SMALL),),
+    (
+        Part(
+            "members-20000",
+            f"members --peers etcd --tls {MANY} --seconds 20",
+            150,
+            "--members 600 --streams 6 --lease 3000 --seconds 3",
+        ),
+    ),
+    (
+        Part("failover-1s", "failover --rounds 15", 40, FEW),
+        Part("failover-leader-1s", "failover-leader --rounds 15", 50, FEW),
+        Part("leader-kill-1s", "leader-kill --rounds 15", 60, FEW),
+    ),
+    (Part("failover-130ms", f"failover {SHORT} --rounds 10", 15, FEW),),
+    (Part("failover-leader-130ms", f"failover-leader {SHORT} --rounds 10", 20, FEW),),
+    (Part("leader-kill-130ms", f"leader-kill {SHORT} --rounds 15", 30, FEW),),
+    (Part("witness", "witness", 30),),
+    (Part("switchover", "switchover --rounds 30", 20, FEW),),
+    (Part("slots", "slots --rounds 3", 15, FEW),),
+    (Part("commit", "commit --quick", 5),),
+    (Part("idle", "idle --quick", 15),),
+    (Part("overload", "overload --seconds 30", 50, "--members 40 --seconds 4"),),
+    (Part("growth", "growth", 70),),
+)
+"""The stages run one after another. Parts share a stage only if they mostly wait."""
+PARTS = {part.name: part for stage in STAGES for part in stage}
+
+
+def save_record(folder: Path, name: str, record: dict[str, Any]) -> None:
+    """Replace the part's earlier result in one step."""
+    temporary = folder / f"{name}.tmp"
+    temporary.write_text(json.dumps(record) + "\n")
+    temporary.replace(folder / f"{name}.json")
+
+
+def load_records(folder: Path) -> Records:
+    files = {name: folder / f"{name}.json" for name in PARTS}
+    return {name: json.loads(file.read_text()) for name, file in files.items() if file.exists()}

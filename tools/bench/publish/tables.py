@@ -1,0 +1,308 @@
+"""The tables of docs/performance.md and the README, by the name of their block."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from tools.bench.publish.parts import Records
+from tools.bench.report import TITLES, Row, format_number, format_rows
+from tools.bench.systems.etcd.install import OLDEST
+
+MISSING = "not measured"
+Result = Mapping[str, Any]
+
+
+def get(records: Records, part: str, *keys: str) -> Any:
+    """Return a value from a part's results, or {} if it is missing."""
+    found = records.get(part, {}).get("results", {})
+    for key in keys:
+        found = found.get(key, {})
+    return found
+
+
+def show(value: object, unit: str = "", scale: float = 1) -> str:
+    if not isinstance(value, int | float):
+        return MISSING
+    return f"{format_number(value * scale)} {unit}".strip()
+
+
+def show_seconds(result: Result, name: str) -> str:
+    """Format the median, the range and the number of samples."""
+    if name not in result:
+        return MISSING
+    scale = 0.001 if name.endswith("_ms") else 1
+    low, high = (format_number(one * scale) for one in result[f"{name}_spread"])
+    return f"{show(result[name], 's', scale)} ({low}-{high}, n={result[f'{name}_n']})"
+
+
+def format_setup(records: Records) -> str:
+    def distinct(key: str) -> str:
+        return "; ".join(dict.fromkeys(record[key] for record in records.values()))
+
+    versions = dict.fromkeys(pair for one in records.values() for pair in one["versions"].items())
+    outdated = any(
+        name == "etcd" and (not number[0].isdigit() or tuple(map(int, number.split("."))) < OLDEST)
+        for name, number in versions
+    )
+    lines = [
+        ["", "this run"],
+        ["date", distinct("date")],
+        ["commit", distinct("commit")],
+        ["machine", distinct("machine")],
+        ["versions", ", ".join(f"{name} {number}" for name, number in versions)],
+        ["one `fdatasync`, p50", show(get(records, "commit", "fdatasync_p50_ms"), "ms")],
+    ]
+    return format_rows([*lines, ["**warning**", "this etcd is outdated"]] if outdated else lines)
+
+
+def format_failovers(records: Records, setting: str) -> str:
+    events = ("primary killed", "primary and leader killed")
+    lines = [["system", "lease", "other settings", *events, "failed trials"]]
+    for name, one in get(records, "failovers", setting).items():
+        times = (show_seconds(one, key) for key in ("failover_ms", "failover_leader_ms"))
+        title = TITLES.get(name, name)
+        lines.append([title, one["lease"], one["settings"], *times, str(one["stuck"])])
+    return format_rows(lines)
+
+
+def show_times(result: Result, median: str = "median_ms", worst: str = "worst_ms") -> str:
+    if not result:
+        return MISSING
+    return f"{show(result[median], 'ms')} (worst {format_number(result[worst])}, n={result['n']})"
+
+
+def format_short_leases(records: Records) -> str:
+    lines = [["lease", "primary killed", "primary and leader killed", "leader killed: roles lost"]]
+    for suffix, lease in (("1s", "1 s"), ("130ms", "130 ms")):
+        kills = get(records, f"leader-kill-{suffix}")
+        times = (get(records, f"{part}-{suffix}") for part in ("failover", "failover-leader"))
+        lost = f"{kills['roles_lost']} in {kills['trials']} kills" if kills else MISSING
+        lines.append([lease, *map(show_times, times), lost])
+    return format_rows(lines)
+
+
+def format_handovers(records: Records) -> str:
+    slots = get(records, "slots")
+    reassigned = "worst {told_worst_ms:.0f} ms (n={n}); log entries: {entries}"
+    return format_rows(
+        [
+            ["event", "time"],
+            [
+                "The primary is killed and a witness reports it, lease 10 s",
+                show_times(get(records, "witness")),
+            ],
+            [
+                "A switchover: the gap without a primary",
+                show_times(get(records, "switchover"), "median_gap_ms", "worst_gap_ms"),
+            ],
+            [
+                "One of 100 members with 10,000 slots fails: from the decision until all new "
+                "owners know",
+                reassigned.format(**slots) if slots else MISSING,
+            ],
+        ]
+    )
+
+
+def postgres_setups(records: Records) -> dict[str, Result]:
+    """Return the results by title."""
+    return {
+        f"{'coord' if name.startswith('coord') else 'Patroni'}, {one['settings']}": one
+        for name, one in get(records, "postgres").items()
+        if isinstance(one, dict)
+    }
+
+
+def format_postgres(records: Records) -> str:
+    setups = postgres_setups(records)
+    times = {
+        "The primary's host is lost": "host_s",
+        "The primary's host and the coordinator's leader are lost": "host_leader_s",
+        "Only the server is killed": "server_s",
+    }
+    counts = {
+        "Only the coordinator's leader is killed: primaries replaced": "lost_of",
+        "Acknowledged payments lost, all trials": "lost_transactions",
+        "Failed trials": "stuck",
+    }
+    results = setups.values()
+    return format_rows(
+        [
+            ["event", *setups],
+            *(
+                [title, *(show_seconds(one, key) for one in results)]
+                for title, key in times.items()
+            ),
+            *([title, *(str(one[key]) for one in results)] for title, key in counts.items()),
+        ]
+    )
+
+
+def format_outage(records: Records) -> str:
+    rows = (
+        ("time without any node", "seconds", "s"),
+        ("failed requests", "failed_requests", ""),
+        ("term changes", "term_changes", ""),
+        ("overlaps of two primaries", "overlaps", ""),
+        ("requests to the service", "service_requests", ""),
+        ("requests to PostgreSQL", "postgres_requests", ""),
+        ("acknowledged payments lost", "lost_transactions", ""),
+        ("a standby is cut off too: the service's last write", "cut_off_service_ms", "ms"),
+        ("a standby is cut off too: PostgreSQL's last commit", "cut_off_postgres_ms", "ms"),
+        ("ordinary failover with failsafe mode", "failover_ms", "ms"),
+        ("ordinary failover without it", "failover_without_ms", "ms"),
+        ("failovers of each kind", "failovers", ""),
+    )
+    lines = ([title, show(get(records, "outage", key), unit)] for title, key, unit in rows)
+    return format_rows([["result", "value"], *lines])
+
+
+def format_by_system(
+    records: Records, heading: str, parts: Mapping[str, str], rows: Sequence[Row]
+) -> str:
+    """Format a line for each part and system. The best value of a part is bold."""
+    lines = [[heading, "system", *(row.title for row in rows)]]
+    for part, title in parts.items():
+        systems = {name: one for name, one in get(records, part).items() if isinstance(one, dict)}
+        columns = [row.format_cells(list(systems.values())) for row in rows]
+        for index, (name, *cells) in enumerate(zip(systems, *columns, strict=True)):
+            cells = [cell or MISSING for cell in cells]
+            lines.append(["" if index else title, TITLES.get(name, name), *cells])
+    return format_rows(lines)
+
+
+def format_heartbeats(records: Records) -> str:
+    parts = {
+        part: f"{one['members']:,}, {one['members'] // one['streams']} per connection, "
+        f"lease {one['lease_ms'] / 1000:g} s, {'TLS' if one['tls'] else 'no TLS'}"
+        for part in ("members-tls", "members", "members-20000")
+        if (one := get(records, part))
+    }
+    rows = (
+        Row("CPU per heartbeat", "cpu_ms_per_heartbeat", "ms"),
+        Row("memory per member", "kib_per_member", "KiB"),
+        Row("ack p50", "ack_p50_ms", "ms"),
+        Row("ack p99", "ack_p99_ms", "ms"),
+        Row("members lost", "lost"),
+        Row("reconnects", "reconnects"),
+    )
+    return format_by_system(records, "members", parts, rows)
+
+
+def format_writes(records: Records) -> str:
+    rows = (
+        Row("write p50", "write_p50_ms", "ms"),
+        Row("write p99", "write_p99_ms", "ms"),
+        Row("throughput", "writes_per_s", "/s", higher_is_better=True),
+        Row("all watchers notified", "told_ms", "ms"),
+        Row("cold start", "start_s", "s"),
+        Row("rounds", "write_p50_ms_n"),
+    )
+    return format_by_system(records, "", {"writes-tls": "TLS", "writes": "no TLS"}, rows)
+
+
+def format_overload(records: Records) -> str:
+    rows = (
+        ("duration of the reads", "seconds", "s"),
+        ("roles lost", "roles_lost", ""),
+        ("Raft elections", "raft_terms_passed", ""),
+        ("time until all members had renewed on a new connection", "reconnect_ms", "ms"),
+        ("largest growth of a node's memory", "rss_growth_mb", "MB"),
+        ("reads sent", "reads_offered_per_s", "/s"),
+        ("reads answered", "reads_answered_per_s", "/s"),
+        ("reads refused with `RESOURCE_EXHAUSTED`", "reads_refused_per_s", "/s"),
+    )
+    lines = ([title, show(get(records, "overload", key), unit)] for title, key, unit in rows)
+    return format_rows([["result", "value"], *lines])
+
+
+def format_idle(records: Records) -> str:
+    cpu, memory = get(records, "idle", "cpu_percent"), get(records, "idle", "rss_mb")
+    return format_rows([["CPU", "memory"], [show(cpu, "% of a core"), show(memory, "MB")]])
+
+
+GROWTH_ROWS = (
+    Row("CPU per heartbeat", "cpu_ms_per_heartbeat", "ms"),
+    Row("time to apply an entry", "apply_us", "µs"),
+    Row("time to write a snapshot", "snapshot_ms", "ms"),
+    Row("longest stall of the event loop", "stall_ms", "ms"),
+    Row("memory", "rss_mb", "MB"),
+    Row("memory per session, with its share of group and history", "kb_per_session", "KB"),
+    Row("restart", "restart_s", "s"),
+)
+
+
+def format_growth(records: Records) -> str:
+    sizes = get(records, "growth")
+    lines = (
+        [row.title, *(show(one[row.name], row.unit) for one in sizes.values())]
+        for row in GROWTH_ROWS
+    )
+    return format_rows([["sessions", *(f"{int(size):,}" for size in sizes)], *lines])
+
+
+def format_parts(records: Records) -> str:
+    lines = (
+        [name, f"`{one['command']}`", f"{one['took_s']} s", f"{one['cpu_busy_percent']} %"]
+        for name, one in records.items()
+    )
+    return format_rows([["part", "`./scripts/bench`", "took", "all cores busy"], *lines])
+
+
+def format_headline(records: Records) -> str:
+    def value(path: str, unit: str = "", scale: float = 1) -> str:
+        return show(get(records, *path.split(".")), unit, scale)
+
+    def compare(path: str, peers: Sequence[str], unit: str, scale: float = 1) -> list[str]:
+        own, *others = (value(path.format(name), unit, scale) for name in ("coord", *peers))
+        titles = (TITLES.get(name, name) for name in peers)
+        return [own, ", ".join(map("{} {}".format, titles, others))]
+
+    everyone, etcd = ("etcd", "zookeeper", "sentinel"), ("etcd",)
+    same = "failovers.same_lease.{}"
+    lease = get(records, "failovers", "same_lease", "coord", "lease") or MISSING
+    rows = {
+        f"failover after a crash, lease {lease} for all": compare(
+            f"{same}.failover_ms", everyone, "s", 0.001
+        ),
+        "the same, if the coordinator's leader fails too": compare(
+            f"{same}.failover_leader_ms", everyone, "s", 0.001
+        ),
+        "failover with each system's default lease": compare(
+            "failovers.defaults.{}.failover_ms", everyone, "s", 0.001
+        ),
+        "failover when the agent sees the crash": [value("witness.median_ms", "ms"), ""],
+        "switchover gap": [value("switchover.median_gap_ms", "ms"), ""],
+        "PostgreSQL's host is lost, lease 20 s for both": [
+            value("postgres.coord_same_lease.host_s", "s"),
+            f"tuned Patroni {value('postgres.patroni_tuned.host_s', 's')}",
+        ],
+        "the same, with default settings": compare("postgres.{}.host_s", ("patroni",), "s"),
+        f"failed requests in {value('outage.seconds', 's')} without nodes, in failsafe mode": [
+            value("outage.failed_requests"),
+            "",
+        ],
+        "CPU per heartbeat, 1,000 members, TLS": compare(
+            "members-tls.{}.cpu_ms_per_heartbeat", etcd, "ms"
+        ),
+        "write latency, TLS": compare("writes-tls.{}.write_p50_ms", etcd, "ms"),
+        "write throughput, TLS": compare("writes-tls.{}.writes_per_s", etcd, "/s"),
+    }
+    return format_rows([["", "coord", "others"], *([name, *row] for name, row in rows.items())])
+
+
+TABLES: Mapping[str, Callable[[Records], str]] = {
+    "setup": format_setup,
+    "same-lease": lambda records: format_failovers(records, "same_lease"),
+    "defaults": lambda records: format_failovers(records, "defaults"),
+    "short-leases": format_short_leases,
+    "handovers": format_handovers,
+    "postgres": format_postgres,
+    "outage": format_outage,
+    "heartbeats": format_heartbeats,
+    "writes": format_writes,
+    "overload": format_overload,
+    "idle": format_idle,
+    "growth": format_growth,
+    "parts": format_parts,
+    "headline": format_headline,
+}
