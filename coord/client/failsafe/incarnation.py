@@ -27,11 +27,18 @@ _sockets: WeakSet[socket.socket] = WeakSet()
 class Incarnation:
     """Holds the name until `release`."""
 
-    def __init__(self, cluster_id: str, group: str, member: str, rng: RandomSource) -> None:
-        self.name = rng.token(16).hex()
+    def __init__(
+        self, cluster_id: str, group: str, member: str, rng: RandomSource, inherited: str = ""
+    ) -> None:
+        """`inherited`: the `random_name` of a process that has exited and handed its session to
+        this one. No other process knows that name, so it needs no socket."""
+        self.name = self.random_name = inherited or rng.token(16).hex()
         self._socket: socket.socket | None = None
+        if inherited:
+            return
         with suppress(OSError):  # Not Linux, no /proc, or another process has the name.
             self.name = self._bind(f"{cluster_id}/{group}/{member}")
+            self.random_name = ""
 
     def _bind(self, member: str) -> str:
         # The bound socket keeps the namespace alive, so its number is not reused meanwhile.

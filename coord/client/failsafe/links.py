@@ -67,6 +67,8 @@ class Endpoint:
     """The advertised port; 0 if it is `listen_port`."""
     options: str = ""
     """The options that gave these addresses. A process with other options chooses anew."""
+    random_incarnation: str = ""
+    """The incarnation, if the kernel could not give one."""
 
 
 class Links(Protocol):
@@ -143,7 +145,8 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
             raise OSError(f"cannot listen on {target}: the port is in use") from None
         self._server = server
         await server.start()
-        self._incarnation = Incarnation(cluster_id, self._group, self._member, self._rng)
+        random = inherited.random_incarnation if inherited else ""
+        self._incarnation = Incarnation(cluster_id, self._group, self._member, self._rng, random)
         address = join_address(host, port or listen_port)
         return (
             Listener(self._incarnation.name, address, self._certificate),
@@ -155,6 +158,7 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
                 listen_port,
                 port,
                 options,
+                self._incarnation.random_name,
             ),
         )
 
