@@ -1,0 +1,122 @@
+"""A member's failsafe port and incarnation, without a cluster."""
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+
+import pytest
+
+import coord
+from coord.client.failsafe.addresses import Addresses, Choice
+from coord.client.failsafe.driver import FailsafeDriver
+from coord.client.failsafe.incarnation import Incarnation
+from coord.client.session import LeaseTracker
+from coord.client.stream import ChannelPool
+from coord.errors import InvalidArgument
+from coord.system import SystemClock, SystemRandomSource
+from tests.agent.conftest import eventually
+from tests.client.test_failsafe_tracker import VIEW
+
+NODES = ["127.0.0.1:7101"]
+BAD = ["10.0.0.1:0", "10.0.0.1:65536", "host:", ":7301", "http://host", "a b", "a." * 100, 7301]
+FORK = """
+import os, sys
+from coord.client.failsafe.incarnation import Incarnation
+from coord.system import SystemRandomSource
+
+held = Incarnation(sys.argv[1], "payments", "a", SystemRandomSource())
+if os.fork() == 0:
+    print(held.name, flush=True)
+    sys.stdin.read()
+"""
+
+
+@pytest.mark.parametrize("option", ["failsafe_address", "failsafe_listen"])
+@pytest.mark.parametrize("value", BAD, ids=lambda value: str(value)[:16])
+def test_a_bad_address_is_refused_at_once(option, value):
+    with pytest.raises(InvalidArgument, match=option):
+        coord.Member("payments", "a", endpoints=NODES, **{option: value})
+
+
+@pytest.mark.parametrize("value", ["*", "0.0.0.0:7301", "[::]:7301"])
+def test_a_wildcard_cannot_be_advertised(value):
+    with pytest.raises(InvalidArgument, match="pass that as failsafe_listen"):
+        coord.Member("payments", "a", endpoints=NODES, failsafe_address=value)
+
+
+@pytest.mark.parametrize(
+    ("advertised", "listen", "choice"),
+    [
+        ("", "", Choice("127.0.0.1", 0, "127.0.0.1", 0)),
+        ("127.0.0.2:7301", "", Choice("127.0.0.2", 7301, "127.0.0.2", 7301)),
+        ("", "127.0.0.2:7301", Choice("127.0.0.2", 0, "127.0.0.2", 7301)),
+        ("nat.test:1", "127.0.0.2:7301", Choice("nat.test", 1, "127.0.0.2", 7301)),
+    ],
+)
+async def test_each_address_defaults_to_the_other(advertised, listen, choice):
+    assert await Addresses(advertised, listen).choose(NODES) == choice
+
+
+def incarnation(cluster, member="a"):
+    return Incarnation(str(cluster), "payments", member, SystemRandomSource())
+
+
+def test_only_one_process_at_a_time_has_an_incarnation(tmp_path):
+    first, clone = incarnation(tmp_path), incarnation(tmp_path)
+    first.release()
+    other, restarted = incarnation(tmp_path, "b"), incarnation(tmp_path)
+    for held in (clone, other, restarted):
+        held.release()
+    assert restarted.name == first.name
+    assert len({first.name, clone.name, other.name}) == 3
+
+
+def test_a_forked_child_does_not_keep_the_incarnation(tmp_path):
+    program = [sys.executable, "-c", FORK, tmp_path]
+    with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        name = parent.stdout.readline().decode().strip()
+        parent.wait()
+        restarted = incarnation(tmp_path)
+        restarted.release()
+    assert restarted.name == name
+
+
+@pytest.mark.parametrize("delay_s", [0, 0.001, 0.003, 0.01])
+async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s):
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        address = probe.getsockname()
+    tracker, member = LeaseTracker(), f"m{os.getpid()}"
+    pool = ChannelPool(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
+
+    def start():
+        addresses = Addresses(f"127.0.0.1:{address[1]}")
+        driver = FailsafeDriver("payments", member, addresses, tracker, pool, lambda _: None)
+        set_view(driver, VIEW)
+        return driver
+
+    def set_view(driver, view):
+        tracker.failsafe.update(b"session", view, is_owner=False)
+        driver.follow_roles()
+
+    free = incarnation(VIEW.cluster_id, member)
+    free.release()
+    interrupted = start()
+    await asyncio.sleep(delay_s)
+    await interrupted.close()
+    socket.create_server(address).close()
+    driver = start()
+    for view in (None, VIEW) * 2:
+        set_view(driver, view)
+        if view:
+            assert (await eventually(lambda: tracker.failsafe.listener)).incarnation == free.name
+    await driver.close()
+    await pool.close()
+
+
+def test_members_of_other_groups_do_not_import_what_the_mode_needs():
+    program = "import sys, coord; coord.Member; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert "coord.client.aio" in modules
+    assert {"coord.config", "cryptography"}.isdisjoint(modules)
