@@ -190,6 +190,18 @@ def test_a_new_set_is_acknowledged_only_when_no_promise_of_the_old_set_counts():
     assert member.take(SendFailsafeReport)[-1].acknowledged == 6
 
 
+def test_a_new_set_is_acknowledged_although_every_acknowledgement_is_late(primary):
+    reports = []
+    for sent_ms in range(1_000, 5_000, 1_000):
+        primary.run_until(sent_ms)
+        heartbeat = primary.take(SendHeartbeat)[-1]
+        primary.run_until(sent_ms + 800)
+        primary.handle(primary.tracker.acked(primary.now, S1, heartbeat.sequence))
+        primary.roles({0: TERM}, version=6)
+        reports += primary.take(SendFailsafeReport)
+    assert reports[-1].acknowledged == 6
+
+
 def test_a_link_is_reported_after_a_lease_without_an_answer_and_when_it_is_back(primary):
     primary.connected, primary.agreeing = True, {B}
     primary.run_until(2_999)

@@ -10,8 +10,8 @@
    lease * (1 + drift).
 4. While a former primary may be running, a member takes up no grant before its promises have ended.
    An earlier process may have made one, so it also waits for one promise after it starts to listen.
-5. The owner acknowledges a new successor set only when its deadline no longer depends on promises,
-   because those came from the old set.
+5. The owner acknowledges a new successor set only when its deadline no longer depends on promises
+   from an earlier set.
 
 So a successor's last promise outlasts the old primary's deadline. `coord.core.failsafe` ensures
 that the old primary had to ask that successor. tools/model/failsafe.pml checks both parts together.
@@ -122,6 +122,8 @@ class FailsafeTracker:
         self.listener: Listener | None = None
         self.extended_ms = 0
         """The deadline that promises have given the current term."""
+        self._extended_version = 0
+        """The version of the set whose promises gave `extended_ms`; 0 if that is not known."""
         self.wake_at: int | None = None
         self._view_session: bytes | None = None
         self._is_owner = False
@@ -285,7 +287,9 @@ class FailsafeTracker:
         for round_ in self._rounds.values():
             if round_.promises and self._is_unanimous(round_, view):
                 until_ms = holder_deadline_ms(round_.at_ms, lease.lease_ms, lease.drift_ppm)
-                self.extended_ms = max(self.extended_ms, min(until_ms, self._limit_ms(view, lease)))
+                until_ms = min(until_ms, self._limit_ms(view, lease))
+                if until_ms > self.extended_ms:
+                    self.extended_ms, self._extended_version = until_ms, view.version
 
     @staticmethod
     def _is_unanimous(round_: _Round, view: FailsafeView) -> bool:
@@ -341,7 +345,9 @@ class FailsafeTracker:
     def _may_acknowledge(self, now: int, view: FailsafeView, lease: LeaseFacts) -> bool:
         """Rule 5."""
         wanted = self._is_owner and not view.former_term and view.acknowledged < view.version
-        return wanted and self.extended_ms <= max(now, lease.deadline_ms or 0)
+        # On a slow link, every acknowledgement is late, and some promise always counts.
+        is_current = self._extended_version == view.version
+        return wanted and (is_current or self.extended_ms <= max(now, lease.deadline_ms or 0))
 
     def _has_outwaited_former(self, now: int, view: FailsafeView, lease: LeaseFacts) -> bool:
         """Whether this member is not the former primary, and no promise of it keeps that alive."""
