@@ -114,14 +114,7 @@ def settle(record: Failsafe, spec: GroupSpec) -> Failsafe | None:
 def limit_changed(group: Group, index: LogIndex) -> Failsafe:
     """The owner may go on with the old limit until it has acknowledged the new one."""
     record = group.failsafe or Failsafe()
-    owner = group.slots[0].owner
-    registered = owner != NO_SESSION and any(entry.session == owner for entry in record.successors)
-    return replace(
-        record,
-        version=index,
-        limit_ms=max(record.limit_ms, group.spec.failsafe_ms),
-        armed=record.armed or registered,
-    )
+    return replace(record, version=index, limit_ms=max(record.limit_ms, group.spec.failsafe_ms))
 
 
 def registered(state: State, record: Failsafe, new: Successor, *, is_owner: bool) -> Failsafe:

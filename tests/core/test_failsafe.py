@@ -195,6 +195,8 @@ def test_the_wait_starts_again_for_a_second_former_primary(group):
     group.apply(EndFailsafeWait(group=group.group, term=1))
     group.advance_ms(LIMIT_MS - 1000)
     assert (record(group).former_term, record(group).former_member) == (2, "")
+    group.advance_ms(1_200)
+    assert record(group).former_term == 0
 
 
 # ---- the former primary ----
