@@ -193,6 +193,11 @@ class Leader:
             self._retry_ms = 0
             self._raise_level(state, now_ms)
             return True
+        if new:
+            self.decisions.append(
+                f"the configured group '{new[0].name}' is in failsafe mode, and is created when "
+                f"every node has run with feature level {FAILSAFE_LEVEL}: start or upgrade them"
+            )
         return False
 
     # ---- inputs ----
