@@ -87,6 +87,7 @@ async def outage(trial: Trial) -> None:
     """All nodes are down for three leases. Role and term survive."""
     async with trial.outage():
         await trial.pass_leases(1.8)
+    await trial.testbed.leader()
     await trial.testbed.wait_until_healthy()
     await trial.pass_leases(1.2)
     await trial.expect_same_primary()

@@ -136,9 +136,8 @@ class Campaign:
         faults: Mapping[str, FailsafeFault],
         rng: random.Random,
     ) -> None:
-        """As `inject_repeatedly`. The failover bound does not apply. Raises CoordError and
-        TimeoutError if the groups do not recover."""
-        since_ns = time.monotonic_ns()
+        """As `inject_repeatedly`. The failover bound does not apply."""
+        since_ns, fault_name = time.monotonic_ns(), "turning it on"
         try:
             for group in groups:
                 await group.turn_on()
@@ -147,6 +146,8 @@ class Campaign:
                     await self._try_in_failsafe(groups, fault_name, faults[fault_name], rng)
                     if time.monotonic() > self.until_s:
                         return
+        except (CoordError, TimeoutError) as error:
+            self.unrecovered.append(f"failsafe mode after {fault_name}: {error!r}")
         finally:
             self.exempt_spans.append(Span(since_ns, sys.maxsize))
 
@@ -172,6 +173,7 @@ class Campaign:
             self.log_event(f"failsafe: {message}")
             self.failsafe_missed.append(f"{fault_name}: {message}")
         self.log_event(f"failsafe: {fault_name} is over")
+        await self.testbed.leader()  # The nodes' start gets a timeout of its own.
         await self.testbed.wait_until_healthy()
         await self.testbed.wait_for_agents()
         self.log_event("failsafe: recovered")
