@@ -1,7 +1,7 @@
 """Failover beside other systems, at the same lease and at their defaults.
 
-The trials mostly wait, so all clusters run at once. Each spreads its kills over --seconds, and
-starts none after that. --rounds limits the kills of each kind, and --peers names the systems.
+The trials mostly wait, so all clusters run at once. Each spreads its kills over about --seconds.
+--rounds limits the kills of each kind in a cluster, and --peers names the systems.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ from tools.bench.timing import DEFAULT_TIMING
 SAME_LEASE_MS = 4000
 """The shortest that all accept with their default timers: ZooKeeper needs two ticks."""
 LONG_LEASE_MS = 30_000
-"""From this lease on, each kind of kill has its own cluster, which doubles the samples."""
+"""To get enough samples, each kind of kill has one cluster for every multiple of this lease."""
 SPARE_CPU_S = 45.0
 """The longest wait for the other clusters to start."""
 
@@ -39,14 +39,18 @@ SPARE_CPU_S = 45.0
 class Series:
     """The kills of one system with one setting."""
 
-    def __init__(self, name: str, system: System, *, quick: bool) -> None:
+    def __init__(
+        self, name: str, system: System, starting: asyncio.Semaphore, *, quick: bool
+    ) -> None:
+        self._starting = starting
         self._system, self._quick = system, quick
         self._samples = Samples(f"{name}, lease {system.lease_ms} ms")
         self._errors: list[str] = []
 
     async def run(self, rounds: int, end_s: float) -> None:
-        slow = self._system.lease_ms >= LONG_LEASE_MS
-        clusters = [[metric] for metric in KILLS] if slow else [list(KILLS)]
+        copies = self._system.lease_ms // LONG_LEASE_MS
+        clusters = [[metric] for metric in KILLS] * copies or [list(KILLS)]
+        end_s -= self._system.lease_ms / 1000
         await asyncio.gather(*(self._run_cluster(kinds * rounds, end_s) for kinds in clusters))
 
     def summarize(self) -> dict[str, Any]:
@@ -65,12 +69,13 @@ class Series:
         async with AsyncExitStack() as stack:
             for done, metric in enumerate(metrics):
                 now_s = time.monotonic()
-                if now_s > end_s and not self._quick:
+                if now_s > end_s and done and not self._quick:
                     return
                 next_s = now_s + (end_s - now_s) / (len(metrics) - done) * random.uniform(0.7, 1)
                 try:
                     if group is None:
-                        group = await stack.enter_async_context(self._system.start_group())
+                        async with self._starting:
+                            group = await stack.enter_async_context(self._system.start_group())
                         await group.wait_until_healthy()
                         await wait_for_spare_cpu(0 if self._quick else SPARE_CPU_S)
                     interval_s = self._system.lease_ms / 3000
@@ -103,15 +108,18 @@ async def measure(
         "defaults": {COORD: configure_defaults(DEFAULT_TIMING.lease)}
         | {name: configure_peer(peer, peer.shipped_timing) for name, peer in others},
     }
+    starting = asyncio.Semaphore(2)  # Too many at once would not elect a leader in time.
     series = {
-        setting: {name: Series(name, system, quick=quick) for name, system in systems.items()}
+        setting: {
+            name: Series(name, system, starting, quick=quick) for name, system in systems.items()
+        }
         for setting, systems in settings.items()
     }
-    end_s = time.monotonic() + (seconds or (0 if quick else 450))
+    end_s = time.monotonic() + (seconds or (0 if quick else 250))
     async with asyncio.TaskGroup() as tasks:
         for systems in series.values():
             for one in systems.values():
-                tasks.create_task(one.run(rounds or (1 if quick else 15), end_s))
+                tasks.create_task(one.run(rounds or (1 if quick else 12), end_s))
     return {
         setting: {name: one.summarize() for name, one in systems.items()}
         for setting, systems in series.items()

@@ -108,6 +108,7 @@ class Database:
         victim, leader = await group.wait_until_healthy(), await group.cluster.ready()
         # Vary the point in the heartbeat interval at which the kill happens.
         await asyncio.sleep(random.uniform(0, self._interval_s))
+        await wait_for_spare_cpu(3)  # Restarting a server is limited by CPU.
         client.start()
         try:
             await client.paid_after(0)
@@ -157,7 +158,7 @@ async def measure(quick: bool, seconds: float = 0, rounds: int = 0) -> dict[str,
         under_coord("coord", LEASE_S),
         under_patroni("patroni", programs, DEFAULTS),
     )
-    end_s = time.monotonic() + (seconds or (0 if quick else 450))
+    end_s = time.monotonic() + (seconds or (0 if quick else 400))
     async with asyncio.TaskGroup() as tasks:
         for one in databases:
             tasks.create_task(one.run(rounds or (1 if quick else 5), end_s, quick=quick))

@@ -28,10 +28,10 @@ MANY = "--members 20000 --streams 200 --lease 10000"
 SMALL = "--members 60 --seconds 3"
 STAGES = (
     (
-        Part("failovers", "failovers", 500),
-        Part("postgres", "postgres", 510),
-        Part("outage", "outage", 440, delay_s=60),
+        Part("postgres", "postgres", 450),
+        Part("outage", "outage", 440, delay_s=15),
     ),
+    (Part("failovers", "failovers", 265),),
     (Part("writes", "writes --peers etcd,zookeeper", 90),),
     (Part("writes-tls", "writes --peers etcd --tls", 55),),
     (Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),),
@@ -45,19 +45,19 @@ STAGES = (
         ),
     ),
     (
-        Part("failover-1s", "failover --rounds 15", 40, FEW),
-        Part("failover-leader-1s", "failover-leader --rounds 15", 50, FEW),
-        Part("leader-kill-1s", "leader-kill --rounds 15", 60, FEW),
+        Part("failover-1s", "failover --rounds 10", 30, FEW),
+        Part("failover-leader-1s", "failover-leader --rounds 10", 35, FEW),
+        Part("leader-kill-1s", "leader-kill --rounds 10", 45, FEW),
     ),
     (Part("failover-130ms", f"failover {SHORT} --rounds 10", 15, FEW),),
     (Part("failover-leader-130ms", f"failover-leader {SHORT} --rounds 10", 20, FEW),),
-    (Part("leader-kill-130ms", f"leader-kill {SHORT} --rounds 15", 30, FEW),),
+    (Part("leader-kill-130ms", f"leader-kill {SHORT} --rounds 10", 20, FEW),),
     (Part("witness", "witness", 30),),
     (Part("switchover", "switchover --rounds 30", 20, FEW),),
     (Part("slots", "slots --rounds 3", 15, FEW),),
     (Part("commit", "commit --quick", 5),),
     (Part("idle", "idle --quick", 15),),
-    (Part("overload", "overload --seconds 30", 50, "--members 40 --seconds 4"),),
+    (Part("overload", "overload --seconds 20", 40, "--members 40 --seconds 4"),),
     (Part("growth", "growth", 70),),
 )
 """The stages run one after another. Parts share a stage only if they mostly wait."""
