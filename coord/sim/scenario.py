@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from coord.core.commands import DeleteGroup, PutGroup, RemoveMember
 from coord.core.ids import GroupName, MemberId, NodeName, SlotIndex
-from coord.core.planning.requests import switchover
+from coord.core.planning.requests import failover, switchover
 from coord.core.state import GroupSpec, Settings, State
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.segments import PREFIX
@@ -24,6 +24,7 @@ from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SYNC_MS, SimNode
 from coord.sim.env.clock import SECOND
 from coord.sim.env.disk import MemoryDisk
+from coord.sim.faults.failsafe import change_group
 from coord.sim.faults.membership import replace_node
 from coord.sim.faults.restore import restore
 from coord.sim.options import FREE_BYTES_MIN, GroupOptions, Options
@@ -125,6 +126,15 @@ class Scenario:
         else:
             process.crash()
 
+    def reboot(self, name: str) -> None:
+        process = self.process(name)
+        if not isinstance(process, SimMember):
+            raise ValueError(f"{name} is not a member")
+        process.crash()
+        process.kernel.reboot()
+        process.start()
+        self.log(f"the host of {process.name} reboots")
+
     def start(self, name: str) -> None:
         process = self.process(name)
         process.start()
@@ -145,6 +155,13 @@ class Scenario:
         self.log(f"the link between {first.name} and {second.name} is cut")
         self.sim.network.block(first.name, second.name)
         self.sim.network.block(second.name, first.name)
+
+    def cut_from_nodes(self, name: str) -> None:
+        process = self.process(name)
+        self.log(f"{process.name} cannot reach the nodes")
+        for node in self.sim.nodes:
+            self.sim.network.block(process.name, node.name)
+            self.sim.network.block(node.name, process.name)
 
     def isolate(self, name: str) -> None:
         process = self.process(name)
@@ -269,6 +286,19 @@ class Scenario:
         command = RemoveMember(request_id=request_id, group=GROUP, member=member)
         self.sim.nodes[0].submit(request_id, command, lambda _: None)
 
+    def set_failsafe(self, seconds: str) -> None:
+        if not change_group(self.sim, GROUP, failsafe_ms=int(float(seconds) * 1000)):
+            raise ValueError("there is no leader or no group now")
+
+    def fail_over_now(self, name: str) -> None:
+        leader = self.sim.ready_leader
+        assert leader is not None
+        view = leader.replica.leader.view(leader.replica.state)
+        request_id, to = self.sim.request_id("failover"), self.process(name).name
+        command, _ = failover(view, GROUP, SlotIndex(0), to, now=True, request_id=request_id)
+        self.sim.checker.failsafe.declare_dead(GROUP, view.state.groups[GROUP].slots[0].term)
+        leader.submit(request_id, command, lambda _: None)
+
     def delete(self) -> None:
         request_id = self.sim.request_id("delete")
         command = DeleteGroup(request_id=request_id, name=GROUP)
@@ -284,9 +314,7 @@ class Scenario:
 
     def show(self) -> None:
         """Prints the current primary, the nodes that are down, and the leader."""
-        claims = [
-            f"{m.name} (term {m.primary_terms()[0]})" for m in self.sim.members if m.primary_terms()
-        ]
+        claims = [_describe_primary(one) for one in self.sim.members if one.primary_terms()]
         self.log(f"primary: {' AND '.join(claims) or 'nobody'}")
         for node in self.sim.nodes:
             if not node.alive:
@@ -299,6 +327,11 @@ class Scenario:
         self.log(f"{node.name} has applied entry {node.replica.state.applied}")
 
 
+def _describe_primary(member: SimMember) -> str:
+    mode = ", in failsafe mode" if member.tracker.in_failsafe(member.clock.member_ms()) else ""
+    return f"{member.name} (term {member.primary_terms()[0]}{mode})"
+
+
 NUMBER = r"(-?[\d.]+)"
 COMMANDS: list[tuple[str, Callable[..., None]]] = [
     (rf"a cluster of (\d) nodes and (\d) members, lease {NUMBER} s", Scenario.cluster),
@@ -309,6 +342,8 @@ COMMANDS: list[tuple[str, Callable[..., None]]] = [
     (r"(freeze|suspend) (.+)", Scenario.freeze),
     (r"thaw (.+)", Scenario.thaw),
     (r"isolate (.+)", Scenario.isolate),
+    (r"reboot (.+)", Scenario.reboot),
+    (r"cut (.+) from the nodes", Scenario.cut_from_nodes),
     (r"cut (.+) from (.+)", Scenario.cut),
     (r"heal the network", Scenario.heal),
     (rf"set the sync time of (.+) to {NUMBER} s", Scenario.slow_disk),
@@ -327,6 +362,8 @@ COMMANDS: list[tuple[str, Callable[..., None]]] = [
     (r"lose all nodes, and restore the backup", Scenario.restore),
     (rf"step the clock of (.+) by {NUMBER} s", Scenario.set_clock),
     (r"switch over", Scenario.switch),
+    (rf"set the failsafe limit to {NUMBER} s", Scenario.set_failsafe),
+    (r"fail over to (.+) now", Scenario.fail_over_now),
     (r"remove member (.+)", Scenario.remove),
     (r"delete the group", Scenario.delete),
     (r"create the group", Scenario.create),

@@ -5,6 +5,7 @@ cut off from them, a standby takes over at most one lease later than without the
 """
 
 from collections.abc import Callable
+from itertools import permutations
 
 from coord.core.failsafe import why_exposed
 from coord.core.ids import GroupName
@@ -20,6 +21,10 @@ SETTLE_LEASES = 20
 TAKEOVER_LEASES = 2.5
 """The primary's lease, the standby's promise, and time for the drift margins and messages."""
 POLLS_PER_LEASE = 10
+DOWN = "all nodes are down"
+FROZEN = "all nodes are frozen"
+ONE_LEFT = "one node is left"
+ISOLATED = "every node is isolated"
 
 
 def check_outage(sim: FaultContext, group: GroupName) -> list[str]:
@@ -47,6 +52,12 @@ def check_outage(sim: FaultContext, group: GroupName) -> list[str]:
     for node in sim.nodes:
         node.thaw()
         node.start()
+    if outage == ISOLATED:  # The nodes reach each other a little before the members reach them.
+        for one, other in permutations(sim.nodes, 2):
+            sim.network.unblock(one.name, other.name)
+        _wait(sim, members, 1, lambda: sim.ready_leader is not None)
+        lost = lost or _wait(sim, members, sim.rng.between(0, 0.3), is_lost)
+        sim.network.heal()
     if lost or _wait(sim, members, 3, is_lost):
         return [f"{primary.key} lost term {terms[0]} in an outage in which {outage}"]
     return _check_takeover(sim, primary, members)
@@ -74,14 +85,17 @@ def _prepare(sim: FaultContext, name: GroupName, limit_ms: int) -> str:
 
 
 def _start_outage(sim: FaultContext) -> str:
-    kind = sim.rng.one_of(["all nodes are down", "all nodes are frozen", "one node is left"])
-    if kind == "one node is left" and len(sim.options.nodes) == 1:
-        kind = "all nodes are down"
-    left = sim.rng.one_of(sim.nodes) if kind == "one node is left" else None
+    kinds = [DOWN, FROZEN] if len(sim.nodes) == 1 else [DOWN, FROZEN, ONE_LEFT, ISOLATED, ISOLATED]
+    kind, left = sim.rng.one_of(kinds), sim.rng.one_of(sim.nodes)
     for node in sim.nodes:
-        if kind == "all nodes are frozen":
+        if kind == FROZEN:
             node.freeze(machine=False)
-        elif node is not left:
+        elif kind == ISOLATED:
+            for other in sim.machines:
+                sim.network.block(node.name, other)
+            for member in sim.members:
+                sim.network.block(member.host, node.name)
+        elif kind == DOWN or node is not left:
             node.crash(power=True)
     return kind
 

@@ -275,7 +275,13 @@ def member_joins(sim: FaultContext, group: Target) -> str:
         group.later(0.1, 0.2, ends)
 
     group.later(1, 4, leaves)
-    return f"{member.key} joins"
+    if group.primary is None or sim.rng.happens(0.5):
+        return f"{member.key} joins"
+    # Long enough for promises, but usually too short for the primary's session to expire.
+    nodes = [node.name for node in sim.nodes]
+    group.later(0.3, 0.7, _cut(sim, _both_ways(group.primary.host, nodes)))
+    group.later(0.8, 1.2, _cut(sim, [(group.primary.host, member.host)]))
+    return f"{member.key} joins while {group.primary.key} can reach neither it nor the nodes"
 
 
 @_on_group

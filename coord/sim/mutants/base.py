@@ -52,8 +52,8 @@ class Mutant:
     group: GroupOptions | None = None
     """The only group, run with a workload; None: the groups are drawn."""
     failsafe: bool = False
-    """Use runs with `Options.failsafe_only`. Of the fields above, `faults`, `drift_ppm`, `agents`
-    and `nodes` apply. A fault that is listed several times is that much more frequent."""
+    """Use runs with `Options.failsafe_only`. Of the fields above, `faults`, `rapid_faults`,
+    `drift_ppm`, `agents` and `nodes` apply. A fault that is listed twice is twice as frequent."""
 
     def options(self, seed: str) -> Options:
         """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
@@ -107,7 +107,7 @@ class Mutant:
             settings=replace(settings, drift_ppm=self.drift_ppm or settings.drift_ppm),
             faults=self.faults,
             agents=float(self.agents),
-            fault_every_s=lease_s / 2,
+            fault_every_s=lease_s / (20 if self.rapid_faults else 2),
             # With several nodes, the check at the end of the run is what matters.
             duration_s=lease_s * (3 if self.nodes else FAILSAFE_RUN_LEASES),
         )

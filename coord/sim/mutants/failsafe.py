@@ -234,7 +234,8 @@ FAILSAFE_MUTANTS = (
         name="late-promise-revives",
         safeguard="a deadline that has passed is never extended",
         change=late_promise_revives,
-        faults=SLOW,
+        faults=(*CUT_OFF, "slow_path_between_members", *("cut_path_between_members",) * 4),
+        rapid_faults=True,
     ),
     _mutant(
         name="promises-to-old-terms",
@@ -257,7 +258,7 @@ FAILSAFE_MUTANTS = (
         name="acknowledged-while-extended",
         safeguard="the owner acknowledges a new set only when no promise extends its lease",
         change=acknowledged_while_extended,
-        faults=(*JOINS, *JOINS, "slow_path_to_a_node"),
+        faults=("member_joins",),
     ),
     _mutant(
         name="reported-while-promising",

@@ -1,0 +1,45 @@
+"""Failsafe mode in the simulator. To run more: scripts/simulate --failsafe [--mutants]."""
+
+import json
+from dataclasses import replace
+from itertools import count
+
+import pytest
+
+from coord.sim import __main__ as program
+from coord.sim.mutants.catalog import run_mutant
+from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
+from coord.sim.options import node_names
+from coord.sim.runner import Simulation, failsafe_options, ordinary_options
+
+
+def test_a_campaign_stops_at_a_number_of_faults_and_exercises_promises(capsys) -> None:
+    assert program.main(["--failsafe", "--total-faults", "1500", "--json"]) == 0
+    stats = json.loads(capsys.readouterr().out)
+    assert 1500 <= stats["faults"] < 5000
+    assert stats["faults_in_failsafe"] > stats["faults"] / 20
+    assert stats["extensions_by_promises"] > stats["takeovers_after_promises"] > 0
+
+
+def test_agents_survive_an_outage_of_three_nodes() -> None:
+    options = replace(failsafe_options("1"), nodes=node_names(3), agents=1, duration_s=10)
+    lines: list[str] = []
+    result = Simulation("1", options, trace=lines.append).run()
+    assert (result.violations, result.liveness_failures) == ([], [])
+    assert any("takeover check" in line for line in lines)
+
+
+def test_some_ordinary_runs_have_failsafe_groups() -> None:
+    seed = next(
+        seed
+        for seed in map(str, count(1))
+        if "members_lose_the_nodes" in ordinary_options(seed).faults
+    )
+    assert int(seed) < 50
+    assert not Simulation(seed).run().failed
+
+
+@pytest.mark.parametrize("mutant", FAILSAFE_MUTANTS, ids=lambda mutant: mutant.name)
+def test_the_mutant_is_detected(mutant) -> None:
+    outcome = run_mutant(mutant, [str(seed) for seed in range(1, 21)])
+    assert outcome.result is not None, f"{mutant.safeguard}: {outcome.description}"
