@@ -1,6 +1,7 @@
 """Failsafe mode with real nodes, and members that talk to each other over TCP."""
 
 import asyncio
+import os
 import socket
 import ssl
 import sys
@@ -20,6 +21,8 @@ from tests.agent.conftest import eventually
 from tools.harness.secure_cluster import SecureCluster
 
 TIMEOUT_S = 60
+A, B = f"a{os.getpid()}", f"b{os.getpid()}"
+"""Local clusters share an id, so equal members of concurrent tests compete for an incarnation."""
 SERVICE = """
 import sys, time, coord.sync
 
@@ -183,25 +186,25 @@ async def test_restarted_members_need_not_wait_for_the_limit_but_new_ones_do(tmp
 
     async with asyncio.timeout(2 * TIMEOUT_S), cluster, AsyncExitStack() as stack:
         stack.push_async_callback(kill_members)
-        await asyncio.gather(start("a"), start("b"))
+        await asyncio.gather(start(A), start(B))
         await until_ready(cluster, 2)
         await kill_members()
         await eventually(is_vacant)
-        assert int(await (await start("b")).stdout.readline()) > 1
+        assert int(await (await start(B)).stdout.readline()) > 1
 
         # The incarnation is lost, as after a reboot: this process has its name.
         await kill_members()
-        (old,) = (s for s in (await read_group(cluster)).failsafe.successors if s.member == "b")
+        (old,) = (s for s in (await read_group(cluster)).failsafe.successors if s.member == B)
         holder = stack.enter_context(socket.socket(socket.AF_UNIX))
         holder.bind(f"\0coord-failsafe-{old.incarnation}")
         await eventually(is_vacant)
-        async with coord.Member("payments", "b", endpoints=cluster.endpoints) as new:
+        async with coord.Member("payments", B, endpoints=cluster.endpoints) as new:
 
             async def has_registered():
                 return old not in (await read_group(cluster)).failsafe.successors
 
             await eventually(has_registered)
-            request = admin_pb2.FailoverRequest(group="payments", to="b")
+            request = admin_pb2.FailoverRequest(group="payments", to=B)
             with pytest.raises(grpc.aio.AioRpcError, match="may still be running"):
                 await admin(cluster, "Failover", request)
             request.now = True
@@ -214,7 +217,7 @@ async def test_the_mode_is_turned_on_and_off_while_a_member_waits_for_its_port(t
     async with LocalCluster(tmp_path, nodes=1, settings=settings) as cluster:
         port = cluster.spare_ports[0]
         options = {"endpoints": cluster.endpoints, "failsafe_address": f"{LOOPBACK}:{port}"}
-        async with coord.Member("payments", "a", **options) as member:
+        async with coord.Member("payments", A, **options) as member:
             term = (await member.until_primary()).term
             with socket.create_server((LOOPBACK, port)):
                 await set_limit(cluster, 60)
