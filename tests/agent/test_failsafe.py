@@ -8,8 +8,12 @@ from pathlib import Path
 
 import aiohttp
 
+from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.incarnation import Incarnation
+from coord.client.failsafe.links import GrpcLinks
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster
+from coord.system import SystemRandomSource
 from tests.agent.conftest import AgentGroup, eventually
 
 LEASE_MS = 3000
@@ -109,3 +113,18 @@ async def test_the_program_outlasts_an_outage_until_a_standby_is_lost(tmp_path, 
         assert await probe(ports[0], "/primary") == 503
         await eventually(lambda: "demote" in (tmp_path / "hooks").read_text())
         assert "PRIVATE KEY" not in primary.log() + standby.log()
+
+
+async def test_a_random_incarnation_is_handed_to_the_next_agent():
+    """It is random here because a cluster of the same name has the same member on this host."""
+    cluster_id, rng = f"cluster-{os.getpid()}", SystemRandomSource()
+    namesake = Incarnation(cluster_id, "g", "a", rng)
+    listeners, endpoint = [], None
+    for _ in range(2):
+        links = GrpcLinks("g", "a", Addresses("127.0.0.1"), rng, lambda *_: "")
+        listener, endpoint = await links.open(cluster_id, (), endpoint)
+        listeners.append(listener)
+        await links.close()
+    namesake.release()
+    assert listeners[0] == listeners[1]
+    assert listeners[0].incarnation != namesake.name

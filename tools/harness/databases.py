@@ -295,7 +295,7 @@ class Cluster:
         peer, self.api, self.http = (f"{LOOPBACK}:{self.free_port()}" for _ in range(3))
         node = {"name": "n1", "peer": peer, "api": self.api, "http": self.http}
         (self.dir / "cluster.toml").write_text(
-            f'[cluster]\nname = "test"\n[[node]]\n{_toml(node)}'
+            f'[cluster]\nname = "test-{first}"\n[[node]]\n{_toml(node)}'
             '[storage]\ndir = "node"\nfsync = false\n[security]\ninsecure = true\n[[group]]\n'
             + _toml({"name": GROUP, "lease": "6s", "by_progress": True, **group})
         )

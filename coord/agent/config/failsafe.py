@@ -4,7 +4,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
+from coord.errors import InvalidArgument
 from coord.limits.addresses import parse_listen
 from coord.limits.sockets import ALL_INTERFACES
 
@@ -16,16 +18,11 @@ def read_addresses(table: Table) -> dict[str, str]:
     """Returns keyword arguments for `Identity`, without the invalid ones."""
     found = {}
     for key in ("failsafe_address", "failsafe_listen"):
-        if not (text := table.text(key)):
-            continue
+        text = table.text(key)
         try:
-            host, _ = parse_listen(text)
-        except ValueError as error:
-            table.error(key, str(error))
-            continue
-        if host == ALL_INTERFACES and key == "failsafe_address":
-            message = f"other members connect to it, so it cannot be '{text}'"
-            table.error(key, message, "set that as failsafe_listen")
+            Addresses(text, "") if key == "failsafe_address" else Addresses("", text)
+        except InvalidArgument as error:
+            table.error(key, error.message.removeprefix(key).lstrip(": "))
         else:
             found[key] = text
     return found

@@ -32,7 +32,7 @@ def test_members_may_share_a_host(tmp_path, members):
 @pytest.mark.parametrize(
     ("members", "error"),
     [
-        (['failsafe_address = "0.0.0.0:7400"'], "set that as failsafe_listen"),
+        (['failsafe_address = "0.0.0.0:7400"'], "that as failsafe_listen"),
         (['failsafe_address = "http://a:1"'], "failsafe_address: .* has no valid host"),
         (['failsafe_listen = "*:70000"'], "failsafe_listen: '70000' is not a port"),
         (["failsafe_listen = 7400"], "failsafe_listen"),
