@@ -80,6 +80,18 @@ async def replace(agent, how):
     await agent.until(**{key: before[key] for key in keys})
 
 
+async def wait_for_promise(primary):
+    """Returns once a round that began after this call has extended the lease."""
+    since_s = time.monotonic()
+
+    async def extended():
+        asked_s = time.monotonic()
+        left_ms = (await primary.status()).get("lease_left_ms", 0)
+        return left_ms > 0 and asked_s + (left_ms - LEASE_MS) / 1000 > since_s
+
+    await eventually(extended)
+
+
 async def test_the_program_outlasts_an_outage_until_a_standby_is_lost(tmp_path, is_alive):
     async with outage(tmp_path) as (cluster, agents):
         primary, standby = agents.running
@@ -87,9 +99,7 @@ async def test_the_program_outlasts_an_outage_until_a_standby_is_lost(tmp_path, 
         for agent in (primary, standby):
             for how in ("kill", "reload"):
                 await replace(agent, how)
-        # Only promises between the new agents can extend the lease beyond this time.
-        later_ns = time.monotonic_ns() + LEASE_MS * 10**6
-        await eventually(lambda: agents.entries()[-1][2] > later_ns or not is_alive(before["pid"]))
+                await wait_for_promise(primary)
         ports = cluster.spare_ports
         assert await probe(ports[0], "/primary") == 200
         assert await probe(ports[1], "/primary") == 503
