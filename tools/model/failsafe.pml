@@ -64,6 +64,7 @@ byte acked[N];         /* the part of `running` that heartbeats alone give it */
 byte limit[N];
 byte peers[N], seen[N];
 bool extends[N];
+bool current[N];       /* `running` comes from promises of the set that it has seen last */
 byte round[N], answered[N];
 
 /* ---- messages in flight ---- */
@@ -162,7 +163,8 @@ inline apply_report() {
 
 inline drop_term(p) {
     offered[p] = 0; held[p] = 0; must_wait[p] = false; acked[p] = 0; limit[p] = 0;
-    peers[p] = 0; seen[p] = 0; extends[p] = false; round[p] = 0; answered[p] = 0
+    peers[p] = 0; seen[p] = 0; extends[p] = false; round[p] = 0; answered[p] = 0;
+    current[p] = false
 }
 
 inline drop_roles() {
@@ -180,6 +182,7 @@ inline receive_roles(p) {
     if :: !held[p] -> offered[p] = roles_term; must_wait[p] = roles_wait :: else fi;
     peers[p] = roles_peers & ~BIT(p);
     extends[p] = roles_enabled && (roles_peers & BIT(p));
+    current[p] = current[p] && seen[p] == roles_version;
     seen[p] = roles_version;
     drop_roles()
 }
@@ -211,7 +214,7 @@ inline take_up(p) {
 #ifdef WITHOUT_ACK_DELAY
 #define ADOPTED(p) seen[p]
 #else
-#define ADOPTED(p) (running[p] <= acked[p] -> seen[p] : 0)
+#define ADOPTED(p) (current[p] || running[p] <= acked[p] -> seen[p] : 0)
 #endif
 
 #ifdef WITHOUT_FENCE_DELAY
@@ -245,7 +248,8 @@ inline take_up(p) {
     :: d_step { owner == p && attached -> \
         lease = LEASE; \
         if \
-        :: held[p] && running[p] -> running[p] = LEASE; acked[p] = LEASE; limit[p] = LIMIT \
+        :: held[p] && running[p] -> \
+            running[p] = LEASE; acked[p] = LEASE; limit[p] = LIMIT; current[p] = false \
         :: else \
         fi } \
     /* It stops its work, and releases the slot if it still owns it. */ \
@@ -275,6 +279,7 @@ inline take_up(p) {
         if \
         :: MAY_EXTEND(p) -> \
             assert(running[p] || !running[0] && !running[1] && !running[2]); \
+            current[p] = current[p] || EXTENSION(p) > running[p]; \
             running[p] = MAX(running[p], EXTENSION(p)) \
         :: else \
         fi; \
@@ -325,7 +330,6 @@ inline toggle() {
 #ifdef WITHOUT_OFF_CONFIRMATION
     if :: !enabled_ -> armed = false :: else fi;
 #endif
-    if :: enabled_ && owner != NONE && since[owner] -> armed = true :: else fi;
     settle()
 }
 
