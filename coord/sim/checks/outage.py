@@ -58,6 +58,9 @@ def check_outage(sim: FaultContext, group: GroupName) -> list[str]:
         _wait(sim, members, 1, lambda: sim.ready_leader is not None)
         lost = lost or _wait(sim, members, sim.rng.between(0, 0.3), is_lost)
         sim.network.heal()
+        # Otherwise TCP may retransmit only after 3.2 s, which is longer than these leases.
+        for node in sim.nodes:
+            sim.network.reset_clients(node.name)
     if lost or _wait(sim, members, 3, is_lost):
         return [f"{primary.key} lost term {terms[0]} in an outage in which {outage}"]
     return _check_takeover(sim, primary, members)

@@ -5,6 +5,7 @@ A connection needs the certificates that both ends expect, as with mutual TLS.
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
@@ -61,8 +62,9 @@ class SimLinks:
             raise OSError(f"cannot listen on {address}")
         # As `client.failsafe.incarnation`: derived from the place, unless a process has that name.
         incarnation = f"{self._namespace.id}/{cluster_id}/{self._name}"
-        if incarnation in self._namespace.bound:
-            incarnation = owner.rng.token(8).hex()
+        if endpoint.random_incarnation or incarnation in self._namespace.bound:
+            incarnation = endpoint.random_incarnation or owner.rng.token(8).hex()
+            endpoint = replace(endpoint, random_incarnation=incarnation)
         self._namespace.bound.add(incarnation)
         self._listener = Listener(incarnation, address, bytes.fromhex(endpoint.certificate))
         owner.ports[address] = self
@@ -119,4 +121,4 @@ class SimLinks:
         self._peers = {}
         if self._owner.ports.get(self._listener.address) is self:
             del self._owner.ports[self._listener.address]
-            self._namespace.bound.remove(self._listener.incarnation)
+            self._namespace.bound.discard(self._listener.incarnation)

@@ -246,10 +246,14 @@ class Network:
         """Calls `reset` when the node's present process ends: for clients' connections."""
         self._on_death.setdefault(name, []).append(reset)
 
-    def died(self, name: NodeName) -> None:
-        """Closes the links of a process that has exited, even if it restarts immediately."""
+    def reset_clients(self, name: NodeName) -> None:
+        """Resets the clients' connections to a node."""
         for reset in self._on_death.pop(name, ()):
             reset()
+
+    def died(self, name: NodeName) -> None:
+        """Closes the links of a process that has exited, even if it restarts immediately."""
+        self.reset_clients(name)
         for pair in [pair for pair in self._links if name in pair]:
             del self._links[pair]
             other = self._hosts[pair[pair[0] == name]]

@@ -67,6 +67,10 @@ def late_promise_revives(patches: Patches) -> None:
     patches.wrap(LeaseTracker, "promised", promised)
 
 
+def extends_without_incarnation(patches: Patches) -> None:
+    patches.replace(FailsafeTracker, "_holds_incarnation", lambda _, view: bool(view.registered))
+
+
 def promises_to_old_terms(patches: Patches) -> None:
     def promise(
         original: Original,
@@ -236,6 +240,14 @@ FAILSAFE_MUTANTS = (
         change=late_promise_revives,
         faults=(*CUT_OFF, "slow_path_between_members", *("cut_path_between_members",) * 4),
         rapid_faults=True,
+    ),
+    _mutant(
+        name="extends-without-incarnation",
+        safeguard="a primary extends its lease only while it holds its incarnation",
+        change=extends_without_incarnation,
+        faults=(*CUT_OFF, "member_is_cloned", *("port_cannot_be_opened",) * 20),
+        agents=True,
+        failsafe_members=1,
     ),
     _mutant(
         name="promises-to-old-terms",
