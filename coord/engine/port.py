@@ -92,6 +92,9 @@ class Leadership(NamedTuple):
     raft_term: int
     noop_index: LogIndex
     """See `EngineStatus.noop_index`."""
+    in_contact: bool = False
+    """This node leads, or has recently heard from `leader`. A follower keeps the name of a lost
+    leader until an election starts, which it never does without a majority."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -110,8 +110,8 @@ class Replica:
         self._heartbeats = HeartbeatBuffer()
         self._pending = PendingRequests()
         self._leader_name: NodeName | None = None
-        self._leaderless_ms = -inf
-        """Since when no leader is known. How long this node was down is unknown."""
+        self._leaderless_ms: float | None = -inf
+        """Since when it has no contact with a leader. How long this node was down is unknown."""
         self._inbox: list[tuple[NodeName, peer_pb2.Talk]] = []
         self._outbox: list[tuple[NodeName, peer_pb2.Envelope]] = []
         self._failed: list[tuple[str, CoordError]] = []
@@ -231,11 +231,12 @@ class Replica:
         now_ms = self._now_ms()
         self.leases.read(self._clock.node_ms())
         leadership = self._engine.leadership()
+        if self._leaderless_ms is None and not leadership.in_contact:
+            self._leaderless_ms = now_ms
+        elif self._leaderless_ms is not None and leadership.in_contact:
+            self.leases.outage_ended(now_ms - self._leaderless_ms)
+            self._leaderless_ms = None
         if leadership.leader != self._leader_name:
-            if leadership.leader is None:
-                self._leaderless_ms = now_ms
-            elif self._leader_name is None:
-                self.leases.outage_ended(now_ms - self._leaderless_ms)
             self._leader_name = leadership.leader
             self._requeue_heartbeats(now_ms)
         for peer in self.leader.update_phase(leadership, self.state, now_ms):

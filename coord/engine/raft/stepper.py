@@ -203,8 +203,10 @@ class Stepper(ABC):
             core = replicator.core
             if ready.must_sync and replicator.installed is None:
                 self._release_appends_early(core, ready)
+            leads, leader = core.is_leader(), core.leader()
+            follows = leader is not None and replicator.elections.has_leader_contact()
             self._leadership = Leadership(
-                core.is_leader(), core.leader(), core.term(), LogIndex(core.noop_index())
+                leads, leader, core.term(), LogIndex(core.noop_index()), leads or follows
             )
             return ready
 
