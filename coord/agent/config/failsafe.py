@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from coord.agent.config.member import Identity, MemberConfig
 
 
-def read_addresses(table: Table) -> dict[str, str]:
+def read_addresses(table: Table) -> dict[str, Any]:
     """Returns keyword arguments for `Identity`, without the invalid ones."""
     found = {}
     for key in ("failsafe_address", "failsafe_listen"):
