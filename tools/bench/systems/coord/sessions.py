@@ -49,6 +49,7 @@ class Stream(Connection):
     async def serve(self, address: str) -> None:
         unsent: Unsent = asyncio.Queue(5 * len(self.numbers))
         async with open_channel(address, CREDENTIALS) as channel:
+            message: bytes
             call: grpc.aio.StreamStreamCall[bytes, bytes]
             call = channel.stream_stream(SESSION)(metadata=METADATA)
             writing = asyncio.create_task(write_all(call, unsent))

@@ -36,7 +36,9 @@ def find_newest() -> str:
             raise Unavailable(f"{program} does not run: set ETCD_BIN to the directory of etcd")
         return program
     places = ("etcd", UNPACKED / "usr/bin/etcd", UNPACKED / SUITE / "usr/bin/etcd")
-    return max(filter(None, map(shutil.which, places)), key=read_version, default="etcd")
+    return max(
+        filter(None, (shutil.which(str(one)) for one in places)), key=read_version, default="etcd"
+    )
 
 
 def is_outdated() -> bool:
