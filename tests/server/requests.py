@@ -98,6 +98,14 @@ _FIELDS = {
     "Session.beats": {"beats": {"beats": [_BEAT]}},
     "Session.released": {"released": {"session_id": PRIMARY, "slot_terms": [SLOT]}},
     "Session.close": {"close": {"session_id": PRIMARY}},
+    "Session.failsafe": {
+        "failsafe": {
+            "session_id": PRIMARY,
+            "incarnation": "i",
+            "address": "h:1",
+            "certificate": b"c",
+        }
+    },
 }
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.commands import Ending, Transfer
+from coord.core.commands import Ending, PutGroup, Transfer
 from coord.core.state import Cause
 from tests.server.requests import (
     ACCESS,
@@ -69,9 +69,10 @@ ALLOWED = {
     **dict.fromkeys(
         ("Heartbeat", "Heirs", "Session.beats", "Session.released", "Session.close"), OWNER
     ),
+    "Session.failsafe": OWNER,
 }
 DENIED = "PERMISSION_DENIED"
-UNANSWERED = {"Session.released", "Session.close"}
+UNANSWERED = {"Session.released", "Session.close", "Session.failsafe"}
 """These have no response for a refusal; the state shows it."""
 
 
@@ -81,6 +82,14 @@ def effects(node):
     return dict(state.requests), dict(state.groups), dict(state.sessions), node.heartbeats_received
 
 
+def node_for(call):
+    node = populated()
+    if call == "Session.failsafe":
+        spec = replace(node.state.groups["g"].spec, failsafe_ms=3_600_000)
+        node.apply(PutGroup(request_id="failsafe", name="g", spec=spec, generation=1))
+    return node
+
+
 def test_there_is_an_expectation_for_every_call():
     assert set(ALLOWED) == set(CALLS)
 
@@ -88,7 +97,7 @@ def test_there_is_an_expectation_for_every_call():
 @pytest.mark.parametrize("call", CALLS)
 async def test_only_the_expected_callers_are_served(serving, call):
     for caller in ("", *sorted(EVERYBODY)):
-        async with protected(serving) as env:
+        async with protected(serving, node_for(call)) as env:
             before = effects(env.node)
             status, _ = await send(env, call, request_for(call), caller)
             changed = effects(env.node) != before
@@ -103,7 +112,7 @@ async def test_only_the_expected_callers_are_served(serving, call):
 
 @pytest.mark.parametrize("call", [call for call in CALLS if ALLOWED.get(call) == OWNER])
 async def test_an_owner_that_lost_its_group_is_refused(serving, call):
-    async with protected(serving) as env:
+    async with protected(serving, node_for(call)) as env:
         env.authorizer.set_access([replace(entry, groups=("other",)) for entry in ACCESS])
         before = effects(env.node)
         await send(env, call, request_for(call), "owner")
