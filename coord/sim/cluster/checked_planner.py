@@ -87,6 +87,7 @@ def _may_wait(view: View, group: Group) -> bool:
         or group.deleting
         or group.pause
         or spec.failover is FailoverMode.MANUAL
+        or (group.failsafe and spec.resume)  # A resumed session has to register first.
         or spec.hold_ms
         or spec.max_failovers
         or spec.max_lag
