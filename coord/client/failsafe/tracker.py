@@ -286,8 +286,8 @@ class FailsafeTracker:
         """Rule 2."""
         for round_ in self._rounds.values():
             if round_.promises and self._is_unanimous(round_, view):
-                until_ms = holder_deadline_ms(round_.at_ms, lease.lease_ms, lease.drift_ppm)
-                until_ms = min(until_ms, self._limit_ms(view, lease))
+                promised_ms = holder_deadline_ms(round_.at_ms, lease.lease_ms, lease.drift_ppm)
+                until_ms = min(promised_ms, self._limit_ms(view, lease))
                 if until_ms > self.extended_ms:
                     self.extended_ms, self._extended_version = until_ms, view.version
 
