@@ -282,7 +282,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
                 # The node's heartbeat buffer is full. Drop these without an error: the next ones
                 # renew the lease from the time they are sent.
                 return
-            unacked[session] = sequence
+            # A hedged heartbeat can arrive after the next one, and only the higher is committed.
+            unacked[session] = max(sequence, unacked.get(session, 0))
         if beats:
             self._acks.sample(SessionId(beats[-1].session_id), beats[-1].sequence)
 

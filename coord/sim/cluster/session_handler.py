@@ -77,7 +77,7 @@ class SessionHandler(MemberStream):
                 state.sessions[state.handles[session]]
             ):
                 self._send(Response(release_requested=release_request))
-        self._received[session] = heartbeat.sequence
+        self._received[session] = max(heartbeat.sequence, self._received.get(session, 0))
         self._node.replica.heartbeat(
             session, heartbeat.sequence, decode_report(heartbeat), decode_taken(heartbeat)
         )

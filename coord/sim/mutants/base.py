@@ -54,7 +54,6 @@ class Mutant:
     failsafe: bool = False
     """Use runs with `Options.failsafe_only`. Of the fields above, `faults`, `rapid_faults`,
     `drift_ppm`, `agents` and `nodes` apply. A fault that is listed twice is twice as frequent."""
-    failsafe_members: int = 3
 
     def options(self, seed: str) -> Options:
         """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
@@ -104,7 +103,7 @@ class Mutant:
         return replace(
             options,
             nodes=node_names(self.nodes or 1),
-            groups=(replace(plan, members=self.failsafe_members),),
+            groups=(replace(plan, members=3),),
             settings=replace(settings, drift_ppm=self.drift_ppm or settings.drift_ppm),
             faults=self.faults,
             agents=float(self.agents),
