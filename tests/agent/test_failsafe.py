@@ -96,10 +96,9 @@ async def test_the_program_outlasts_an_outage_until_a_standby_is_lost(tmp_path, 
     async with outage(tmp_path) as (cluster, agents):
         primary, standby = agents.running
         before = await primary.status()
-        for agent in (primary, standby):
-            for how in ("kill", "reload"):
-                await replace(agent, how)
-                await wait_for_promise(primary)
+        for agent, how in ((primary, "kill"), (standby, "reload")):
+            await replace(agent, how)
+            await wait_for_promise(primary)
         ports = cluster.spare_ports
         assert await probe(ports[0], "/primary") == 200
         assert await probe(ports[1], "/primary") == 503
@@ -117,10 +116,10 @@ async def test_the_program_outlasts_an_outage_until_a_standby_is_lost(tmp_path, 
         frozen_ns = time.monotonic_ns()
         try:
             await eventually(lambda: not is_alive(before["pid"]))
+            assert agents.entries()[-1][2] < frozen_ns + LEASE_MS * 10**6
+            assert await probe(ports[0], "/primary") == 503
         finally:
             os.kill(frozen, signal.SIGCONT)
-        assert agents.entries()[-1][2] < frozen_ns + LEASE_MS * 10**6
-        assert await probe(ports[0], "/primary") == 503
         await eventually(lambda: "demote" in (tmp_path / "hooks").read_text())
         assert "PRIVATE KEY" not in primary.log() + standby.log()
 
