@@ -1,7 +1,7 @@
 """Mutants of failsafe mode: the member's rules in `client.failsafe.tracker`, and the coordinator's
 in `core.failsafe`. Where both sides enforce a rule, the mutant removes it from both.
 
-Two safeguards have no mutant. A member that works as primary promises nothing: only a primary with a
+Two safeguards have no mutant. A member that works as primary promises nothing: only one with a
 lower term could ask it, and the comparison of terms refuses that one too. A primary extends only
 while it holds its incarnation: runs do not reach the case in which a copy takes that from it.
 """
