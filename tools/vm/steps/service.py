@@ -16,7 +16,7 @@ async def start_service(testbed: Testbed) -> None:
     """Run a service with a virtual IP under the agent; switch over."""
     guide = section("install.md", "## 5.")
     # Emulated guests are too slow for the checks' default timeout.
-    slow = r'\g<0>interval = "3s"\ntimeout = "10s"\n'
+    slow = r'\g<0>interval = "10s"\ntimeout = "10s"\n'
     settings = re.sub(r"\[\[check\]\]\n", slow, guide.file("payments.toml"))
 
     async def set_up(guest: Guest) -> None:
