@@ -18,6 +18,9 @@ BODY_MAX = 1 << 20
 
 OnResult = Callable[[str, bool, str], object]
 
+_WITHOUT_OUTPUT = ("sh", "-c", 'exec "$@" >/dev/null', "sh")
+"""Even `ping -q` prints statistics, which would fill the log. Errors still reach it."""
+
 
 class Checks:
     """Runs the checks of one member, each in its own task."""
@@ -99,7 +102,7 @@ class Checks:
             case CheckKind.PING:
                 seconds = str(max(1, check.timeout_ms // 1000))
                 ping = ("ping", "-n", "-q", "-c", "1", "-W", seconds, check.target[0])
-                result = await self._processes.call(ping, {})
+                result = await self._processes.call((*_WITHOUT_OUTPUT, *ping), {})
         return "" if result == "exit code 0" else result
 
 

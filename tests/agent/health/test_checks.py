@@ -95,3 +95,21 @@ async def test_a_grpc_check_needs_the_status_serving() -> None:
     await servicer.set("", health_pb2.HealthCheckResponse.NOT_SERVING)
     assert await run_check(CheckKind.GRPC, address) == (False, "NOT_SERVING")
     await server.stop(None)
+
+
+@pytest.mark.needs("ping")
+async def test_a_ping_check_that_passes_logs_nothing(capfd) -> None:
+    class Processes:
+        async def call(self, argv, env):
+            process = await asyncio.create_subprocess_exec(*argv)
+            return f"exit code {await process.wait()}"
+
+    results: asyncio.Queue[bool] = asyncio.Queue()
+    check = Check(name="it", kind=CheckKind.PING, target=("127.0.0.1",), timeout_ms=20_000)
+    checks = Checks((check,), Processes(), lambda _, passed, __: results.put_nowait(passed))
+    checks.start(0)
+    try:
+        assert await results.get()
+    finally:
+        checks.close()
+    assert capfd.readouterr() == ("", "")
