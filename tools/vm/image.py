@@ -57,7 +57,9 @@ def _build(image: Path) -> None:
     root = image / "root"
     root.mkdir(parents=True)
     options = ("--variant=minbase", f"--include={','.join(PACKAGES)}")
-    host.run("debootstrap", *options, debian_release(), root, *_apt_mirror(), **_apt_proxy())
+    host.run(
+        "debootstrap", *options, debian_release(), root, *_apt_mirror(), variables=_apt_proxy()
+    )
     for name, text in FILES.items():
         (root / name).write_text(text)
     (root / "var/lib/dbus/machine-id").unlink(missing_ok=True)

@@ -44,7 +44,7 @@ def start_guests(directory: Path, image: Path, accelerator: str) -> None:
         _ip(f"tuntap add dev {name} mode tap")
         _ip(f"link set {name} master guests up")
         kernel_options = f"{KERNEL_OPTIONS} systemd.hostname={name}"
-        command = (
+        command: tuple[str | Path, ...] = (
             *(*QEMU, *ACCELERATORS[accelerator], "-daemonize"),
             *("-kernel", image / "kernel", "-initrd", image / "initrd", "-append", kernel_options),
             # Writes go to a temporary file, so that the guests can share the image.

@@ -38,9 +38,11 @@ def _make_wheels(source: Path, cache: Path) -> None:
     host.run(
         *("bash", "-ec", f"{command} --no-deps" if cached.exists() else command),
         cwd=source,
-        PATH=f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        # The guests have Debian's Python, whichever version runs this test.
-        PIP_PYTHON=SYSTEM_PYTHON,
+        variables={
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            # The guests have Debian's Python, whichever version runs this test.
+            "PIP_PYTHON": SYSTEM_PYTHON,
+        },
     )
     host.run(SYSTEM_PYTHON, "-I", bytecode.__file__, *(source / "wheels").iterdir())
     if cached.exists():
