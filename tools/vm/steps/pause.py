@@ -95,6 +95,9 @@ async def _measure(testbed: Testbed, title: str, pause: Pause) -> None:
 
 def _longest_gap(readings: list[ClockReading]) -> tuple[float, dict[str, float]]:
     """Returns its length on the host's clock, and on each of the guest's."""
-    before, after = max(pairwise(readings), key=lambda pair: pair[1].host_s - pair[0].host_s)
+    gaps_s = [later.host_s - earlier.host_s for earlier, later in pairwise(readings)]
+    index = gaps_s.index(max(gaps_s))
+    # The first reports after a pause may have been read before it.
+    before, after = readings[index], readings[min(index + 3, len(readings) - 1)]
     advanced_s = {name: after.guest_s[name] - at for name, at in before.guest_s.items()}
     return after.host_s - before.host_s, advanced_s

@@ -10,6 +10,12 @@ from tools.vm.steps.service import UNIT
 from tools.vm.testbed import Testbed
 
 ARMED = "grep -qx active /sys/class/watchdog/watchdog0/state"
+FREEZE = """
+cgroup=/sys/fs/cgroup$(systemctl show --value --property ControlGroup {unit})
+pids=$(sudo find "$cgroup" -name cgroup.procs -exec cat {{}} + | grep -vx {program})
+sudo kill -STOP $pids || true
+"""
+"""`kill` fails if a check's process has just ended."""
 DISABLE = f"""
 sudo sed -i '/^\\[watchdog\\]/,$d' /etc/coord/agents/payments.toml
 sudo systemctl reload {UNIT}
@@ -25,10 +31,7 @@ async def freeze_agent(testbed: Testbed) -> None:
         await eventually(lambda: guest.run(ARMED), interval_s=3)
 
     async with guest.expecting_reset():
-        await guest.run(
-            f"cgroup=/sys/fs/cgroup$(systemctl show --value --property ControlGroup {UNIT})\n"
-            f'sudo kill -STOP $(find "$cgroup" -name cgroup.procs -exec grep -hvx {old.pid} {{}} +)'
-        )
+        await guest.start(FREEZE.format(unit=UNIT, program=old.pid))
         frozen_s = time.monotonic()
     reset_s = time.monotonic()
     new, _ = await asyncio.gather(testbed.serving_program(after=old), guest.booted())
