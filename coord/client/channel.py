@@ -62,6 +62,10 @@ MEMBER_OPTIONS = tuple(
     ).items()
 )
 """For connections that carry heartbeats."""
+TLS_CONNECT_TIMEOUT = {"grpc.min_reconnect_backoff_ms": 2000}
+"""Despite its name, gRPC's minimum backoff is the timeout for connecting, including the TLS
+handshake. That takes longer than OPTIONS allow across regions or on a busy host. Heartbeats do not
+wait for it: they are hedged to another node."""
 CHANNELS_PER_CONNECTION = 1_000
 """A node allows 2,500 calls on a connection, and gRPC queues further ones without an error."""
 _channels_opened = itertools.count()
@@ -153,6 +157,7 @@ def open_channel(
     options = (*options, proxy_option(), ("coord.connection", connection))
     if credentials is None:
         return grpc.aio.insecure_channel(endpoint, options=options)
+    options = tuple((dict(options) | TLS_CONNECT_TIMEOUT).items())
     return grpc.aio.secure_channel(endpoint, credentials, options=options)
 
 
