@@ -16,6 +16,7 @@ from coord.client.channel import dial, endpoints_or_default, error_of, metadata_
 from coord.config import certs
 from coord.errors import CoordError, InvalidArgument, OutcomeUnknown, Unauthenticated, Unavailable
 from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
+from tests.slow_proxy import slow_proxy
 
 
 def test_endpoints_come_from_the_environment_where_none_are_given(
@@ -166,3 +167,17 @@ def test_a_malformed_endpoint_is_quoted(given) -> None:
 def test_an_https_endpoint_is_never_used_without_tls() -> None:
     with pytest.raises(InvalidArgument, match="asks for TLS"):
         coord.Client("https://n1:7101", token="secret")
+
+
+async def test_a_slow_tls_handshake_succeeds(tmp_path):
+    ca = certs.create_authority(tmp_path)
+    cert, key = certs.issue(tmp_path, "n1", hosts=["127.0.0.1"])
+    node = grpc.aio.server()
+    credentials = grpc.ssl_server_credentials([(key.read_bytes(), cert.read_bytes())])
+    port = node.add_secure_port("127.0.0.1:0", credentials)
+    await node.start()
+    try:
+        async with slow_proxy(port) as endpoint, dial(endpoint, coord.Tls(ca=ca)) as channel:
+            await asyncio.wait_for(channel.channel_ready(), TIMEOUT_S)
+    finally:
+        await node.stop(None)

@@ -303,7 +303,8 @@ class OneNode:
             )
         if not self._batch:
             asyncio.get_running_loop().call_soon(self._renew)
-        self._batch[session] = (sequence, taken)
+        if sequence >= self._batch.get(session, (0, ()))[0]:
+            self._batch[session] = (sequence, taken)
 
     def _renew(self) -> None:
         batch, self._batch = self._batch, {}

@@ -39,6 +39,16 @@ async def test_the_first_member_becomes_primary_and_its_heartbeats_are_acked(
         assert [(a.session_id, a.sequence) for a in acks.acks] == [(opened.session_id, sequence)]
 
 
+async def test_a_hedged_heartbeat_behind_the_next_one_does_not_cost_the_ack(serving: Any) -> None:
+    async with serving() as env:
+        env.node.create("payments")
+        stream = env.connect()
+        session = (await stream.join("payments", "gateway-1")).session_id
+        beats = [member_pb2.Beat(session_id=session, sequence=number) for number in (8, 7)]
+        await stream.send(beats=member_pb2.Beats(beats=beats))
+        assert [ack.sequence for ack in (await stream.read("acks")).acks] == [8]
+
+
 async def test_members_get_the_configured_heartbeat_unless_their_lease_is_too_short(
     serving: Any,
 ) -> None:
