@@ -60,7 +60,7 @@ def test_the_samples_commented_keys_are_valid_and_show_the_defaults() -> None:
         for field in fields(spec)
         if getattr(spec, field.name) != getattr(GroupSpec(), field.name)
     }
-    assert different == {"lease_ms", "objective_ms", "drill_every_ms"}
+    assert different == {"lease_ms", "objective_ms", "drill_every_ms", "failsafe_ms"}
     assert set(tomllib.loads("\n".join(lines))["group"][0]) >= {
         field.name.removesuffix("_ms") for field in fields(GroupSpec)
     }

@@ -29,7 +29,7 @@ STOP_GRACE_S: Final = 0.1
 """Without any, the peers' gRPC logs an error for the closed connection."""
 SERVER_OPTIONS: Final = {
     "grpc.so_reuseport": 0,
-    # The port is in the application's process, so strangers must not use up its descriptors.
+    # The port is in the application's process, so other hosts must not use up its descriptors.
     "grpc.max_allowed_incoming_connections": 128,
     "grpc.server_handshake_timeout_ms": 2_000,
     "grpc.max_concurrent_streams": 32,
@@ -67,7 +67,7 @@ class Endpoint:
     port: int = 0
     """The advertised port; 0 if it is `listen_port`."""
     options: str = ""
-    """The options that gave these addresses. A process with other options chooses anew."""
+    """The options that gave these addresses. A process with other options chooses again."""
     random_incarnation: str = ""
     """The incarnation, if the kernel could not give one."""
 
