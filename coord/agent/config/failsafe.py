@@ -1,34 +1,15 @@
-"""The keys for a member's port in failsafe mode: `failsafe_address` and `failsafe_listen`."""
+"""Checks that the members' ports for failsafe mode collide with no other port in the file."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
 
-from coord.client.failsafe.addresses import Addresses
+from coord.agent.config.member import Identity, MemberConfig
 from coord.config.tables import Table
-from coord.errors import InvalidArgument
 from coord.limits.addresses import parse_listen
 from coord.limits.sockets import ALL_INTERFACES
 
-if TYPE_CHECKING:
-    from coord.agent.config.member import Identity, MemberConfig
 
-
-def read_addresses(table: Table) -> dict[str, Any]:
-    """Returns keyword arguments for `Identity`, without the invalid ones."""
-    found = {}
-    for key in ("failsafe_address", "failsafe_listen"):
-        text = table.text(key)
-        try:
-            Addresses(text, "") if key == "failsafe_address" else Addresses("", text)
-        except InvalidArgument as error:
-            table.error(key, error.message.removeprefix(key).lstrip(": "))
-        else:
-            found[key] = text
-    return found
-
-
-def check_ports(tables: Sequence[Table], members: Sequence["MemberConfig"]) -> None:
+def check_ports(tables: Sequence[Table], members: Sequence[MemberConfig]) -> None:
     """Reports failsafe ports that the file also uses for something else."""
     used = [port for member in members for port in _other_ports(member)]
     advertised: dict[tuple[str, int], str] = {}
@@ -48,7 +29,7 @@ def check_ports(tables: Sequence[Table], members: Sequence["MemberConfig"]) -> N
         advertised.setdefault(public, what)
 
 
-def _bound(identity: "Identity") -> tuple[str, str, int | None]:
+def _bound(identity: Identity) -> tuple[str, str, int | None]:
     """The key that sets the port which the member binds, and that host and port."""
     host, port = _split(identity.failsafe_address)
     listen_host, listen_port = _split(identity.failsafe_listen)
@@ -56,7 +37,7 @@ def _bound(identity: "Identity") -> tuple[str, str, int | None]:
     return key, listen_host or host, listen_port or port
 
 
-def _other_ports(member: "MemberConfig") -> Iterator[tuple[str, str, int | None]]:
+def _other_ports(member: MemberConfig) -> Iterator[tuple[str, str, int | None]]:
     yield (f"in the address of {member.name}", *_split(member.member.address))
     if member.http:
         host, port = member.http

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from coord.agent.config.databases import DATABASES, DatabaseSettings
-from coord.agent.config.failsafe import read_addresses
+from coord.client.failsafe.addresses import Addresses
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
 
@@ -227,7 +227,7 @@ def _read_identity(
         priority=table.integer("priority", 0, most=1_000_000),
         nofailover=table.flag("nofailover", False),
         drillable=table.flag("drillable", False),
-        **read_addresses(table),
+        **_read_failsafe_addresses(table),
         **connection,
     )
 
@@ -375,3 +375,17 @@ def _read_hooks(table: Table) -> Hooks:
             table.error(name, f"'{argv[0]}' is neither a command nor an http URL")
     table.finish()
     return hooks
+
+
+def _read_failsafe_addresses(table: Table) -> dict[str, Any]:
+    """Returns keyword arguments for `Identity`, without the invalid ones."""
+    found = {}
+    for key in ("failsafe_address", "failsafe_listen"):
+        text = table.text(key)
+        try:
+            Addresses(text, "") if key == "failsafe_address" else Addresses("", text)
+        except InvalidArgument as error:
+            table.error(key, error.message.removeprefix(key).lstrip(": "))
+        else:
+            found[key] = text
+    return found
