@@ -37,7 +37,7 @@ import signal
 import socket
 import traceback
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
 from coord.agent.process import guardian
@@ -81,6 +81,8 @@ class AgentProcess:
     ready: bool = False
     exit_code: int | None = None
     """Set when the agent has announced its shutdown."""
+    exit_reports: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
+    """The last report that was passed to it for each member."""
 
 
 @dataclass(slots=True)
@@ -222,6 +224,9 @@ class Parent:
         else:
             self._agent = None
             self._guardian_requests.clear()
+            if agent.exit_code is None:
+                # A guardian can finish before its killed agent is reaped. Repeating is harmless.
+                self._exit_reports += agent.exit_reports.values()
         if agent.exit_code is not None or self._exit_code is not None:
             self._exit_code = self._exit_code or agent.exit_code or 0
             self._stop_guardians(set(self._guardians))
@@ -345,7 +350,9 @@ class Parent:
         """Sends the exit report through the agent, which is faster, or through a subprocess if no
         agent is running."""
         if self._agent is not None:
-            _send(self._agent.socket, {"ended": exit_report["ward"]}, [])
+            member = exit_report["ward"]
+            self._agent.exit_reports[member["group"], member["member"]] = exit_report
+            _send(self._agent.socket, {"ended": member}, [])
         elif pid := fork():
             self._reporters.add(pid)
         else:

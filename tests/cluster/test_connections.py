@@ -94,4 +94,4 @@ async def test_a_new_certificate_and_ca_apply_to_new_connections_without_a_resta
             while not await connects(new):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         assert not await connects(old)
-        assert await works(established)
+        assert not await works(established)  # Its certificate depends on the removed CA.

@@ -20,6 +20,7 @@ GROUPS = """
 name = "payments"
 lease = "30s"
 objective = "60s"
+failsafe = "1h"
 [[group]]
 name = "unused"
 """
