@@ -43,6 +43,7 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
         for output in (before, after):
             for key in ("warnings", "condition", "summary"):
                 del output["group"][key]  # Not stored: each release derives them itself.
+        assert after["group"]["spec"].pop("failsafe") == "0s"  # The previous release has none.
         assert after["group"] == before["group"]
         assert await feature_level(cluster) == FEATURE_LEVEL
 
