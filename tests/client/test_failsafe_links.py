@@ -5,6 +5,7 @@ import os
 import socket
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 
@@ -113,6 +114,25 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
             assert (await eventually(lambda: tracker.failsafe.listener)).incarnation == free.name
     await driver.close()
     await pool.close()
+
+
+async def test_a_member_that_outlives_a_restore_has_the_incarnation_that_a_restart_would_get():
+    tracker, member = LeaseTracker(), f"m{os.getpid()}"
+    pool = ChannelPool(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
+    addresses = Addresses("127.0.0.1")
+    driver = FailsafeDriver("payments", member, addresses, tracker, pool, lambda _: None)
+    try:
+        for cluster_id in ("lost", "restored"):
+            free = incarnation(cluster_id, member)
+            free.release()
+            tracker.failsafe.update(
+                b"session", replace(VIEW, cluster_id=cluster_id), is_owner=False
+            )
+            driver.follow_roles()
+            assert (await eventually(lambda: tracker.failsafe.listener)).incarnation == free.name
+    finally:
+        await driver.close()
+        await pool.close()
 
 
 def test_members_of_other_groups_do_not_import_what_the_mode_needs():

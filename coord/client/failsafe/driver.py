@@ -39,6 +39,7 @@ class FailsafeDriver:
         self._pool = pool
         self._run_actions = run_actions
         self._links: Links | None = None
+        self._cluster_id = ""
         self._serving: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         """Bounded, because a request ends within a lease."""
@@ -51,13 +52,13 @@ class FailsafeDriver:
     def follow_roles(self) -> None:
         """Opens or closes the links after the tracker's view has changed."""
         view = self._tracker.failsafe.view
+        # The incarnation depends on the cluster id, which a restore changes.
+        if view is None or view.cluster_id != self._cluster_id:
+            self._stop_listening()
         if view is None:
-            if self._links is not None and self._serving is not None:
-                self._serving.cancel()
-                self._links = None
-                self._tracker.failsafe.listening(self._now(), None)
             return
         if self._links is None:
+            self._cluster_id = view.cluster_id
             self._links = self._pool.failsafe_links(
                 self._group, self._member, self._addresses, self._answer
             )
@@ -86,6 +87,12 @@ class FailsafeDriver:
             task.cancel()
         if self._tasks:
             await asyncio.wait(self._tasks)
+
+    def _stop_listening(self) -> None:
+        if self._links is not None and self._serving is not None:
+            self._serving.cancel()
+            self._links = None
+            self._tracker.failsafe.listening(self._now(), None)
 
     async def _serve(
         self, links: Links, cluster_id: str, previous: asyncio.Task[None] | None
