@@ -276,6 +276,19 @@ def test_a_new_process_waits_for_a_promise_that_its_predecessor_may_have_made():
     assert member.is_primary
 
 
+def test_only_the_confirmed_incarnation_takes_over_from_a_former_primary(standby):
+    """After an agent's reload, a copy may hold the session's incarnation and go on promising."""
+    other = replace(OWN, incarnation="other")
+    standby.handle(standby.tracker.listening(standby.now, other))
+    standby.roles({0: TERM + 1}, **AFTER_EXPIRY)
+    standby.run_until(20_000)
+    assert not standby.is_primary
+    standby.roles({0: TERM + 1}, **AFTER_EXPIRY, registered=other, confirmed=False)
+    assert not standby.is_primary
+    standby.roles({0: TERM + 1}, lowest_term=TERM + 1, registered=other, confirmed=False)
+    assert standby.is_primary
+
+
 # ---- reports ----
 
 

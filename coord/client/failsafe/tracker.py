@@ -10,6 +10,7 @@
    lease * (1 + drift).
 4. While a former primary may be running, a member takes up no grant before its promises have ended.
    An earlier process may have made one, so it also waits for one promise after it starts to listen.
+   It must hold its confirmed incarnation, because whichever process holds that may be promising.
 5. The owner acknowledges a new successor set only when its deadline no longer depends on promises
    from an earlier set.
 
@@ -200,11 +201,20 @@ class FailsafeTracker:
 
     def may_take_up(self, now: int) -> bool:
         """Rule 4."""
-        if self.view is None:  # A cluster restored from an older backup may not know of the mode.
+        view = self.view
+        if view is None:  # A cluster restored from an older backup may not know of the mode.
             return now >= self._promised_until_ms
-        if not self.view.former_term:
+        if not view.former_term:
             return True
-        free_ms = self._free_at_ms(self.view)
+        return self._is_confirmed_successor(view) and self._promises_have_ended(now, view)
+
+    def _is_confirmed_successor(self, view: FailsafeView) -> bool:
+        """The coordinator checks this for a grant, but the session may have moved to a process with
+        another incarnation since it registered."""
+        return view.confirmed and self._holds_incarnation(view)
+
+    def _promises_have_ended(self, now: int, view: FailsafeView) -> bool:
+        free_ms = self._free_at_ms(view)
         return free_ms is not None and now >= free_ms
 
     def _free_at_ms(self, view: FailsafeView) -> int | None:
@@ -353,7 +363,8 @@ class FailsafeTracker:
         """Whether this member is not the former primary, and no promise of it keeps that alive."""
         if not 0 < view.former_term < self._lowest_term or lease.stopping:
             return False
-        return self.may_take_up(now) and (lease.term is None or lease.term > view.former_term)
+        is_former = lease.term is not None and lease.term <= view.former_term
+        return self._promises_have_ended(now, view) and not is_former
 
     def _wake(self, at_ms: int) -> None:
         self.wake_at = at_ms if self.wake_at is None else min(self.wake_at, at_ms)
