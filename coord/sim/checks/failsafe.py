@@ -54,6 +54,8 @@ class FailsafeChecker:
         self._extended_us: dict[GroupName, dict[int, int]] = {}
         """By group and term: the last deadline if promises gave it, otherwise 0."""
         self._declared_dead: dict[GroupName, int] = {}
+        self._granted_at: dict[int, int] = {}
+        """Term -> the log index of its grant."""
 
     # ---- the documented exceptions ----
 
@@ -100,6 +102,8 @@ class FailsafeChecker:
         if changed or self._quiet != bool(state.quiet_ms):
             self._groups, self._quiet = dict(state.groups), bool(state.quiet_ms)
             self._watched.update(name for name, group in state.groups.items() if group.failsafe)
+            for group in state.groups.values():
+                self._granted_at.setdefault(group.slots[0].term, state.applied)
             for live in state.sessions.values():
                 if known := self._sessions.get(live.id):
                     limit_ms = state.groups[known.group].spec.failsafe_ms
@@ -154,8 +158,10 @@ class FailsafeChecker:
         if group is None or record is None or not (armed or _is_former(group, term)):
             self._report(member, term, "relies on promises, which the coordinator does not expect")
             return
+        slot = group.slots[0]
         for entry in record.successors:
-            may_take_over = entry.since <= record.confirmed or entry.session == group.slots[0].owner
+            was_granted = entry.session == slot.owner and entry.since < self._granted_at[slot.term]
+            may_take_over = entry.since <= record.confirmed or was_granted
             uncovered_us = until_us - max(
                 self._promised_us.get(entry.incarnation, 0), self._world.now_us
             )

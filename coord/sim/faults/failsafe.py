@@ -19,6 +19,8 @@ from coord.sim.recovery import remove_duplicate
 
 NEWCOMERS = (7, 8)
 """The numbers in the names of members that join during a run."""
+RELOAD_LEASES = 0.15
+"""A slow reload of an agent: long enough for another process to register, but not to end a term."""
 
 
 class Target:
@@ -77,6 +79,14 @@ def _both_ways(host: str, others: Sequence[str]) -> list[tuple[str, str]]:
     return [path for other in others for path in ((host, other), (other, host))]
 
 
+def _cut_from_nodes(sim: FaultContext, member: SimMember) -> Callable[[], None]:
+    return _cut(sim, _both_ways(member.host, [node.name for node in sim.nodes]))
+
+
+def _is_connected(sim: FaultContext, member: SimMember | None) -> bool:
+    return member is not None and sim.network.reachable(member.host, sim.nodes[0].name)
+
+
 def _restart(member: SimMember) -> None:
     """On the same boot. An agent's guardian and program end too."""
     if member.alive:
@@ -108,7 +118,7 @@ def members_lose_the_nodes(sim: FaultContext, group: Target) -> str:
     """The primary and some or all standbys, which may also lose the other members. Each returns at
     its own time, and some restart at that moment."""
     nodes = [node.name for node in sim.nodes]
-    if group.primary is None or not sim.network.reachable(group.primary.host, nodes[0]):
+    if not _is_connected(sim, group.primary):
         return ""
     share = sim.rng.one_of([0, 0.5, 1, 1])
     lost = [one for one in group.members if one is group.primary or sim.rng.happens(share)]
@@ -278,8 +288,7 @@ def member_joins(sim: FaultContext, group: Target) -> str:
     if group.primary is None or sim.rng.happens(0.5):
         return f"{member.key} joins"
     # Long enough for promises, but usually too short for the primary's session to expire.
-    nodes = [node.name for node in sim.nodes]
-    group.later(0.3, 0.7, _cut(sim, _both_ways(group.primary.host, nodes)))
+    group.later(0.3, 0.7, _cut_from_nodes(sim, group.primary))
     group.later(0.8, 1.2, _cut(sim, [(group.primary.host, member.host)]))
     return f"{member.key} joins while {group.primary.key} can reach neither it nor the nodes"
 
@@ -297,6 +306,43 @@ def member_is_cloned(sim: FaultContext, group: Target) -> str:
     clone.start()
     group.later(1, 4, lambda: remove_duplicate(sim, clone))
     return f"a copy of {member.key} starts {'beside it' if same_place else 'on another host'}"
+
+
+@_on_group
+def copy_takes_the_incarnation(sim: FaultContext, group: Target) -> str:
+    """The members' sessions expire while they are cut off from the nodes. A copy of one of them
+    then starts in its network namespace while its agent is reloaded, and gets its incarnation. The
+    copy's agent may be reloaded in turn, so that the original gets the incarnation back."""
+    agents = [one for one in group.members if isinstance(one, SimAgent) and one.host == one.name]
+    if not agents or not _is_connected(sim, group.primary):
+        return ""
+    original = sim.rng.one_of(agents)
+    copy = sim.add_member(original.name, group.name, sim.request_id(f"{original.name}'s copy"))
+    assert isinstance(copy, SimAgent)
+
+    def reload_slowly(agent: SimAgent) -> None:
+        if agent.alive and not agent.frozen:
+            sim.trace(f"the agent on {agent.host} is reloaded")
+            agent.kernel.disk_ms = RELOAD_LEASES * group.lease_ms
+            agent.reload()
+            group.later(0.01, 0.02, lambda: setattr(agent.kernel, "disk_ms", 0))
+
+    def start_copy() -> None:
+        reload_slowly(original)
+        copy.kernel.network_namespace = original.kernel.network_namespace
+        copy.start()
+        if sim.rng.happens(0.5):
+            group.later(0.7 * RELOAD_LEASES, RELOAD_LEASES, partial(reload_slowly, copy))
+
+    def end_copy() -> None:
+        remove_duplicate(sim, copy)
+        _restart(original)  # Otherwise it would keep a random incarnation.
+
+    for member in group.members:
+        group.later(2.8, 3, _cut_from_nodes(sim, member))
+    group.later(1.1, 1.3, start_copy)
+    group.later(2.8, 3, end_copy)
+    return f"{_names(group.members)} cannot reach the nodes, and {original.key} will get a copy"
 
 
 # ---- operators ----
@@ -375,6 +421,30 @@ def operator_recreates_a_failsafe_group(sim: FaultContext, group: Target) -> str
 
 
 @_on_group
+def operator_changes_an_unreachable_group(sim: FaultContext, group: Target) -> str:
+    """The members are cut off from the nodes first, so the primary keeps the old settings."""
+    if sim.ready_leader is None or not _is_connected(sim, group.primary):
+        return ""
+    for member in group.members:
+        group.later(2.5, 4, _cut_from_nodes(sim, member))
+    change = sim.rng.one_of(
+        [operator_turns_failsafe_off, operator_recreates_a_failsafe_group, _shorten_the_limit]
+    )
+    return f"{_names(group.members)} cannot reach the nodes; {change(sim) or 'nothing changes'}"
+
+
+@_on_group
+def _shorten_the_limit(sim: FaultContext, group: Target) -> str:
+    """To little more than the lease, and later to an ordinary length again."""
+    limit_ms = group.lease_ms + 1
+    if not change_group(sim, group.name, lease_ms=group.lease_ms, failsafe_ms=limit_ms):
+        return ""
+    later_ms = draw_limit_ms(group.lease_ms, sim.rng)
+    group.later(2.5, 4, lambda: change_group(sim, group.name, failsafe_ms=later_ms))
+    return f"an operator gives {group.name} a limit of {limit_ms} ms"
+
+
+@_on_group
 def operator_fails_over_now(sim: FaultContext, group: Target) -> str:
     """The operator may be wrong, so the primaries so far may overlap with later ones."""
     leader = sim.ready_leader
@@ -409,8 +479,10 @@ FAILSAFE_FAULTS: dict[Fault, float] = {
     port_cannot_be_opened: 0.2,
     member_joins: 2,
     member_is_cloned: 1.5,
+    copy_takes_the_incarnation: 1.5,
     operator_turns_failsafe_off: 0.5,
     operator_changes_the_limit: 1,
     operator_recreates_a_failsafe_group: 0.2,
+    operator_changes_an_unreachable_group: 0.7,
     operator_fails_over_now: 0.2,
 }

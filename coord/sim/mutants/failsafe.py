@@ -1,9 +1,7 @@
 """Mutants of failsafe mode: the member's rules in `client.failsafe.tracker`, and the coordinator's
 in `core.failsafe`. Where both sides enforce a rule, the mutant removes it from both.
 
-Two safeguards have no mutant. A member that works as primary promises nothing: only one with a
-lower term could ask it, and the comparison of terms refuses that one too. A primary extends only
-while it holds its incarnation: runs do not reach the case in which a copy takes that from it.
+docs/simulator.md lists the safeguards that have no mutant.
 """
 
 from collections.abc import Callable
@@ -12,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from coord.client.failsafe import tracker
+from coord.client.failsafe.driver import FailsafeDriver
 from coord.client.failsafe.tracker import FailsafeTracker, FailsafeView, LeaseFacts, Peer
 from coord.client.handoff import HandoffTracker
 from coord.client.session import Authority, LeaseTracker
@@ -20,7 +19,7 @@ from coord.core.fsm import failsafe as handlers
 from coord.core.fsm.transaction import Transaction
 from coord.core.ids import GroupName, LogIndex, Term
 from coord.core.leases import LeaseClock
-from coord.core.state import Failsafe, Group, State, Successor
+from coord.core.state import Failsafe, Group, Session, State, Successor
 from coord.sim.mutants.base import Mutant
 from coord.sim.patches import Patches
 
@@ -84,7 +83,38 @@ def promises_to_old_terms(patches: Patches) -> None:
 
 
 def grant_ignores_promises(patches: Patches) -> None:
-    patches.replace(FailsafeTracker, "may_take_up", lambda self, now: True)
+    patches.replace(FailsafeTracker, "_promises_have_ended", lambda self, now, view: True)
+
+
+def extends_without_incarnation(patches: Patches) -> None:
+    def is_confirmed_successor(self: FailsafeTracker, view: FailsafeView) -> bool:
+        return view.confirmed and holds_incarnation(self, view)
+
+    holds_incarnation = FailsafeTracker._holds_incarnation
+    patches.replace(FailsafeTracker, "_is_confirmed_successor", is_confirmed_successor)
+    patches.replace(FailsafeTracker, "_holds_incarnation", lambda self, view: bool(view.registered))
+
+
+def takes_up_without_incarnation(patches: Patches) -> None:
+    patches.replace(FailsafeTracker, "_is_confirmed_successor", lambda self, view: True)
+
+
+def any_incarnation_promises(patches: Patches) -> None:
+    def answer(original: Original, self: FailsafeDriver, peer: Peer, request: Any) -> Any:
+        if listener := self._tracker.failsafe.listener:
+            request.incarnation = listener.incarnation
+        return original(self, peer, request)
+
+    patches.wrap(FailsafeDriver, "_answer", answer)
+
+
+def link_test_is_a_promise(patches: Patches) -> None:
+    def extend(original: Original, self: FailsafeTracker, *args: Any) -> None:
+        for round_ in self._rounds.values():
+            round_.promises = True
+        original(self, *args)
+
+    patches.wrap(FailsafeTracker, "_extend", extend)
 
 
 def restart_forgets_promises(patches: Patches) -> None:
@@ -126,6 +156,31 @@ def unconfirmed_are_eligible(patches: Patches) -> None:
         return original(*args, asserted=True)
 
     patches.wrap(failsafe, "why_ineligible", why_ineligible)
+    takes_up_without_incarnation(patches)
+
+
+def unregistered_are_eligible(patches: Patches) -> None:
+    def why_ineligible(original: Original, state: State, session: Session, **kwargs: Any) -> Any:
+        record = state.groups[session.group].failsafe
+        registered = record is not None and failsafe.is_registered(record, session)
+        return original(state, session, **kwargs) if registered else ""
+
+    patches.wrap(failsafe, "why_ineligible", why_ineligible)
+
+
+def registered_owner_not_awaited(patches: Patches) -> None:
+    def registered(original: Original, *args: Any, is_owner: bool) -> Any:
+        return original(*args, is_owner=False)
+
+    patches.wrap(failsafe, "registered", registered)
+
+
+def limit_lowered_at_once(patches: Patches) -> None:
+    def limit_changed(original: Original, group: Group, *args: Any) -> Any:
+        record = original(group, *args)
+        return replace(record, limit_ms=group.spec.failsafe_ms or record.limit_ms)
+
+    patches.wrap(failsafe, "limit_changed", limit_changed)
 
 
 def confirmed_despite_former(patches: Patches) -> None:
@@ -206,6 +261,7 @@ def no_grace_after_outage(patches: Patches) -> None:
 CUT_OFF = ("members_lose_the_nodes",)
 SLOW = (*CUT_OFF, "slow_path_between_members")
 JOINS = (*CUT_OFF, "member_joins", "member_joins", "member_joins")
+COPIES = ("copy_takes_the_incarnation",)
 _mutant = partial(Mutant, failsafe=True, faults=CUT_OFF)
 
 FAILSAFE_MUTANTS = (
@@ -272,6 +328,50 @@ FAILSAFE_MUTANTS = (
         change=handoff_forgets_extension,
         faults=(*CUT_OFF, "agent_is_reloaded"),
         agents=True,
+    ),
+    _mutant(
+        name="link-test-is-a-promise",
+        safeguard="the answer to a test of the links extends nothing",
+        change=link_test_is_a_promise,
+    ),
+    _mutant(
+        name="extends-without-incarnation",
+        safeguard="a primary extends its lease only while it holds its registered incarnation",
+        change=extends_without_incarnation,
+        faults=COPIES,
+        agents=True,
+    ),
+    _mutant(
+        name="takes-up-without-incarnation",
+        safeguard="only the process with the confirmed incarnation follows a former primary",
+        change=takes_up_without_incarnation,
+        faults=COPIES,
+        agents=True,
+    ),
+    _mutant(
+        name="any-incarnation-promises",
+        safeguard="a process promises only for the incarnation that it holds",
+        change=any_incarnation_promises,
+        faults=COPIES,
+        agents=True,
+    ),
+    _mutant(
+        name="unregistered-are-eligible",
+        safeguard="a member that has not registered, such as an older release, is granted nothing",
+        change=unregistered_are_eligible,
+        faults=(*CUT_OFF, *("member_is_downgraded",) * 10),
+    ),
+    _mutant(
+        name="registered-owner-not-awaited",
+        safeguard="an owner from before the mode may outlast its lease once it has registered",
+        change=registered_owner_not_awaited,
+        faults=(*CUT_OFF, *("operator_turns_failsafe_off",) * 4),
+    ),
+    _mutant(
+        name="limit-lowered-at-once",
+        safeguard="a longer limit stays in force until the owner has acknowledged the shorter one",
+        change=limit_lowered_at_once,
+        faults=("operator_changes_an_unreachable_group",),
     ),
     _mutant(
         name="unconfirmed-are-eligible",
