@@ -14,6 +14,7 @@ from coord.sim.cluster.links import SimLinks
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.workload import Workload
+from coord.sim.directed import DIRECTED_RUNS
 from coord.sim.env.clock import MS, SECOND, MachineClock, World
 from coord.sim.env.network import Network, StaleReplies
 from coord.sim.env.rng import SimRandomSource
@@ -38,6 +39,8 @@ IDLE_LEASES = 2
 OUTAGE_CHECK_SHARE = 0.25
 """The fraction of `failsafe_only` runs with a single node that end with `check_outage`. Those with
 several nodes all do."""
+DIRECTED_SHARE = 0.4
+"""The fraction of a `--failsafe` campaign's runs that are one of `DIRECTED_RUNS`."""
 
 
 @dataclass(slots=True)
@@ -81,6 +84,12 @@ def ordinary_options(seed: str) -> Options:
 
 
 def failsafe_options(seed: str) -> Options:
+    """A run of a `--failsafe` campaign."""
+    options, rng = dense_failsafe_options(seed), SimRandomSource(f"{seed}/directed run")
+    return rng.one_of(DIRECTED_RUNS).apply(options) if rng.happens(DIRECTED_SHARE) else options
+
+
+def dense_failsafe_options(seed: str) -> Options:
     weights = {kind: weight for kind, (_, weight) in FAILSAFE_RUN_FAULTS.items()}
     return draw_failsafe_options(SimRandomSource(f"{seed}/failsafe options"), weights)
 

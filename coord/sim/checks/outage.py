@@ -30,6 +30,19 @@ ISOLATED = "every node is isolated"
 def check_outage(sim: FaultContext, group: GroupName) -> list[str]:
     """Returns the liveness failures."""
     members = [member for member in sim.members if member.group == group]
+    if len(sim.nodes) == 1:
+        outages = [sim.rng.one_of([DOWN, FROZEN])]
+    else:  # Only after ISOLATED does the primary depend on the time that it gets to reconnect.
+        outages = [sim.rng.one_of([DOWN, FROZEN, ONE_LEFT]), ISOLATED]
+    for outage in outages:
+        if failures := _check_survival(sim, group, members, outage):
+            return failures
+    return _check_takeover(sim, members)
+
+
+def _check_survival(
+    sim: FaultContext, group: GroupName, members: list[SimMember], outage: str
+) -> list[str]:
     limit_ms = LIMIT_LEASES * _lease_ms(members)
     if not _wait(sim, members, SETTLE_LEASES, lambda: not _prepare(sim, group, limit_ms)):
         return [f"{group} would not survive an outage: {_prepare(sim, group, limit_ms)}"]
@@ -39,7 +52,7 @@ def check_outage(sim: FaultContext, group: GroupName) -> list[str]:
     def is_lost() -> bool:
         return primary.primary_terms() != terms
 
-    outage = _start_outage(sim)
+    _start_outage(sim, outage)
     sim.trace(f"outage check: {outage}")
     lost = _wait(sim, members, sim.rng.between(0.5, 2), is_lost)
     for member in members:
@@ -63,7 +76,7 @@ def check_outage(sim: FaultContext, group: GroupName) -> list[str]:
             sim.network.reset_clients(node.name)
     if lost or _wait(sim, members, 3, is_lost):
         return [f"{primary.key} lost term {terms[0]} in an outage in which {outage}"]
-    return _check_takeover(sim, primary, members)
+    return []
 
 
 def _prepare(sim: FaultContext, name: GroupName, limit_ms: int) -> str:
@@ -87,9 +100,8 @@ def _prepare(sim: FaultContext, name: GroupName, limit_ms: int) -> str:
     return why_exposed(state, group)
 
 
-def _start_outage(sim: FaultContext) -> str:
-    kinds = [DOWN, FROZEN] if len(sim.nodes) == 1 else [DOWN, FROZEN, ONE_LEFT, ISOLATED, ISOLATED]
-    kind, left = sim.rng.one_of(kinds), sim.rng.one_of(sim.nodes)
+def _start_outage(sim: FaultContext, kind: str) -> None:
+    left = sim.rng.one_of(sim.nodes)
     for node in sim.nodes:
         if kind == FROZEN:
             node.freeze(machine=False)
@@ -100,10 +112,10 @@ def _start_outage(sim: FaultContext) -> str:
                 sim.network.block(member.host, node.name)
         elif kind == DOWN or node is not left:
             node.crash(power=True)
-    return kind
 
 
-def _check_takeover(sim: FaultContext, primary: SimMember, members: list[SimMember]) -> list[str]:
+def _check_takeover(sim: FaultContext, members: list[SimMember]) -> list[str]:
+    primary = next(member for member in members if member.primary_terms())
     standbys = [member for member in members if member is not primary]
     if not standbys:
         return []

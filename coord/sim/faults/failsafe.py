@@ -83,8 +83,18 @@ def _cut_from_nodes(sim: FaultContext, member: SimMember) -> Callable[[], None]:
     return _cut(sim, _both_ways(member.host, [node.name for node in sim.nodes]))
 
 
-def _is_connected(sim: FaultContext, member: SimMember | None) -> bool:
-    return member is not None and sim.network.reachable(member.host, sim.nodes[0].name)
+def _is_connected(sim: FaultContext, member: SimMember) -> bool:
+    return sim.network.reachable(member.host, sim.nodes[0].name)
+
+
+def _is_undisturbed(sim: FaultContext, group: Target) -> bool:
+    """Whether it has a primary, and only its original members, which all have a live session."""
+    return group.primary is not None and all(
+        one.host == one.name
+        and _is_connected(sim, one)
+        and one.clock.member_ms() < one.tracker.authority.until_ms
+        for one in group.members
+    )
 
 
 def _restart(member: SimMember) -> None:
@@ -118,7 +128,7 @@ def members_lose_the_nodes(sim: FaultContext, group: Target) -> str:
     """The primary and some or all standbys, which may also lose the other members. Each returns at
     its own time, and some restart at that moment."""
     nodes = [node.name for node in sim.nodes]
-    if not _is_connected(sim, group.primary):
+    if group.primary is None or not _is_connected(sim, group.primary):
         return ""
     share = sim.rng.one_of([0, 0.5, 1, 1])
     lost = [one for one in group.members if one is group.primary or sim.rng.happens(share)]
@@ -313,8 +323,8 @@ def copy_takes_the_incarnation(sim: FaultContext, group: Target) -> str:
     """The members' sessions expire while they are cut off from the nodes. A copy of one of them
     then starts in its network namespace while its agent is reloaded, and gets its incarnation. The
     copy's agent may be reloaded in turn, so that the original gets the incarnation back."""
-    agents = [one for one in group.members if isinstance(one, SimAgent) and one.host == one.name]
-    if not agents or not _is_connected(sim, group.primary):
+    agents = [one for one in group.members if isinstance(one, SimAgent)]
+    if not agents or not _is_undisturbed(sim, group):
         return ""
     original = sim.rng.one_of(agents)
     copy = sim.add_member(original.name, group.name, sim.request_id(f"{original.name}'s copy"))
@@ -331,7 +341,7 @@ def copy_takes_the_incarnation(sim: FaultContext, group: Target) -> str:
         reload_slowly(original)
         copy.kernel.network_namespace = original.kernel.network_namespace
         copy.start()
-        if sim.rng.happens(0.5):
+        if sim.rng.happens(0.7):
             group.later(0.7 * RELOAD_LEASES, RELOAD_LEASES, partial(reload_slowly, copy))
 
     def end_copy() -> None:
@@ -423,7 +433,7 @@ def operator_recreates_a_failsafe_group(sim: FaultContext, group: Target) -> str
 @_on_group
 def operator_changes_an_unreachable_group(sim: FaultContext, group: Target) -> str:
     """The members are cut off from the nodes first, so the primary keeps the old settings."""
-    if sim.ready_leader is None or not _is_connected(sim, group.primary):
+    if sim.ready_leader is None or not _is_undisturbed(sim, group):
         return ""
     for member in group.members:
         group.later(2.5, 4, _cut_from_nodes(sim, member))
@@ -479,7 +489,7 @@ FAILSAFE_FAULTS: dict[Fault, float] = {
     port_cannot_be_opened: 0.2,
     member_joins: 2,
     member_is_cloned: 1.5,
-    copy_takes_the_incarnation: 1.5,
+    copy_takes_the_incarnation: 0.5,
     operator_turns_failsafe_off: 0.5,
     operator_changes_the_limit: 1,
     operator_recreates_a_failsafe_group: 0.2,

@@ -3,13 +3,12 @@
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from coord.sim.directed import DirectedRun
 from coord.sim.env.rng import SimRandomSource
 from coord.sim.faults.catalog import FAULTS
 from coord.sim.options import GroupOptions, Options, draw_brief_outages, draw_options, node_names
 from coord.sim.patches import Patches
-from coord.sim.runner import failsafe_options
-
-FAILSAFE_RUN_LEASES = 30
+from coord.sim.runner import dense_failsafe_options
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,8 +51,8 @@ class Mutant:
     group: GroupOptions | None = None
     """The only group, run with a workload; None: the groups are drawn."""
     failsafe: bool = False
-    """Use runs with `Options.failsafe_only`. Of the fields above, `faults`, `rapid_faults`,
-    `drift_ppm`, `agents` and `nodes` apply. A fault that is listed twice is twice as frequent."""
+    """Use a `DirectedRun`. Of the fields above, `faults`, `rapid_faults`, `drift_ppm`, `agents` and
+    `nodes` apply."""
 
     def options(self, seed: str) -> Options:
         """The options drawn from the seed, adjusted to this mutant and to a moderate fault rate."""
@@ -97,17 +96,12 @@ class Mutant:
         )
 
     def _failsafe_options(self, seed: str) -> Options:
-        options = failsafe_options(seed)
-        plan, settings = options.groups[0], options.settings
-        lease_s = plan.spec.lease_ms / 1000
-        return replace(
-            options,
-            nodes=node_names(self.nodes or 1),
-            groups=(replace(plan, members=3),),
-            settings=replace(settings, drift_ppm=self.drift_ppm or settings.drift_ppm),
+        options = dense_failsafe_options(seed)
+        settings = replace(options.settings, drift_ppm=self.drift_ppm or options.settings.drift_ppm)
+        run = DirectedRun(
             faults=self.faults,
-            agents=float(self.agents),
-            fault_every_s=lease_s / (20 if self.rapid_faults else 2),
-            # With several nodes, the check at the end of the run is what matters.
-            duration_s=lease_s * (3 if self.nodes else FAILSAFE_RUN_LEASES),
+            agents=self.agents,
+            nodes=self.nodes or 1,
+            rapid_faults=self.rapid_faults,
         )
+        return run.apply(replace(options, settings=settings))
