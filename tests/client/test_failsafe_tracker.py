@@ -304,6 +304,7 @@ def test_the_former_primary_is_reported_stopped_when_the_last_promise_ends(stand
 def test_a_member_does_not_report_its_own_work_as_stopped(primary):
     primary.connected = True
     primary.run_until(10_000)
+    primary.roles({0: TERM}, **AFTER_EXPIRY)
     primary.roles({}, **AFTER_EXPIRY)
     assert not any(report.lowest_term for report in primary.take(SendFailsafeReport))
     primary.handle(primary.tracker.stopped(10_000, 0, TERM))

@@ -199,6 +199,15 @@ def test_the_wait_starts_again_for_a_second_former_primary(group):
     assert record(group).former_term == 0
 
 
+def test_a_shorter_lease_or_less_drift_does_not_shorten_the_waits_for_a_former_primary(group):
+    group.advance_ms(EXPIRY_MS, alive=["b"])
+    before = record(group)
+    owner = replace(group.session("b"), ttl_ms=500, drift_ppm=1)
+    after = failsafe.owner_expired(before, owner, 2)
+    assert (after.former_term, after.former_wait_ms, after.former_promise_ms) == (2, 10_100, 1010)
+    assert failsafe.restored(before, group.state, 3, drift_ppm=1).former_wait_ms == 10_100
+
+
 # ---- the former primary ----
 
 
