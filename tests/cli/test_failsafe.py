@@ -52,3 +52,16 @@ def test_group_show_lists_the_successors(coordctl, node, golden):
         }
     )
     golden("group-show-failsafe", coordctl("group", "show", "payments").stdout)
+
+
+@pytest.mark.parametrize("limit", ["1h", "off"])
+def test_config_check_states_what_the_mode_adds_to_a_failover(coordctl, tmp_path, limit):
+    file = tmp_path / "cluster.toml"
+    file.write_text(
+        '[cluster]\nname = "c"\n[security]\ninsecure = true\n[storage]\ndir = "data"\n'
+        '[[node]]\nname = "n1"\npeer = "127.0.0.1:7001"\napi = "127.0.0.1:7101"\n'
+        f'http = "127.0.0.1:7201"\n[[group]]\nname = "payments"\nfailsafe = "{limit}"\n'
+    )
+    result = coordctl("config", "check", str(file))
+    assert result.exit_code == 0, result.stderr
+    assert ("In failsafe mode (payments)," in result.stdout) == (limit != "off")

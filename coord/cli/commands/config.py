@@ -96,6 +96,12 @@ def format_report(file: Path, loaded: Config, report: TimingReport) -> Iterator[
             for bound in report.delays
         ],
     )
+    if failsafe := [name for name, spec in loaded.groups if spec.failsafe_ms]:
+        yield wrap(
+            f"In failsafe mode ({', '.join(failsafe)}), a failover takes up to one lease longer if "
+            f"the primary was cut off from the nodes, and up to the failsafe limit if all its "
+            f"standbys were lost with it."
+        )
     yield ""
     yield "If only the Raft leader fails, lease renewals resume:"
     yield (
