@@ -164,7 +164,8 @@ def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
         yield f"{name}: {format_owners(group)}"
         if len(group.slots) == 1 and group.slots[0].owner:
             slot = group.slots[0]
-            yield f"since {format_time(slot.granted_at)}, at {slot.owner_address or '?'}"
+            address = f", at {slot.owner_address}" if slot.owner_address else ""
+            yield f"since {format_time(slot.granted_at)}{address}"
     else:
         yield f"{name}: {assess_group(group, staleness).summary}"
     yield ""
