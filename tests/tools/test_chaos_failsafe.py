@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tools.chaos.checker import ProgramRun
+from tools.chaos.checker import ProgramRun, Stall, longest_stall_ms
 from tools.chaos.failsafe_faults import Subject, Trial
 from tools.chaos.failsafe_groups import Gateways
 
@@ -34,3 +34,9 @@ async def test_a_primary_either_continues_or_stops(running, continued):
     await continuing.expect_same_primary()
     await stopping.expect_stop()
     assert (not continuing.missed, bool(stopping.missed)) == (continued, continued)
+
+
+def test_the_longest_stall_ignores_those_before_the_fault():
+    stalls = [Stall(5, 900.0), Stall(15, 700.0), Stall(20, 30.0)]
+    assert longest_stall_ms(stalls, since_ns=10) == 700
+    assert longest_stall_ms(stalls, since_ns=30) == 0

@@ -98,6 +98,10 @@ def outages(
     return found
 
 
+def longest_stall_ms(stalls: Iterable[Stall], since_ns: int) -> int:
+    return round(max((stall.late_ms for stall in stalls if stall.at_ns >= since_ns), default=0))
+
+
 def program_overlaps(runs: Iterable[ProgramRun]) -> list[Overlap]:
     """Return pairs of programs that ran at the same time, even on one host or under one term."""
     pairs = combinations(sorted(runs, key=lambda run: run.from_ns), 2)

@@ -26,6 +26,7 @@ from tools.chaos.checker import (
     count_program_term_regressions,
     count_term_regressions,
     find_gaps,
+    longest_stall_ms,
     outages,
     program_overlaps,
 )
@@ -158,7 +159,7 @@ class Campaign:
         fault: FailsafeFault,
         rng: random.Random,
     ) -> None:
-        subjects, missed = [], []
+        subjects, missed, since_ns = [], [], time.monotonic_ns()
         for group in groups:
             if reason := await group.why_not_ready():
                 missed.append(f"{group.name} was not ready: {reason}")
@@ -169,7 +170,10 @@ class Campaign:
         self.log_event(f"failsafe: {fault_name}")
         self.faults[fault_name] += 1
         await fault(Trial(self.testbed, subjects, missed))
-        for message in dict.fromkeys(missed):
+        # The router runs in this process, so a stall delays every promise.
+        stall_ms = longest_stall_ms(self.testbed.stalls, since_ns)
+        for miss in dict.fromkeys(missed):
+            message = f"{miss} (the longest stall of this machine was {stall_ms} ms)"
             self.log_event(f"failsafe: {message}")
             self.failsafe_missed.append(f"{fault_name}: {message}")
         self.log_event(f"failsafe: {fault_name} is over")
