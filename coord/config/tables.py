@@ -53,6 +53,7 @@ class Table:
         self._path = path
         self._findings = findings
         self._known_keys: list[str] = []
+        self._misplaced: dict[str, str] = {}
 
     def __contains__(self, key: str) -> bool:
         return key in self._values
@@ -73,11 +74,16 @@ class Table:
         name = f"{self.name}.{key}" if self.name else key
         return Finding(line_of((*self._path, key), self._findings.lines), name, message, suggestion)
 
+    def misplaced(self, key: str, suggestion: str) -> None:
+        """Gives `finish` the suggestion for a key that belongs somewhere else."""
+        self._misplaced[key] = suggestion
+
     def finish(self) -> None:
         """Records an error for every key that was not read."""
         for key in self._values:
             if key not in self._known_keys:
-                self.error(key, "unknown key", _suggest(key, self._known_keys))
+                suggestion = self._misplaced.get(key) or _suggest(key, self._known_keys)
+                self.error(key, "unknown key", suggestion)
 
     # ---- readers ----
 

@@ -379,6 +379,9 @@ def _read_hooks(table: Table) -> Hooks:
 
 def _read_failsafe_addresses(table: Table) -> dict[str, Any]:
     """Returns keyword arguments for `Identity`, without the invalid ones."""
+    table.misplaced(
+        "failsafe", "it is a setting of the group: coordctl group set GROUP --failsafe 1h"
+    )
     found = {}
     for key in ("failsafe_address", "failsafe_listen"):
         text = table.text(key)

@@ -49,3 +49,10 @@ def test_members_may_share_a_host(tmp_path, members):
 def test_an_unusable_port_is_refused(tmp_path, members, error):
     with pytest.raises(ConfigError, match=error):
         load_members(tmp_path, *members)
+
+
+@pytest.mark.parametrize("value", ['"1h"', "true"])
+def test_the_groups_setting_is_refused_with_the_command_that_sets_it(tmp_path, value):
+    with pytest.raises(ConfigError, match="coordctl group set GROUP --failsafe 1h") as refusal:
+        load_members(tmp_path, f"failsafe = {value}")
+    assert len(refusal.value.findings) == 1
