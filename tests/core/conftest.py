@@ -148,6 +148,7 @@ class Harness:
             reports=self.reports,
             probes=self.probes,
             vacant_ms=self.planner.vacant_ms,
+            former_since_ms=self.planner.former_since_ms,
             opened_ms=self.opened_ms,
             wall_ms=WallMs(1_700_000_000_000 + self.clock_ms),
         )

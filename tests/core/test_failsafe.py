@@ -208,6 +208,19 @@ def test_a_shorter_lease_or_less_drift_does_not_shorten_the_waits_for_a_former_p
     assert failsafe.restored(before, group.state, 3, drift_ppm=1).former_wait_ms == 10_100
 
 
+def test_hold_counts_from_when_the_former_primary_has_stopped(group):
+    change(group, hold_ms=500)
+    group.advance_ms(3_000, alive=["b"])
+    assert group.primary() == ""
+    with pytest.raises(Conflict, match="hold"):
+        requests.failover(group.view, group.group, 0, "b", now=False)
+    report(group, "b", lowest_term=2)
+    group.advance_ms(400, alive=["b"])
+    assert group.primary() == ""
+    group.advance_ms(200, alive=["b"])
+    assert group.primary() == "b"
+
+
 # ---- the former primary ----
 
 

@@ -411,7 +411,9 @@ class Planner:
         """Declares the former primary stopped, once this leader has itself waited for its limit."""
         record, now_ms = group.failsafe, view.leases.now_ms
         if record is None or not record.former_term:
-            self.former_since_ms.pop(group.name, None)
+            was_awaited = self.former_since_ms.pop(group.name, None) is not None
+            if was_awaited and group.spec.hold_ms and group.slots[0].owner == NO_SESSION:
+                self.vacant_ms[group.name, SlotIndex(0)] = now_ms  # The hold starts now.
             return []
         term, since_ms = self.former_since_ms.get(group.name, (Term(0), now_ms))
         if term != record.former_term:
@@ -432,6 +434,8 @@ class Planner:
             if slot.owner != NO_SESSION:
                 continue
             vacant_ms = self.vacant_ms.setdefault((group.name, SlotIndex(index)), now_ms)
+            if must_hold(group, slot.vacant_cause) and group.name in self.former_since_ms:
+                continue  # The hold starts when the former primary has stopped.
             if must_hold(group, slot.vacant_cause) and now_ms < vacant_ms + group.spec.hold_ms:
                 self._wake_at(MonoMs(vacant_ms + group.spec.hold_ms), group.name)
                 continue

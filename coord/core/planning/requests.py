@@ -84,6 +84,8 @@ def _check_grantable(
 def _check_hold(view: View, group: Group, index: SlotIndex) -> None:
     slot, now_ms = group.slots[index], view.leases.now_ms
     left_ms = view.vacant_ms.get((group.name, index), now_ms) + group.spec.hold_ms - now_ms
+    if group.name in view.former_since_ms:  # The hold starts when the former primary has stopped.
+        left_ms = group.spec.hold_ms
     if must_hold(group, slot.vacant_cause) and left_ms > 0:
         raise Conflict(
             f"the hold of group '{group.name}' lasts another {left_ms} ms; try again then, or add "
