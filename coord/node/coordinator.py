@@ -392,8 +392,11 @@ class Coordinator:
         if not request_id:
             raise ValueError("a command needs a request id, or a retry could apply it twice")
         if request_id not in self._waiters.outcomes:
-            self._replica.submit(request_id, encode_command(command))
-            self._wake.set()
+            send_now = self._replica.submit(request_id, encode_command(command))
+            if send_now:
+                self._wake.set()
+            else:
+                self._wake.reschedule(self._replica.due_in_ms())
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[Outcome] = loop.create_future()
         self._waiters.outcomes.setdefault(request_id, []).append(waiter)

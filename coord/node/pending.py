@@ -53,6 +53,10 @@ class PendingRequests:
     def __bool__(self) -> bool:
         return bool(self._requests or self._barriers)
 
+    @property
+    def request_count(self) -> int:
+        return len(self._requests)
+
     def submit(self, request_id: str, command: bytes, *, applied: bool = False) -> None:
         """`applied`: the state already has an outcome for this request id."""
         earlier = self._requests.get(request_id)

@@ -27,6 +27,7 @@ from coord.errors import (
     StorageError,
     error_from_name,
 )
+from coord.node.batch_window import BatchWindow
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
 from coord.node.leader import Leader, Phase
 from coord.node.pending import PendingRequests
@@ -109,6 +110,7 @@ class Replica:
         """For each unapplied entry: its Raft term, and when it reached this node's log."""
         self._heartbeats = HeartbeatBuffer()
         self._pending = PendingRequests()
+        self._batch_window = BatchWindow()
         self._leader_name: NodeName | None = None
         self._leaderless_ms: float | None = -inf
         """Since when it has no contact with a leader. How long this node was down is unknown."""
@@ -204,9 +206,15 @@ class Replica:
             self._heartbeats.add(handle, sequence, report, taken)
         return first
 
-    def submit(self, request_id: str, command: bytes) -> None:
-        """Sends a command to the leader, and resends it until it is answered or given up."""
+    def submit(self, request_id: str, command: bytes) -> bool:
+        """Sends a command to the leader, and resends it until it is answered or given up.
+
+        Returns True if a step should follow now. Otherwise the command waits for concurrent ones,
+        and `due_in_ms` has changed.
+        """
         self._pending.submit(request_id, command, applied=request_id in self.state.requests)
+        self._batch_window.on_request(self._pending.request_count, self._now_ms())
+        return not self._batch_window.is_open
 
     def give_up(self, request_id: str) -> CoordError:
         """Stops sending a request that timed out. Returns the error for its caller."""
@@ -242,6 +250,7 @@ class Replica:
         for peer in self.leader.update_phase(leadership, self.state, now_ms):
             self._send(peer, peer_pb2.Talk(ask_held=peer_pb2.AskHeld(round=leadership.raft_term)))
         peer_messages = self._read_inbox(now_ms) if self._inbox else []
+        self._batch_window.close_if_due(now_ms)
         if self._heartbeats.waiting or self._pending:
             self._forward(now_ms)
         self.leader.propose_due(self.state, now_ms)
@@ -314,17 +323,21 @@ class Replica:
                 self.leader.add_heartbeats(None, heartbeats, self.state, now_ms)
             else:
                 self._send(leader, peer_pb2.Talk(beats=heartbeats))
-        for request_id, command in self._pending.requests_due(leader, now_ms):
-            if local:
-                self.leader.add_request(None, request_id, command)
-            else:
-                forward = peer_pb2.Forward(request_id=request_id, command=command)
-                self._send(leader, peer_pb2.Talk(forward=forward))
+        if not self._batch_window.is_open:
+            self._forward_requests(leader, now_ms)
         tokens = self._pending.barriers_due(leader, now_ms)
         if tokens and local:
             self.leader.add_barriers(tokens)
         elif tokens:
             self._send(leader, peer_pb2.Talk(forward=peer_pb2.Forward(barriers=tokens)))
+
+    def _forward_requests(self, leader: NodeName, now_ms: int) -> None:
+        for request_id, command in self._pending.requests_due(leader, now_ms):
+            if leader == self.name:
+                self.leader.add_request(None, request_id, command)
+            else:
+                forward = peer_pb2.Forward(request_id=request_id, command=command)
+                self._send(leader, peer_pb2.Talk(forward=forward))
 
     def _send(self, peer: NodeName, message: peer_pb2.Talk) -> None:
         self._outbox.append((peer, peer_pb2.Envelope(talk=message)))
@@ -480,6 +493,8 @@ class Replica:
                 delays.append(
                     max(MIN_RESEND_MS, self._pending.due_in_ms(self._leader_name, now_ms))
                 )
+        if self._batch_window.due_ms is not None:
+            delays.append(self._batch_window.due_ms - now_ms)
         leader_ms = self.leader.due_in_ms(now_ms)
         if leader_ms is not None:
             delays.append(leader_ms)
