@@ -13,6 +13,7 @@ from pymysql.cursors import DictCursor
 
 from coord.agent.drivers.mysql.semisync_settings import ServerSettings
 from coord.errors import Unavailable
+from coord.limits.addresses import split_address
 
 CONNECT_TIMEOUT_S: Final = 3
 QUERY_TIMEOUT_S: Final = 90
@@ -20,11 +21,6 @@ MAX_IDLE: Final = 16
 MAX_ACTIVE_PER_ENDPOINT: Final = 16
 
 Row = dict[str, Any]
-
-
-def split_address(address: str) -> tuple[str, int]:
-    host, _, port = address.rpartition(":")
-    return host.strip("[]"), int(port)
 
 
 def error_number(error: Unavailable) -> int:

@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.mysql.configuration import write_private
-from coord.agent.drivers.mysql.connections import split_address
 from coord.agent.drivers.mysql.layout import log_base
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import Provisioner, Staging
 from coord.agent.drivers.mysql.semisync_server import Server
 from coord.errors import StorageError
+from coord.limits.addresses import split_address
 
 POSITION: Final = "position"
 """In the scratch directory: the GTIDs of the copy, one per line."""

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.drivers.mysql.configuration import write_private
-from coord.agent.drivers.mysql.connections import split_address
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner, Staging
 from coord.agent.drivers.mysql.semisync_server import Server
 from coord.errors import Unavailable
+from coord.limits.addresses import split_address
 
 log = logging.getLogger("coord.agent")
 

@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 from coord.agent.drivers.data_directory import MYSQL, DataDirectory
 from coord.agent.drivers.mysql.accounts import replication_credentials
 from coord.agent.drivers.mysql.configuration import NAME, NEVER_MS, PID_FILE, Configuration
-from coord.agent.drivers.mysql.connections import QUERY_TIMEOUT_S, Connections, Row, split_address
+from coord.agent.drivers.mysql.connections import QUERY_TIMEOUT_S, Connections, Row
 from coord.agent.drivers.mysql.layout import log_index
 from coord.agent.drivers.mysql.options import quoted
 from coord.agent.drivers.mysql.provisioning import FIRST, Provisioner
@@ -19,6 +19,7 @@ from coord.agent.drivers.mysql.semisync_settings import ServerSettings
 from coord.agent.drivers.storage import files
 from coord.agent.process.guardian_client import GuardianClient
 from coord.errors import StorageError, Unavailable
+from coord.limits.addresses import split_address
 from coord.ports import RandomSource
 
 __all__ = ["DIVERGED", "EMPTY", "FIRST", "NAME", "NEVER_MS", "PID_FILE", "Row", "Server", "quoted"]
