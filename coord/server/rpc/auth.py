@@ -216,7 +216,10 @@ class Authorizer:
         if caller is not None:
             return caller
         if not names:
-            raise Unauthenticated("no credentials: send a client certificate or a token")
+            raise Unauthenticated(
+                "no credentials: send a token or a client certificate. A node with "
+                "require_client_cert = false does not ask gRPC clients for a certificate"
+            )
         raise PermissionDenied(
             f"'{names[0][:100]}' has no [[access]] entry on this node; add one with its name and "
             f"role to every node's configuration, then reload them",
