@@ -50,7 +50,7 @@ def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tm
 async def test_a_failing_part_keeps_its_earlier_result(tmp_path):
     earlier = make_record({"rss_mb": 71})
     save_record(tmp_path, "idle", earlier)
-    assert not await run_part(Part("idle", "idle --members 1", 1), tmp_path, {"quick": False}, 0)
+    assert not await run_part(Part("idle", "idle --members 1", 1), tmp_path, {"quick": False})
     assert load_records(tmp_path) == {"idle": earlier}
     assert "does not accept --members" in (tmp_path / "idle.log").read_text()
 

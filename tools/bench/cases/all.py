@@ -1,4 +1,4 @@
-"""Everything in docs/performance.md, as one run (25 minutes).
+"""Everything in docs/performance.md, as one run (35 minutes).
 
 Each part writes its result and its log to --out as soon as it ends. A part that fails keeps its
 earlier result, and --only repeats it. At the end the tables and plots in docs/ are rewritten from
@@ -40,12 +40,7 @@ async def measure(quick: bool, out: Path | None = None, only: str = "") -> dict[
     for stage in STAGES:
         parts = [part for part in stage if part.name in chosen]
         async with asyncio.TaskGroup() as group:
-            tasks = {
-                part.name: group.create_task(
-                    run_part(part, out, context, 0 if quick or len(parts) == 1 else part.delay_s)
-                )
-                for part in parts
-            }
+            tasks = {part.name: group.create_task(run_part(part, out, context)) for part in parts}
         succeeded |= {name: task.result() for name, task in tasks.items()}
     records = load_records(out)
     return {
@@ -73,8 +68,7 @@ def prepare(out: Path, *, quick: bool) -> dict[str, Any]:
     return context
 
 
-async def run_part(part: Part, out: Path, context: Mapping[str, Any], delay_s: float) -> bool:
-    await asyncio.sleep(delay_s)
+async def run_part(part: Part, out: Path, context: Mapping[str, Any]) -> bool:
     arguments, log = part.arguments(quick=context["quick"]), out / f"{part.name}.log"
     print_progress(f"{part.name}: started, normally takes {part.expected_s} s")
     started_s, load, output = time.monotonic(), MachineLoad(), b""

@@ -15,8 +15,6 @@ class Part(NamedTuple):
     """On two idle cores."""
     quick: str = ""
     """Further arguments for --quick, which override those of `command`."""
-    delay_s: int = 0
-    """How long after the start of its stage it starts."""
 
     def arguments(self, *, quick: bool) -> list[str]:
         return [*self.command.split(), *(["--quick", *self.quick.split()] if quick else [])]
@@ -27,10 +25,8 @@ FEW = "--rounds 2"
 MANY = "--members 20000 --streams 200 --lease 10000"
 SMALL = "--members 60 --seconds 3"
 STAGES = (
-    (
-        Part("postgres", "postgres", 450),
-        Part("outage", "outage", 440, delay_s=15),
-    ),
+    (Part("postgres", "postgres", 450),),
+    (Part("outage", "outage", 440),),
     (Part("failovers", "failovers", 265),),
     (Part("writes", "writes --peers etcd,zookeeper", 90),),
     (Part("writes-tls", "writes --peers etcd --tls", 55),),
