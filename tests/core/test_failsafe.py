@@ -260,6 +260,19 @@ def test_after_a_restore_no_member_can_end_the_wait(group):
     assert group.primary() == "b"
 
 
+def test_after_a_restore_hold_follows_a_quiet_period_that_outlasts_the_limit(group):
+    change(group, hold_ms=500)
+    group.state = restore_state(group.state, "restored", 1)
+    group.state.quiet_ms, group.index = 2 * LIMIT_MS, group.state.applied
+    group.leases.clear()
+    group.planner.start(group.view)
+    register(group, "b")
+    group.advance_ms(2 * LIMIT_MS + 400, alive=["b"])
+    assert (group.state.quiet_ms, group.primary()) == (0, "")
+    group.advance_ms(200, alive=["b"])
+    assert group.primary() == "b"
+
+
 def test_a_snapshot_keeps_the_record(abandoned):
     assert decode_state(encode_state(abandoned.state)).groups == abandoned.state.groups
 

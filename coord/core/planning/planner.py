@@ -413,7 +413,8 @@ class Planner:
         if record is None or not record.former_term:
             was_awaited = self.former_since_ms.pop(group.name, None) is not None
             if was_awaited and group.spec.hold_ms and group.slots[0].owner == NO_SESSION:
-                self.vacant_ms[group.name, SlotIndex(0)] = now_ms  # The hold starts now.
+                # `_fill_vacant` starts the hold: now, or after the quiet period of a restore.
+                self.vacant_ms.pop((group.name, SlotIndex(0)), None)
             return []
         term, since_ms = self.former_since_ms.get(group.name, (Term(0), now_ms))
         if term != record.former_term:
