@@ -14,6 +14,7 @@ any exception from `step` or `sync` the process must stop, without using the res
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from math import inf
 from typing import NamedTuple, Protocol
 
 from coord.core.ids import LogIndex, NodeName
@@ -95,6 +96,8 @@ class Leadership(NamedTuple):
     in_contact: bool = False
     """This node leads, or has recently heard from `leader`. A follower keeps the name of a lost
     leader until an election starts, which it never does without a majority."""
+    lost_s: float = inf
+    """Without contact: since when, on the engine's clock."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -240,7 +240,7 @@ class Replica:
         self.leases.read(self._clock.node_ms())
         leadership = self._engine.leadership()
         if self._leaderless_ms is None and not leadership.in_contact:
-            self._leaderless_ms = now_ms
+            self._leaderless_ms = min(now_ms, leadership.lost_s * 1000)
         elif self._leaderless_ms is not None and leadership.in_contact:
             self.leases.outage_ended(now_ms - self._leaderless_ms)
             self._leaderless_ms = None

@@ -400,3 +400,18 @@ def test_the_leader_knows_which_members_are_in_their_start_grace(replicas):
     state = leader.replica.state
     (candidate,) = leader.replica.leader.view(state).candidates(state.groups["payments"])
     assert candidate.in_start_grace
+
+
+def test_an_outage_counts_from_the_last_contact_with_the_leader(replicas):
+    """Followers notice a silent network only after an election timeout."""
+    lease_ms, outage_ms = 1500, 550
+    old = replicas.settle()
+    replicas.run(3000)
+    replicas.cut = {frozenset((a, b)) for a in replicas.names for b in replicas.names}
+    replicas.run(outage_ms)
+    replicas.cut = set()
+    replicas.until(lambda: replicas.active_leaders, what="a new leader")
+    replicas.run(10)
+    for node in replicas.others(old.name):
+        leases = node.replica.leases
+        assert leases.grace_until_ms(lease_ms, 0) > leases.now_ms + lease_ms / 2

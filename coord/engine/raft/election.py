@@ -134,6 +134,15 @@ class Elections:
             and self._clock.engine_s() - self._leader_contact_s < timeout_s
         )
 
+    def contact_lost_s(self) -> float:
+        """For a node that has just noticed that it has no leader: when that began. Silence is
+        noticed only after a timeout. An election or a disconnect before then counts from now."""
+        now_s, timeout_s = self._clock.engine_s(), self._election_max_s + self._backoff.extra_s
+        if now_s - self._leader_contact_s < timeout_s:
+            return now_s
+        # A former leader's last contact with another leader is from before its own term.
+        return max(self._leader_contact_s, now_s - 2 * timeout_s)
+
     def _has_live_leader(self) -> bool:
         """There is a working leader, so votes and pre-votes are rejected."""
         timeout_s = self._backoff.timeout_s()

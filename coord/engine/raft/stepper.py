@@ -204,9 +204,11 @@ class Stepper(ABC):
             if ready.must_sync and replicator.installed is None:
                 self._release_appends_early(core, ready)
             leads, leader = core.is_leader(), core.leader()
-            follows = leader is not None and replicator.elections.has_leader_contact()
+            elections = replicator.elections
+            in_contact = leads or (leader is not None and elections.has_leader_contact())
+            lost_s = inf if in_contact else elections.contact_lost_s()
             self._leadership = Leadership(
-                leads, leader, core.term(), LogIndex(core.noop_index()), leads or follows
+                leads, leader, core.term(), LogIndex(core.noop_index()), in_contact, lost_s
             )
             return ready
 
