@@ -149,7 +149,7 @@ class LockedCommand:
             self._processes.send_signal(self._program, number)
 
     def _on_promote(self, granted: records.Grant) -> None:
-        if self._program is None:
+        if self._program is None and self._member.term(granted.slot) == granted.term:
             self._apply(self._supervisor.promoted(self._now(), Grant(granted.slot, granted.term)))
             self._on_update()
 
@@ -165,7 +165,9 @@ class LockedCommand:
     def _on_update(self) -> None:
         now, member = self._now(), self._member
         self._apply(
-            self._supervisor.renewed(now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms)
+            self._supervisor.renewed(
+                now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms, term_of=member.term
+            )
         )
         if not self._request.wait and len(self._holders()) >= self._request.slots:
             self._give_up()

@@ -283,6 +283,8 @@ class ManagedMember:
 
     def _on_promote(self, granted: records.Grant) -> None:
         grant, own = Grant(granted.slot, granted.term), self._accepted
+        if self._member.term(grant.slot) != grant.term:
+            return  # It was lost before this callback started.
         if own is not None and own != grant and self._member.term(own.slot) == own.term:
             log.warning("releasing slot %d: the program serves slot %d", grant.slot, own.slot)
             self._declined.add(grant)
@@ -312,7 +314,9 @@ class ManagedMember:
         other = primary.member if primary and primary.member != member.member else ""
         self._apply(self._supervisor.follow(now, other))
         self._apply(
-            self._supervisor.renewed(now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms)
+            self._supervisor.renewed(
+                now, left_ms=member.lease_left_ms(), lease_ms=member.lease_ms, term_of=member.term
+            )
         )
         if self._progress_task is None or self._progress_task.done():
             self._progress_task = self._spawn(self._update_progress())

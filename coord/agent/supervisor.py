@@ -22,7 +22,7 @@ After each event, `_reconcile` compares the desired state with the actual state 
 step. There are no per-event sequences that an unexpected event could interrupt.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field
 from enum import Enum
 from typing import Any, Self
@@ -266,8 +266,18 @@ class Supervisor:
         self._revoked = grant
         return self._reconcile(now)
 
-    def renewed(self, now: int, *, left_ms: int, lease_ms: int) -> list[Action]:
-        """The lease has `left_ms` left."""
+    def renewed(
+        self,
+        now: int,
+        *,
+        left_ms: int,
+        lease_ms: int,
+        term_of: Callable[[int], int | None] | None = None,
+    ) -> list[Action]:
+        """The lease has `left_ms` left. `term_of` returns the member's current term for a slot: a
+        late acknowledgement renews the session but not a lost term, and comes before `demoted`."""
+        if term_of and self._granted and term_of(self._granted.slot) != self._granted.term:
+            self._granted = None
         self._until_ms, self._lease_ms = now + left_ms, lease_ms
         deadline: list[Action] = (
             [SetKillDeadline(self._kill_deadline_ms())] if self.active_grant else []

@@ -21,7 +21,7 @@ def sim(request):
 
 
 def wait(sim, ms):
-    sim.world.run_until(sim.world.now_us + ms * MS)
+    sim.world.run_until(sim.world.now_us + int(ms * MS))
     assert sim.checker.violations == []
 
 
@@ -73,3 +73,19 @@ def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
     new.thaw()
     wait(sim, 1000)
     assert primary(sim) is old
+
+
+def test_a_late_acknowledgement_does_not_restart_the_program_under_a_lost_term(sim):
+    """The agent thaws after its lease has ended, and reads the acknowledgement of a heartbeat that
+    it sent just before the freeze."""
+    member = primary(sim)
+    term, tracker = member.primary_terms()[0], member.tracker
+    sequence = tracker._sequence
+    while tracker._sequence == sequence:
+        wait(sim, 0.05)
+    member.freeze(machine=False)
+    wait(sim, (member.lease_end_us() - sim.world.now_us) / MS + 5)
+    assert not member.primary_terms()
+    member.thaw()
+    wait(sim, 5000)
+    assert primary(sim).primary_terms()[0] > term
