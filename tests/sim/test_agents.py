@@ -75,17 +75,22 @@ def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
     assert primary(sim) is old
 
 
-def test_a_late_acknowledgement_does_not_restart_the_program_under_a_lost_term(sim):
-    """The agent thaws after its lease has ended, and reads the acknowledgement of a heartbeat that
-    it sent just before the freeze."""
+def test_a_late_acknowledgement_does_not_restart_the_program_under_a_lost_term(sim, monkeypatch):
+    """The agent stops the program, freezes, and reads an acknowledgement after its lease ends."""
     member = primary(sim)
-    term, tracker = member.primary_terms()[0], member.tracker
-    sequence = tracker._sequence
-    while tracker._sequence == sequence:
-        wait(sim, 0.05)
-    member.freeze(machine=False)
-    wait(sim, (member.lease_end_us() - sim.world.now_us) / MS + 5)
+    term, lease_ms = member.primary_terms()[0], member.tracker.lease_ms
+    usual_us = sim.network._draw_delay_us
+    with monkeypatch.context() as slow:
+        slow.setattr(
+            sim.network,
+            "_draw_delay_us",
+            lambda path: 0.62 * lease_ms * MS if path[1] == member.host else usual_us(path),
+        )
+        wait(sim, 0.1 * lease_ms)
+        wait(sim, (member.lease_end_us() - sim.world.now_us) / MS - 0.07 * lease_ms)
     assert not member.primary_terms()
+    member.freeze(machine=False)
+    wait(sim, 0.08 * lease_ms)
     member.thaw()
     wait(sim, 5000)
     assert primary(sim).primary_terms()[0] > term
