@@ -1,12 +1,12 @@
 """Accounts, TLS and reloading on MariaDB and MySQL."""
 
-import shutil
 from pathlib import Path
 
 import pymysql
 import pytest
 
 from coord.config import certs
+from tests.releases.recordings import RELEASES
 from tools.harness.databases import wait_for
 
 pytestmark = pytest.mark.databases("mariadb", matrix=["mysql"])
@@ -67,7 +67,7 @@ def test_no_clone_from_a_primary_without_tls_or_with_another_ca(cluster):
 @pytest.mark.matrix
 def test_upgrading_the_agent_closes_root_on_running_servers(cluster):
     a, b, installed = cluster.a, cluster.b, cluster.dir / "installed"
-    shutil.unpack_archive(REPOSITORY / "tests/releases/previous/coord.tar.xz", cluster.dir / "old")
+    RELEASES[0].unpack(cluster.dir / "old")
     installed.symlink_to("old")
     a.env["PYTHONPATH"] = b.env["PYTHONPATH"] = str(installed)
     cluster.bootstrap(a, b)

@@ -1,17 +1,15 @@
 """Failures that all three databases must survive in the same way."""
 
 import shutil
-import tarfile
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from tests.releases.recordings import RELEASES
 from tools.chaos.databases import crash_campaign
 from tools.chaos.databases.crash_campaign import reboot
 from tools.harness.databases import GROUP, SQL_ERRORS, wait_for
-
-PREVIOUS = Path(__file__).parents[1] / "releases/previous/coord.tar.xz"
 
 
 @pytest.fixture
@@ -220,9 +218,7 @@ def test_a_coordinator_outage_leaves_the_group_readable_and_ends_by_itself(clust
 def test_servers_of_the_previous_release_are_taken_over_without_a_clone(cluster, method):
     a, b = hosts = cluster.a, cluster.b
     for host in hosts:
-        with tarfile.open(PREVIOUS) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)
-            archive.extractall(host.home / "package")
+        RELEASES[0].unpack(host.home / "package")
         host.env["PYTHONPATH"] = str(host.home / "package")
     cluster.bootstrap(a, b)
     a.insert(3)

@@ -2,14 +2,14 @@
 
     python -m tests.releases.record        at each release, before anything else is changed
 
-It writes into tests/releases/previous:
+It writes into tests/releases/recorded/COMMIT:
 
     formats.binpb    every message and service (a FileDescriptorSet)
     coord.tar.xz     the package (node, agent, SDK, coordctl), to run alongside newer ones
     disk/            what a real node wrote: a snapshot and the journal after it
     state.binpb      the state that this release reads from it
 
-The release recorded there is commit fb46382.
+Then add the commit to `RELEASES` in recordings.py.
 """
 
 import asyncio
@@ -23,10 +23,10 @@ from pathlib import Path
 
 import coord
 from coord.daemon.local import LocalCluster
+from tests.releases.recordings import RECORDED
 from tests.releases.replay import replay_state
 
 ROOT = Path(coord.__file__).parent.parent
-PREVIOUS = Path(__file__).parent / "previous"
 EXCLUDED = {"sim", "__pycache__"}
 SETTINGS = """
 [timing]
@@ -48,6 +48,7 @@ member drain workers a
 drain --zone x --reason power
 group create orders --slots 3
 group set workers --max-moves 2
+group create ledger --failsafe 10m
 group delete orders
 node add n4 --peer 127.0.0.1:1 --api 127.0.0.1:2 --http 127.0.0.1:3
 """
@@ -122,15 +123,17 @@ async def coordctl(arguments: str, endpoints: list[str]) -> None:
 
 
 def main() -> None:
+    commit = subprocess.check_output(["git", "rev-parse", "--short=7", "HEAD"], cwd=ROOT, text=True)
+    target = RECORDED / commit.strip()
     with tempfile.TemporaryDirectory() as folder:
         written = asyncio.run(write_data_directory(Path(folder)))
-        shutil.rmtree(PREVIOUS, ignore_errors=True)
-        (PREVIOUS / "disk").mkdir(parents=True)
+        shutil.rmtree(target, ignore_errors=True)
+        (target / "disk").mkdir(parents=True)
         for name in ("snapshot", *(path.name for path in written.glob("journal-*"))):
-            shutil.copy(written / name, PREVIOUS / "disk")
-    (PREVIOUS / "state.binpb").write_bytes(replay_state(PREVIOUS / "disk"))
-    (PREVIOUS / "formats.binpb").write_bytes(describe_protos())
-    (PREVIOUS / "coord.tar.xz").write_bytes(pack_package())
+            shutil.copy(written / name, target / "disk")
+    (target / "state.binpb").write_bytes(replay_state(target / "disk"))
+    (target / "formats.binpb").write_bytes(describe_protos())
+    (target / "coord.tar.xz").write_bytes(pack_package())
 
 
 if __name__ == "__main__":

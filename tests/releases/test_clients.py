@@ -13,6 +13,7 @@ import pytest
 import coord
 from coord.daemon.local import LocalCluster, spawn
 from tests.agent.conftest import WRITER, AgentGroup, eventually
+from tests.releases.recordings import RELEASES
 from tests.releases.test_upgrade import run_from
 
 OLD_SERVICE = """
@@ -66,7 +67,11 @@ async def test_the_old_sdk_and_coordctl_work_with_new_nodes(tmp_path, previous_r
             await old.wait()
 
 
-@pytest.mark.parametrize("fault", ["frozen agent", "stopped service"])
+@pytest.mark.parametrize(
+    ("release", "fault"),
+    [*((release, "frozen agent") for release in RELEASES), (RELEASES[0], "stopped service")],
+    ids=lambda value: getattr(value, "commit", value),
+)
 async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
     tmp_path, previous_release, fault
 ):

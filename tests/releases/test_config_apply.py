@@ -1,9 +1,11 @@
 """`coordctl config apply` in a cluster of mixed versions."""
 
 from coord.daemon.local import LocalCluster
+from tests.releases.recordings import releases_below
 from tests.releases.test_upgrade import coordctl, run_from
 
 
+@releases_below(4)
 async def test_apply_is_refused_and_names_the_old_node(tmp_path, previous_release):
     cluster = LocalCluster(tmp_path / "cluster")
     cluster.nodes["n3"].place = run_from(previous_release)

@@ -1,4 +1,4 @@
-"""Failsafe mode beside the previous release's SDK and nodes."""
+"""Failsafe mode beside the SDK and nodes of releases that lack it."""
 
 import asyncio
 
@@ -10,10 +10,12 @@ from coord.api.v1 import admin_pb2
 from coord.daemon.local import LocalCluster, Place
 from tests.agent.conftest import eventually
 from tests.cluster.test_failsafe import admin, group, read_group, set_limit
+from tests.releases.recordings import releases_below
 from tests.releases.test_clients import OLD_SERVICE, python
 from tests.releases.test_upgrade import restart_node, run_from
 
 
+@releases_below(5)
 async def test_a_member_with_the_old_sdk_is_not_eligible(tmp_path, previous_release):
     cluster = LocalCluster(tmp_path / "cluster", nodes=1, settings=group(lease="3s"))
     async with asyncio.timeout(100), cluster:
@@ -33,6 +35,7 @@ async def test_a_member_with_the_old_sdk_is_not_eligible(tmp_path, previous_rele
             await old.wait()
 
 
+@releases_below(5)
 async def test_the_mode_waits_until_the_last_node_is_upgraded(tmp_path, previous_release):
     cluster = LocalCluster(tmp_path / "cluster")
     # The old node gets a file of its own, because it would refuse the key.

@@ -1,7 +1,4 @@
-"""This release and the previous one can read each other's messages, logs and snapshots.
-
-record.py wrote `previous/` from the previous release.
-"""
+"""This release and the earlier ones can read each other's messages, logs and snapshots."""
 
 import shutil
 import subprocess
@@ -9,35 +6,30 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2
+from coord.api.v1 import admin_pb2, discovery_pb2, failsafe_pb2, member_pb2, types_pb2
 from coord.core.nodes import FEATURE_LEVEL
 from coord.store.v1 import command_pb2, peer_pb2, record_pb2
 from coord.wire.fields import is_repeated
+from tests.releases.recordings import Release
 from tests.releases.replay import replay_state
 
 ROOT = Path(__file__).parents[2]
-PREVIOUS = Path(__file__).parent / "previous"
-PREVIOUS_LEVEL = 2
-"""The FEATURE_LEVEL of the release in `previous/`."""
 DEPTH = 4
 """How deep nested messages are filled. A group in a command in an envelope has depth 3."""
 
-OLD = descriptor_pool.DescriptorPool()
-for file in descriptor_pb2.FileDescriptorSet.FromString(
-    (PREVIOUS / "formats.binpb").read_bytes()
-).file:
-    OLD.Add(file)
-NEW = descriptor_pool.Default()
-MODULES = (admin_pb2, discovery_pb2, member_pb2, command_pb2, peer_pb2, record_pb2)
+MODULES = (
+    *(admin_pb2, discovery_pb2, failsafe_pb2, member_pb2, types_pb2),
+    *(command_pb2, peer_pb2, record_pb2),
+)
 
 
-def messages(pool: Any) -> dict[str, Descriptor]:
-    """All of coord's message types, by name."""
-    names = {module.DESCRIPTOR.name for module in MODULES} | {"coord/api/v1/types.proto"}
+def messages(pool: Any, names: list[str]) -> dict[str, Descriptor]:
+    """The message types in the files `names`, by name."""
     found = {}
     for name in names:
         for message in pool.FindFileByName(name).message_types_by_name.values():
@@ -45,7 +37,18 @@ def messages(pool: Any) -> dict[str, Descriptor]:
     return found
 
 
-BEFORE, NOW = messages(OLD), messages(NEW)
+NOW = messages(descriptor_pool.Default(), [module.DESCRIPTOR.name for module in MODULES])
+
+
+@pytest.fixture
+def before(release: Release) -> dict[str, Descriptor]:
+    """The message types of `release`."""
+    pool = descriptor_pool.DescriptorPool()
+    stored = (release.folder / "formats.binpb").read_bytes()
+    files = descriptor_pb2.FileDescriptorSet.FromString(stored).file
+    for file in files:
+        pool.Add(file)
+    return messages(pool, [file.name for file in files if file.name.startswith("coord/")])
 
 
 def filled_message(kind: Descriptor, choice: int = 0, depth: int = DEPTH) -> Message:
@@ -109,12 +112,12 @@ def test_every_message_of_this_release_can_be_filled() -> None:
             assert filled_message(kind, choice).ListFields() or not kind.fields, name
 
 
-def test_no_field_has_another_number_type_or_name() -> None:
+def test_no_field_has_another_number_type_or_name(release: Release) -> None:
     """Run the same `buf breaking` command while editing proto/."""
     done = subprocess.run(
         [
             *(Path(sys.executable).parent / "buf", "breaking", "proto"),
-            *("--against", PREVIOUS / "formats.binpb"),
+            *("--against", release.folder / "formats.binpb"),
         ],
         cwd=ROOT,
         capture_output=True,
@@ -123,18 +126,18 @@ def test_no_field_has_another_number_type_or_name() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_every_message_survives_a_node_of_the_other_release() -> None:
-    assert not BEFORE.keys() - NOW.keys(), "messages of the previous release are gone"
-    for sender, through in ((BEFORE, NOW), (NOW, BEFORE)):
-        for name in BEFORE:
+def test_every_message_survives_a_node_of_the_other_release(before: dict[str, Descriptor]) -> None:
+    assert not before.keys() - NOW.keys(), "messages of the previous release are gone"
+    for sender, through in ((before, NOW), (NOW, before)):
+        for name in before:
             for choice in choices(sender[name]):
                 message = filled_message(sender[name], choice)
                 assert round_trip(message, through[name]) == message, name
 
 
-def test_this_release_knows_every_field_of_the_previous_one() -> None:
+def test_this_release_knows_every_field_of_the_previous_one(before: dict[str, Descriptor]) -> None:
     """No field becomes an unknown field, which would be preserved but ignored."""
-    for name, kind in BEFORE.items():
+    for name, kind in before.items():
         for choice in choices(kind):
             message = filled_message(kind, choice)
             now = message_factory.GetMessageClass(NOW[name]).FromString(message.SerializeToString())
@@ -143,16 +146,18 @@ def test_this_release_knows_every_field_of_the_previous_one() -> None:
             assert now.SerializeToString(deterministic=True) == complete
 
 
-def test_new_log_fields_need_a_higher_feature_level() -> None:
+def test_new_log_fields_need_a_higher_feature_level(
+    release: Release, before: dict[str, Descriptor]
+) -> None:
     """A node of the previous release would ignore a new field, and its state would diverge."""
     records = ("coord.store.v1.Command", "coord.store.v1.State")
     grown = [
         f"{name}.{field.name}"
         for name in _reachable(NOW, *records)
         for field in NOW[name].fields
-        if name not in BEFORE or field.number not in BEFORE[name].fields_by_number
+        if name not in before or field.number not in before[name].fields_by_number
     ]
-    assert not grown or FEATURE_LEVEL > PREVIOUS_LEVEL, (
+    assert not grown or release.level < FEATURE_LEVEL, (
         f"{grown}: raise core.nodes.FEATURE_LEVEL, and do not write them to the log before "
         f"every node has reported that level (see State.feature_level)"
     )
@@ -169,12 +174,14 @@ def _reachable(kinds: dict[str, Descriptor], *names: str) -> set[str]:
     return found
 
 
-def test_the_previous_releases_log_and_snapshot_give_the_same_state(tmp_path: Path) -> None:
+def test_the_previous_releases_log_and_snapshot_give_the_same_state(
+    tmp_path: Path, release: Release, before: dict[str, Descriptor]
+) -> None:
     """The digest must match too, because nodes of both releases compare it. If only the digest
     differs, an event's repr has changed: a new field there needs `field(repr=False)`."""
-    shutil.copytree(PREVIOUS / "disk", tmp_path / "disk")
-    state = message_factory.GetMessageClass(BEFORE["coord.store.v1.State"])
-    then = state.FromString((PREVIOUS / "state.binpb").read_bytes())
+    shutil.copytree(release.folder / "disk", tmp_path / "disk")
+    state = message_factory.GetMessageClass(before["coord.store.v1.State"])
+    then = state.FromString((release.folder / "state.binpb").read_bytes())
     now = state.FromString(replay_state(tmp_path / "disk"))
     now.DiscardUnknownFields()
     assert now == then

@@ -12,15 +12,17 @@ import pytest
 
 import coord
 from tests.releases import public_api
+from tests.releases.recordings import RELEASES
 
 ROOT = Path(__file__).parents[2]
 ENDPOINTS = ["127.0.0.1:1"]
 """Never connected to: no member is entered and no client is called."""
 
 
-@pytest.fixture
-def previous(previous_release):
-    """The previous release's description of its own API."""
+@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.commit)
+def previous(request, tmp_path_factory):
+    """An earlier release's description of its own API."""
+    previous_release = request.param.unpack(tmp_path_factory.mktemp("previous"))
     output = subprocess.check_output(
         [sys.executable, "-P", public_api.__file__],
         env=os.environ | {"PYTHONPATH": str(previous_release)},
@@ -96,7 +98,7 @@ def test_constructors_that_forward_their_options_accept_the_previous_ones(previo
     connection = coord.Company(endpoints=ENDPOINTS)
     for name in previous["member_options"]:
         assert "no_such_keyword" in binding_error(coord.sync.Member, "g", "m", **{name: None})
-        if name not in ("endpoints", "tls", "token", "clock", "chance"):
+        if name not in ("endpoints", "tls", "token", "discover", "clock", "chance", "rng"):
             assert "no_such_keyword" in binding_error(connection.member, "g", "m", **{name: None})
     for name in previous["client_options"]:
         assert "no_such_keyword" in binding_error(coord.sync.Client, **{name: None})

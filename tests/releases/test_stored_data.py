@@ -11,10 +11,10 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.ids import TERM_COUNTER_BITS
 from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place
-from tests.agent.conftest import eventually
 from tests.cluster.test_restore import reconfigure_as_new_cluster
+from tests.releases.recordings import releases_below
 from tests.releases.test_clients import COORDCTL, succeeds
-from tests.releases.test_upgrade import coordctl, feature_level, run_from
+from tests.releases.test_upgrade import coordctl, feature_level, reaches_level, run_from
 
 SETTINGS = '[timing]\nlease_max = "3s"\n[[group]]\nname = "payments"\n'
 
@@ -43,11 +43,12 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
         for output in (before, after):
             for key in ("warnings", "condition", "summary"):
                 del output["group"][key]  # Not stored: each release derives them itself.
-        assert after["group"]["spec"].pop("failsafe") == "0s"  # The previous release has none.
+        before["group"]["spec"].setdefault("failsafe", "0s")  # Since feature level 5.
         assert after["group"] == before["group"]
         assert await feature_level(cluster) == FEATURE_LEVEL
 
 
+@releases_below(FEATURE_LEVEL)
 @pytest.mark.parametrize("stored_in", ["journal", "snapshot"])
 async def test_the_previous_release_refuses_data_of_a_higher_level(
     tmp_path, previous_release, stored_in
@@ -57,7 +58,7 @@ async def test_the_previous_release_refuses_data_of_a_higher_level(
     cluster.config.write_text(text.replace("[storage]", "[storage]\nsnapshot_every = 100"))
     node, snapshot = cluster.nodes["n1"], cluster.folder / "data/n1/snapshot"
     async with asyncio.timeout(60), cluster:
-        await eventually(lambda: feature_level(cluster))
+        await reaches_level(cluster, FEATURE_LEVEL)
         async with grpc.aio.insecure_channel(node.api) as channel:
             admin, count = admin_pb2_grpc.AdminServiceStub(channel), 0
             while stored_in == "snapshot" and not snapshot.exists():
@@ -76,6 +77,7 @@ async def test_the_previous_release_refuses_data_of_a_higher_level(
         assert await feature_level(cluster) == FEATURE_LEVEL
 
 
+@releases_below(5)  # Later ones have --stale.
 async def test_a_survivor_of_the_previous_release_gives_a_backup_from_its_disk(
     tmp_path, previous_release
 ):

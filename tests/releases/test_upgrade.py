@@ -13,6 +13,7 @@ from coord.core.nodes import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.wire.states import decode_state
 from tests.agent.conftest import eventually
+from tests.releases.recordings import Release, releases_below
 
 TIMEOUT_S = 60
 
@@ -42,6 +43,13 @@ async def feature_level(cluster: LocalCluster) -> int:
     return decode_state(backup.state).feature_level
 
 
+async def reaches_level(cluster: LocalCluster, level: int) -> None:
+    async def reached() -> bool:
+        return await feature_level(cluster) == level
+
+    await eventually(reached)
+
+
 async def restart_node(cluster: LocalCluster, name: str, place: Place) -> None:
     """Restarts a node from another installation, as `systemctl restart` does after an upgrade."""
     await cluster.stop(name)
@@ -51,7 +59,7 @@ async def restart_node(cluster: LocalCluster, name: str, place: Place) -> None:
 
 
 async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
-    tmp_path: Path, previous_release: Path
+    tmp_path: Path, release: Release, previous_release: Path
 ) -> None:
     cluster = LocalCluster(tmp_path / "cluster")
     for node in cluster.nodes.values():
@@ -62,19 +70,21 @@ async def test_a_primary_notices_nothing_while_the_nodes_are_upgraded(
         coord.Member("payments", "a", endpoints=cluster.endpoints, on_demote=demoted.append) as a,
     ):
         term = (await a.until_primary()).term
+        await reaches_level(cluster, release.level_in_state)
         for name in cluster.nodes:
-            assert await feature_level(cluster) == 0
+            assert await feature_level(cluster) == release.level_in_state
             await restart_node(cluster, name, Place())
             # Old and new nodes apply the same commands and reach the same state.
             await coordctl(cluster, "group", "create", f"since-{name}")
             await coordctl(cluster, "verify", "--wait", "30s")
-        assert await eventually(lambda: feature_level(cluster)) == FEATURE_LEVEL
+        await reaches_level(cluster, FEATURE_LEVEL)
         assert (a.term(), demoted) == (term, [])
         async with coord.Member("payments", "b", endpoints=cluster.endpoints):
             await coordctl(cluster, "switchover", "payments", "--to", "b")
             assert not a.is_primary()
 
 
+@releases_below(3)
 async def test_a_new_feature_waits_for_old_nodes_and_then_excludes_them(
     tmp_path: Path, previous_release: Path
 ) -> None:
