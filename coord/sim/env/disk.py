@@ -1,8 +1,9 @@
 """An in-memory disk with power loss, torn writes, I/O errors and bit flips.
 
 It gives the guarantees of `coord.ports.Disk` and no more. After a power loss, unsynced changes
-survive at random: appended bytes may be missing, truncated or have holes, and each creation, rename
-or removal is kept or lost independently of the others.
+survive at random: appended bytes may be missing, truncated or have holes, overwritten bytes may be
+old, new or neither, and each creation, rename or removal is kept or lost independently of the
+others.
 """
 
 import errno
@@ -30,6 +31,8 @@ class _File:
     """The length of the prefix that survives a power loss."""
     cut: bytes = b""
     """Synced bytes removed by a truncation that is not synced yet. They may reappear."""
+    overwritten: bytes = b""
+    """The synced start of the file, if it was overwritten since."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,13 +77,24 @@ class MemoryDisk:
 
     def append(self, name: str, data: bytes) -> None:
         self._enter("append", name)
-        file = self._names.get(name)
-        if file is None:
-            file = _File()
-            self._change(_NameChange(name, file))
-        free = self.free_bytes()
-        file.data += data[:free]
-        if len(data) > free:
+        self._write(name, data, len(self._create(name).data))
+
+    def overwrite(self, name: str, data: bytes) -> None:
+        self._enter("overwrite", name)
+        file = self._create(name)
+        file.overwritten += file.data[len(file.overwritten) : min(len(data), file.synced)]
+        self._write(name, data, 0)
+
+    def _create(self, name: str) -> _File:
+        if name not in self._names:
+            self._change(_NameChange(name, _File()))
+        return self._names[name]
+
+    def _write(self, name: str, data: bytes, offset: int) -> None:
+        file = self._names[name]
+        fitting = data[: len(file.data) - offset + self.free_bytes()]
+        file.data[offset : offset + len(fitting)] = fitting
+        if len(fitting) < len(data):
             raise OSError(errno.ENOSPC, "No space left on device", name)
 
     def truncate(self, name: str, size: int) -> None:
@@ -95,7 +109,7 @@ class MemoryDisk:
         self._enter("sync", name)
         file = self._file(name)
         file.synced = len(file.data)
-        file.cut = b""
+        file.cut = file.overwritten = b""
 
     def rename(self, old: str, new: str) -> None:
         self._enter("rename", old)
@@ -152,6 +166,12 @@ class MemoryDisk:
         """Corrupts one byte (bit rot)."""
         self._file(name).data[offset] ^= mask
 
+    def replace(self, name: str, data: bytes) -> None:
+        """Damages a file: it durably has this content."""
+        file = self._file(name)
+        file.data, file.synced = bytearray(data), len(data)
+        file.cut = file.overwritten = b""
+
     def _enter(self, operation: str, name: str) -> None:
         if self.before is not None:
             self.before(operation, name)
@@ -185,6 +205,9 @@ def _apply(change: _NameChange, names: dict[str, _File]) -> None:
 
 
 def _tear(file: _File, rng: RandomSource) -> None:
+    if old := file.overwritten:
+        new = bytes(file.data[: len(old)])
+        file.data[: len(old)] = (old, new, bytes(len(old)))[int(rng.fraction() * 3)]
     if file.cut and rng.fraction() < 0.5:
         file.data[file.synced :] = file.cut
         file.synced = len(file.data)
@@ -201,4 +224,4 @@ def _tear(file: _File, rng: RandomSource) -> None:
                     file.data[start:end] = bytes(end - start)
                 start = end
     file.synced = len(file.data)
-    file.cut = b""
+    file.cut = file.overwritten = b""
