@@ -330,6 +330,8 @@ class RaiseLevel:
     """Every node supports this feature level: later entries are applied by its rules."""
 
     level: int
+    cluster_uid: str = ""
+    """From level 6: becomes `Settings.cluster_uid`, unless the cluster has one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

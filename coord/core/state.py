@@ -73,6 +73,11 @@ class Settings:
     lease_max_ms: int = 60_000
     drift_ppm: int = 10_000
     """How much clock rates may differ, in parts per million (10_000 = 1 %)."""
+    cluster_uid: str = ""
+    """A random value that tells clusters with the same ID apart. From feature level 6."""
+    ancestors: tuple[str, ...] = ()
+    """The identities of the clusters that this one was restored from, newest first (see
+    `coord.core.identity`). From feature level 6."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,6 +154,8 @@ class Session:
     opened_at_ms: WallMs = WallMs(0)
     refused: str = ""
     """Not empty: renewals are refused for this reason, and the session ends when its lease does."""
+    host_clock: str = field(default="", repr=False)
+    """How the member notices a pause of its virtual machine; for display. From feature level 6."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,6 +179,7 @@ class Opening:
     drillable: bool = False
     resume: SessionId = SessionId(b"")
     """The ID of the member's previous session, which proves that this is the same member."""
+    host_clock: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -370,6 +378,8 @@ CONFIGURE_LEVEL = 4
 """From this feature level, `Configure` is accepted and `Group.from_file` is recorded."""
 FAILSAFE_LEVEL = 5
 """From this feature level, a group may have `failsafe_ms`."""
+IDENTITY_LEVEL = 6
+"""From this feature level, the cluster has a UID and ancestors, and host clocks are recorded."""
 UNKNOWN_HEIRS = (MemberId("(unknown)"),)
 """No member can have this name, so none is promotable until an owner sets the list again. Nodes
 and agents of every version read it that way."""

@@ -347,6 +347,7 @@ def _create_coordinator(
             for group, spec in config.groups
         ],
         snapshot_every=config.storage.snapshot_every,
+        cluster_uid=rng.token(8).hex(),
     )
     coordinator = Coordinator(
         replica=replica,

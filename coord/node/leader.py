@@ -30,7 +30,7 @@ from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, Probe, Report, why_unfit
 from coord.core.planning.view import View
 from coord.core.progress import OwnerProgress
-from coord.core.state import FAILSAFE_LEVEL, Group, Settings, State
+from coord.core.state import FAILSAFE_LEVEL, IDENTITY_LEVEL, Group, Settings, State
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
@@ -80,7 +80,9 @@ class Leader:
         settings: Settings,
         groups: tuple[Group, ...],
         wall_ms: Callable[[], int],
+        cluster_uid: str = "",
     ) -> None:
+        """`cluster_uid` is a random value, which this node proposes if the cluster has no UID."""
         self.phase = Phase.FOLLOWING
         self.planner = Planner()
         self.reports: dict[Handle, Report] = {}
@@ -100,6 +102,7 @@ class Leader:
         self._engine = engine
         self._leases = leases
         self._settings = settings
+        self._cluster_uid = cluster_uid
         self._groups = groups
         self._groups_missing = False
         """Some configured group has not been created yet."""
@@ -382,7 +385,9 @@ class Leader:
         if self._barriers:
             tokens, self._barriers = tuple(self._barriers), []
             self._propose(Barrier(tokens=tokens))
-        if self.phase is not Phase.CATCHING_UP and state.feature_level < FEATURE_LEVEL:
+        if self.phase is not Phase.CATCHING_UP and (
+            state.feature_level < FEATURE_LEVEL or not state.settings.cluster_uid
+        ):
             self._raise_level(state, now_ms)
         collecting = self.phase is Phase.COLLECTING
         if collecting and (not self._awaited or now_ms >= self._deadline_ms):
@@ -410,14 +415,18 @@ class Leader:
                 self._propose(part)
 
     def _raise_level(self, state: State, now_ms: int) -> None:
-        """Enables the newest rules that all nodes, voting or not, are known to support."""
+        """Enables the newest rules that all nodes, voting or not, are known to support, and
+        gives a new or restored cluster its UID."""
         if now_ms < self._raise_level_ms:
             return
         peers = self._engine.status().peers
         level = min([FEATURE_LEVEL, *(self.peer_levels.get(peer.name, 0) for peer in peers)])
-        if level >= RECORDED_LEVEL and level > state.feature_level:
+        level = max(level, state.feature_level)
+        needs_uid = level >= IDENTITY_LEVEL and not state.settings.cluster_uid
+        uid = self._cluster_uid if needs_uid else ""
+        if uid or (level >= RECORDED_LEVEL and level > state.feature_level):
             self._raise_level_ms = now_ms + RETRY_MS
-            self._propose(RaiseLevel(level=level))
+            self._propose(RaiseLevel(level=level, cluster_uid=uid))
 
     def _record_progress(self, state: State) -> None:
         if progress := self._progress.take(state, self.reports):

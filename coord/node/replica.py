@@ -93,11 +93,14 @@ class Replica:
         settings: Settings,
         groups: Sequence[Group] = (),
         snapshot_every: int = 50_000,
+        cluster_uid: str = "",
     ) -> None:
         self.name = name
         self.state = State()
         self.leases = LeaseClock(clock.node_ms())
-        self.leader = Leader(engine, self.leases, settings, tuple(groups), clock.wall_ms)
+        self.leader = Leader(
+            engine, self.leases, settings, tuple(groups), clock.wall_ms, cluster_uid
+        )
         self._engine = engine
         self._clock = clock
         self._settings = settings

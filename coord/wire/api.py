@@ -99,7 +99,15 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
     """Converts a member's request for a session that will have the ID `session`."""
     check_name("group", request.group)
     check_name("member", request.member)
-    for field in ("request_id", "incarnation", "address", "zone", "region", "witness"):
+    for field in (
+        "request_id",
+        "incarnation",
+        "address",
+        "zone",
+        "region",
+        "witness",
+        "host_clock",
+    ):
         check_text(field, getattr(request, field))
     if len(request.labels) > LABELS_MAX:
         raise InvalidArgument(
@@ -131,6 +139,7 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
         labels=tuple(sorted(request.labels.items())),
         witness=request.witness,
         drillable=request.drillable,
+        host_clock=request.host_clock,
         resume=SessionId(resume),
     )
 
@@ -294,6 +303,7 @@ def member_to_proto(member: Member, session: Session, slots: Sequence[int]) -> t
         incarnation=session.incarnation,
         drillable=session.drillable,
         witnessed=bool(session.witness),
+        host_clock=session.host_clock,
     )
 
 

@@ -1,6 +1,6 @@
 """`coordctl member`: list, drain and remove the members of groups."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 
 import click
 
@@ -58,13 +58,19 @@ def format_members_by_group(response: admin_pb2.ListGroupsResponse) -> Iterator[
         yield from format_members(group.members, stale=bool(staleness_of(response)))
 
 
-def format_members(all_members: Iterable[types_pb2.Member], *, stale: bool) -> Iterator[str]:
+def format_members(all_members: Sequence[types_pb2.Member], *, stale: bool) -> Iterator[str]:
     rows = [_format_stale_row(entry) if stale else _format_row(entry) for entry in all_members]
     if not rows:
         advice = "No members. A service joins with coord.Member(...) or under coord-agent."
         yield "No members are known." if stale else advice
         return
     headers = ["MEMBER", "ROLE", "STATE", "ADDRESS", "ZONE", ">SILENT", ">LEASE LEFT", "HEALTH"]
+    if any(entry.host_clock for entry in all_members):
+        headers.insert(-1, "HOST CLOCK")
+        for row, entry in zip(rows, all_members, strict=True):
+            row.insert(
+                -1, Cell(entry.host_clock or "-", WARN if entry.host_clock == "none" else "")
+            )
     yield from table(headers, rows)
 
 

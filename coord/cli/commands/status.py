@@ -39,6 +39,14 @@ MAX_WARNINGS = 12
 """More warnings would push the tables off the screen."""
 MAX_SCHEDULED = 5
 """`coordctl agenda list` shows all scheduled operations."""
+MAX_NAMED = 5
+"""Members named per host clock. `coordctl member list` shows all."""
+HOST_CLOCKS = {
+    "none": "none, so a pause of the VM goes unnoticed",
+    "off": "turned off",
+    "physical": "not needed, no VM detected",
+    "": "not reported",
+}
 LOW_DISK_BYTES = 1 << 30
 """A node stops when its disk is full. A journal grows by less than this overnight."""
 COLOURS = {
@@ -89,6 +97,7 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     yield ""
     yield from format_groups(response.groups, staleness)
     if staleness is None:
+        yield from format_host_clocks(response.groups)
         yield from format_failsafe_table(response.groups)
         yield from format_replication(response.groups)
     scheduled = [entry for group in response.groups for entry in group.appointments]
@@ -233,6 +242,24 @@ def _format_group_row(
         format_duration(group.spec.objective) if milliseconds(group.spec.objective) else "-",
         Cell(summary, COLOURS[condition]),
     ]
+
+
+def format_host_clocks(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:
+    """Say which clock protects which members against a pause of their virtual machine."""
+    by_clock: dict[str, list[str]] = {}
+    for group in all_groups:
+        for member in group.members:
+            if member.role:
+                by_clock.setdefault(member.host_clock, []).append(f"{group.name}/{member.id}")
+    if not any(by_clock):
+        return
+    yield ""
+    for clock, names in sorted(by_clock.items()):
+        more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
+        line = (
+            f"Host clock of {', '.join(names[:MAX_NAMED])}{more}: {HOST_CLOCKS.get(clock, clock)}"
+        )
+        yield colorize(wrap(line, indent="  "), WARN if clock == "none" else "")
 
 
 def format_replication(all_groups: Iterable[types_pb2.Group]) -> Iterator[str]:

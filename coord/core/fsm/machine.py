@@ -165,6 +165,8 @@ def _refuse(txn: Transaction, command: Refuse) -> Outcome:
 
 
 def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
+    if command.cluster_uid and not txn.state.settings.cluster_uid:
+        txn.state.settings = replace(txn.state.settings, cluster_uid=command.cluster_uid)
     if command.level > txn.state.feature_level:
         txn.state.feature_level = command.level
         txn.events.append(NodesChanged(txn.state.roster))

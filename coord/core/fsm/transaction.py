@@ -165,6 +165,7 @@ class Transaction:
             witness=opening.witness,
             identity=opening.identity,
             drillable=opening.drillable,
+            host_clock=opening.host_clock,
             ttl_ms=min(lease_ms, state.settings.lease_max_ms),
             drift_ppm=state.settings.drift_ppm,
             opened_index=self.index,

@@ -14,6 +14,7 @@ from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NO_SESSION, GroupName, Handle, SlotIndex, Term
 from coord.core.state import (
     GRANT_RULES_LEVEL,
+    IDENTITY_LEVEL,
     UNKNOWN_HEIRS,
     Cause,
     Group,
@@ -32,6 +33,8 @@ GRANTS_PER_ENTRY = 3_000
 
 def open_session(txn: Transaction, command: Open) -> Outcome:
     state, opening = txn.state, command.opening
+    if state.feature_level < IDENTITY_LEVEL:
+        opening = replace(opening, host_clock="")  # An older node does not see the field.
     group = state.groups.get(opening.group)
     if group is None or group.deleting:
         return rejected(

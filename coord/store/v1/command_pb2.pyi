@@ -57,10 +57,12 @@ class Command(_message.Message):
     def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ...) -> None: ...
 
 class RaiseLevel(_message.Message):
-    __slots__ = ("level",)
+    __slots__ = ("level", "cluster_uid")
     LEVEL_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_UID_FIELD_NUMBER: _ClassVar[int]
     level: int
-    def __init__(self, level: _Optional[int] = ...) -> None: ...
+    cluster_uid: str
+    def __init__(self, level: _Optional[int] = ..., cluster_uid: _Optional[str] = ...) -> None: ...
 
 class Found(_message.Message):
     __slots__ = ("settings", "at_ms", "groups")

@@ -6,20 +6,24 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Settings(_message.Message):
-    __slots__ = ("cluster_id", "cluster_name", "epoch", "lease_default_ms", "lease_max_ms", "drift_ppm")
+    __slots__ = ("cluster_id", "cluster_name", "epoch", "lease_default_ms", "lease_max_ms", "drift_ppm", "cluster_uid", "ancestors")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     LEASE_DEFAULT_MS_FIELD_NUMBER: _ClassVar[int]
     LEASE_MAX_MS_FIELD_NUMBER: _ClassVar[int]
     DRIFT_PPM_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_UID_FIELD_NUMBER: _ClassVar[int]
+    ANCESTORS_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     cluster_name: str
     epoch: int
     lease_default_ms: int
     lease_max_ms: int
     drift_ppm: int
-    def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., epoch: _Optional[int] = ..., lease_default_ms: _Optional[int] = ..., lease_max_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ...) -> None: ...
+    cluster_uid: str
+    ancestors: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., epoch: _Optional[int] = ..., lease_default_ms: _Optional[int] = ..., lease_max_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., cluster_uid: _Optional[str] = ..., ancestors: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GroupSpec(_message.Message):
     __slots__ = ("slots", "lease_ms", "failover", "failback", "failback_hold_ms", "by_progress", "max_lag", "zone_preference", "max_failovers", "flap_window_ms", "start_grace_ms", "hold_ms", "release_timeout_ms", "max_moves", "objective_ms", "drill_every_ms", "resume", "probe", "failsafe_ms")
@@ -114,7 +118,7 @@ class Label(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
 
 class Session(_message.Message):
-    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity")
+    __slots__ = ("handle", "id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "ttl_ms", "drift_ppm", "opened_index", "opened_at_ms", "refused", "identity", "host_clock")
     HANDLE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -136,6 +140,7 @@ class Session(_message.Message):
     OPENED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     handle: int
     id: bytes
     group: str
@@ -157,10 +162,11 @@ class Session(_message.Message):
     opened_at_ms: int
     refused: str
     identity: str
-    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ...) -> None: ...
+    host_clock: str
+    def __init__(self, handle: _Optional[int] = ..., id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., ttl_ms: _Optional[int] = ..., drift_ppm: _Optional[int] = ..., opened_index: _Optional[int] = ..., opened_at_ms: _Optional[int] = ..., refused: _Optional[str] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ...) -> None: ...
 
 class Opening(_message.Message):
-    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity")
+    __slots__ = ("id", "group", "member", "incarnation", "address", "zone", "region", "priority", "weight", "capacity", "nofailover", "labels", "witness", "drillable", "resume", "identity", "host_clock")
     ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
@@ -177,6 +183,7 @@ class Opening(_message.Message):
     DRILLABLE_FIELD_NUMBER: _ClassVar[int]
     RESUME_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    HOST_CLOCK_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     group: str
     member: str
@@ -193,7 +200,8 @@ class Opening(_message.Message):
     drillable: bool
     resume: bytes
     identity: str
-    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ...) -> None: ...
+    host_clock: str
+    def __init__(self, id: _Optional[bytes] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., incarnation: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., region: _Optional[str] = ..., priority: _Optional[int] = ..., weight: _Optional[int] = ..., capacity: _Optional[int] = ..., nofailover: bool = ..., labels: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., witness: _Optional[str] = ..., drillable: bool = ..., resume: _Optional[bytes] = ..., identity: _Optional[str] = ..., host_clock: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "session", "queued", "drained", "last_session", "address", "zone", "region", "ended_at_ms", "ended_cause", "removing")
