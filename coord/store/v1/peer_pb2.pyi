@@ -342,7 +342,7 @@ class Drill(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., kind: _Optional[str] = ..., duration_ms: _Optional[int] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit", "config_warnings", "settings", "certificates_expire_s", "certificate_problem", "waiting_for")
+    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit", "config_warnings", "settings", "certificates_expire_s", "certificate_problem", "waiting_for", "abstaining", "start_index", "wall_ms", "cluster_ms", "clock_periods")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -386,6 +386,11 @@ class NodeReport(_message.Message):
     CERTIFICATES_EXPIRE_S_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    ABSTAINING_FIELD_NUMBER: _ClassVar[int]
+    START_INDEX_FIELD_NUMBER: _ClassVar[int]
+    WALL_MS_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_MS_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_PERIODS_FIELD_NUMBER: _ClassVar[int]
     node: str
     version: str
     applied_index: int
@@ -415,7 +420,22 @@ class NodeReport(_message.Message):
     certificates_expire_s: _containers.ScalarMap[str, int]
     certificate_problem: str
     waiting_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ..., config_warnings: _Optional[_Iterable[str]] = ..., settings: _Optional[_Mapping[str, str]] = ..., certificates_expire_s: _Optional[_Mapping[str, int]] = ..., certificate_problem: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    abstaining: bool
+    start_index: int
+    wall_ms: int
+    cluster_ms: int
+    clock_periods: _containers.RepeatedCompositeFieldContainer[ClockPeriod]
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ..., config_warnings: _Optional[_Iterable[str]] = ..., settings: _Optional[_Mapping[str, str]] = ..., certificates_expire_s: _Optional[_Mapping[str, int]] = ..., certificate_problem: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., abstaining: bool = ..., start_index: _Optional[int] = ..., wall_ms: _Optional[int] = ..., cluster_ms: _Optional[int] = ..., clock_periods: _Optional[_Iterable[_Union[ClockPeriod, _Mapping]]] = ...) -> None: ...
+
+class ClockPeriod(_message.Message):
+    __slots__ = ("first_ms", "last_ms", "trust")
+    FIRST_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_MS_FIELD_NUMBER: _ClassVar[int]
+    TRUST_FIELD_NUMBER: _ClassVar[int]
+    first_ms: int
+    last_ms: int
+    trust: int
+    def __init__(self, first_ms: _Optional[int] = ..., last_ms: _Optional[int] = ..., trust: _Optional[int] = ...) -> None: ...
 
 class Checkpoint(_message.Message):
     __slots__ = ("index", "digest")
@@ -426,13 +446,17 @@ class Checkpoint(_message.Message):
     def __init__(self, index: _Optional[int] = ..., digest: _Optional[bytes] = ...) -> None: ...
 
 class Divergence(_message.Message):
-    __slots__ = ("node", "incarnation", "index", "outvoted")
+    __slots__ = ("node", "incarnation", "index", "outvoted", "rolled_back", "contradicted")
     NODE_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OUTVOTED_FIELD_NUMBER: _ClassVar[int]
+    ROLLED_BACK_FIELD_NUMBER: _ClassVar[int]
+    CONTRADICTED_FIELD_NUMBER: _ClassVar[int]
     node: str
     incarnation: bytes
     index: int
     outvoted: bool
-    def __init__(self, node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., index: _Optional[int] = ..., outvoted: bool = ...) -> None: ...
+    rolled_back: bool
+    contradicted: bool
+    def __init__(self, node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., index: _Optional[int] = ..., outvoted: bool = ..., rolled_back: bool = ..., contradicted: bool = ...) -> None: ...
