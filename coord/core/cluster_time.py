@@ -1,0 +1,81 @@
+"""The cluster's time: what commands are stamped with, and what pauses and schedules follow.
+
+A wall clock can show anything at any moment. The cluster's time therefore runs on monotonic clocks,
+and steps only to a time that most nodes' wall clocks have kept for `SETTLE_MS`.
+`coord/node/cluster_clock.py` maintains it. A `Timeline` records its steps, so that they do not
+count as elapsed time.
+"""
+
+from dataclasses import dataclass, replace
+from enum import IntEnum
+
+from coord.core.ids import WallMs
+
+TOLERANCE_MS = 2_000
+"""Clocks that differ by no more than this agree."""
+SETTLE_MS = 60_000
+PERIODS_KEPT = 16
+
+
+class Trust(IntEnum):
+    """How well the nodes' wall clocks have confirmed a period's time."""
+
+    NONE = 0
+    """It comes from one reading, at a node's start."""
+    AGREED = 1
+    """A majority has agreed with it."""
+    SETTLED = 2
+    """A majority has agreed with it for `SETTLE_MS`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """A stretch of the cluster's time without a step."""
+
+    first_ms: int
+    trust: Trust
+    last_ms: int = 0
+    """0 in the current period."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline:
+    """The periods since the running nodes began to keep the time, oldest first."""
+
+    periods: tuple[Period, ...]
+
+    @property
+    def current(self) -> Period:
+        return self.periods[-1]
+
+    def with_trust(self, trust: Trust) -> "Timeline":
+        return Timeline((*self.periods[:-1], replace(self.current, trust=trust)))
+
+    def with_step(self, from_ms: int, to_ms: int, trust: Trust) -> "Timeline":
+        ended = replace(self.current, last_ms=from_ms)
+        return Timeline((*self.periods[:-1], ended, Period(to_ms, trust))[-PERIODS_KEPT:])
+
+    def age_ms(self, at_ms: WallMs, now_ms: WallMs) -> int:
+        """The time that has elapsed since `at_ms` was read. In doubt, the result is too small."""
+        elapsed_ms = 0
+        trust, apparent_ms = Trust.NONE, 0
+        for period in reversed(self.periods):
+            last_ms = period.last_ms or now_ms
+            age_ms = max(0, elapsed_ms + last_ms - at_ms)
+            if period.first_ms - TOLERANCE_MS <= at_ms <= last_ms + TOLERANCE_MS:
+                return age_ms
+            if period.trust >= trust:
+                trust, apparent_ms = period.trust, age_ms
+            elapsed_ms += last_ms - period.first_ms
+        # It was read before all nodes restarted, so only wall clocks know the downtime. Until they
+        # have settled, they are believed only if that was short.
+        if trust is Trust.SETTLED or apparent_ms <= elapsed_ms + SETTLE_MS:
+            return apparent_ms
+        return elapsed_ms
+
+    def may_have_skipped(self, at_ms: WallMs) -> bool:
+        """Whether `at_ms` may only seem past, because the nodes started with wrong wall clocks."""
+        return self.current.trust < Trust.SETTLED and at_ms < self.current.first_ms - SETTLE_MS
+
+
+WITHOUT_STEPS = Timeline((Period(0, Trust.SETTLED),))
