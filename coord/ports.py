@@ -4,24 +4,55 @@
 `daemon` take them as arguments, so the simulator can run the production code.
 """
 
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol, Self, overload
+
+if TYPE_CHECKING:
+
+    class _Reading(int):
+        """A point in time on one clock. Durations are plain integers. The type checker rejects
+        passing, comparing or subtracting the readings of different clocks."""
+
+        def __add__(self, duration: int, /) -> Self: ...
+        @overload
+        def __sub__(self, other: Self, /) -> int: ...  # type: ignore[overload-overlap]
+        @overload
+        def __sub__(self, other: "_Reading", /) -> None: ...  # type: ignore[overload-cannot-match, overload-overlap]
+        @overload
+        def __sub__(self, other: int, /) -> Self: ...
+        def __sub__(self, other: int, /) -> int | None: ...
+        def __lt__(self, other: Self, /) -> bool: ...  # type: ignore[override]
+        def __le__(self, other: Self, /) -> bool: ...  # type: ignore[override]
+        def __gt__(self, other: Self, /) -> bool: ...  # type: ignore[override]
+        def __ge__(self, other: Self, /) -> bool: ...  # type: ignore[override]
+
+    class NodeMs(_Reading):
+        """A reading of `Clock.node_ms`."""
+
+    class MemberMs(_Reading):
+        """A reading of `Clock.member_ms`."""
+
+else:
+    NodeMs = MemberMs = int
 
 
 class Clock(Protocol):
     """The machine's clocks. All but `wall_ms` are monotonic and have an arbitrary origin."""
 
-    def node_ms(self) -> int:
-        """For expiring members' leases. Advances by the smaller of the CLOCK_BOOTTIME and
-        CLOCK_MONOTONIC_RAW increments, so that a node never expires a lease early."""
+    def node_ms(self) -> NodeMs:
+        """Errs on the slow side. For every wait until another's authority has ended: a node's wait
+        for a lease, and a member's promise. Advances by the smaller of the CLOCK_BOOTTIME and
+        CLOCK_MONOTONIC_RAW increments."""
         ...
 
-    def member_ms(self) -> int:
-        """For a member's own lease. Advances by the larger of the two increments, so that a member
-        never steps down late."""
+    def member_ms(self) -> MemberMs:
+        """Errs on the fast side. For every deadline of one's own authority, such as a member's
+        lease. Advances by the larger of the two increments, and by the pauses of a virtual machine
+        that a host clock shows."""
         ...
 
     def engine_s(self) -> float:
-        """For elections and retries, in seconds. Cheap to read, and may stop during a suspend."""
+        """For elections and retries, in seconds. The event loop's timers use it. It may stop
+        during a suspend, and a time daemon may change its rate by several percent."""
         ...
 
     def wall_ms(self) -> int:
@@ -57,6 +88,11 @@ class Disk(Protocol):
     def append(self, name: str, data: bytes) -> None:
         """Adds to the end, creating the file if need be. Durable only after `sync(name)`, and for a
         new file `sync_names()`."""
+        ...
+
+    def overwrite(self, name: str, data: bytes) -> None:
+        """Replaces the start of a file in place, creating the file if need be. Durable like
+        `append`, and not atomic. A file is either overwritten or appended to, never both."""
         ...
 
     def truncate(self, name: str, size: int) -> None: ...

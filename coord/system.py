@@ -17,6 +17,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from coord.errors import Fatal, StorageError
+from coord.ports import MemberMs, NodeMs
 
 
 def _clock_reader(*clocks: str) -> Callable[[], int]:
@@ -86,11 +87,11 @@ class SystemClock:
         self._node = _Elapsed(min, boot_ns, raw_ns)
         self._member = _Elapsed(max, boot_ns, raw_ns)
 
-    def node_ms(self) -> int:
-        return self._node.read_ms()
+    def node_ms(self) -> NodeMs:
+        return NodeMs(self._node.read_ms())
 
-    def member_ms(self) -> int:
-        return self._member.read_ms()
+    def member_ms(self) -> MemberMs:
+        return MemberMs(self._member.read_ms())
 
     def engine_s(self) -> float:
         return time.monotonic()
@@ -104,6 +105,12 @@ def steady_ns() -> tuple[int, int]:
     processes of a machine, so they can express a shared deadline, which has passed when either
     clock reaches it."""
     return _boot_ns(), _raw_ns()
+
+
+def device_clock_ns(file: int) -> int:
+    """Reads the clock of an open PTP device; see FD_TO_CLOCKID in clock_gettime(2). Raises OSError
+    for any other file."""
+    return time.clock_gettime_ns((~file << 3) | 3)
 
 
 def process_start_time(pid: int | str = "self") -> int | None:
@@ -211,6 +218,11 @@ class SystemDisk:
         while rest:
             rest = rest[os.write(file, rest) :]
 
+    def overwrite(self, name: str, data: bytes) -> None:
+        file, done = self._open(name, os.O_CREAT, append=False), 0
+        while done < len(data):
+            done += os.pwrite(file, data[done:], done)
+
     def truncate(self, name: str, size: int) -> None:
         os.ftruncate(self._open(name), size)
 
@@ -269,10 +281,10 @@ class SystemDisk:
     def _path(self, name: str) -> str:
         return os.path.join(self.directory, name)
 
-    def _open(self, name: str, flags: int = 0) -> int:
+    def _open(self, name: str, flags: int = 0, *, append: bool = True) -> int:
         file = self._files.get(name)
         if file is None:
-            flags |= os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC
+            flags |= os.O_WRONLY | os.O_CLOEXEC | (os.O_APPEND if append else 0)
             file = self._files[name] = os.open(self._path(name), flags, 0o600)
         return file
 

@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 
+from coord.ports import MemberMs
+
 
 class Grant(NamedTuple):
     """A slot owned under a term."""
@@ -25,7 +27,7 @@ class SetKillDeadline:
     """Have the guardian kill every process at this time on the member's clock, even if the agent is
     frozen. None clears the deadline."""
 
-    at_ms: int | None
+    at_ms: MemberMs | None
 
 
 @dataclass(frozen=True, slots=True)

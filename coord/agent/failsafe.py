@@ -40,7 +40,7 @@ class FailsafeState:
     @property
     def promised(self) -> bool:
         """Whether `primary` has this member's promise, which shows that its term still runs."""
-        term = self.tracker.failsafe.promised_term(self._clock.member_ms())
+        term = self.tracker.failsafe.promised_term()
         return self.primary is not None and term == self.primary.term
 
     def status_fields(self) -> dict[str, object]:

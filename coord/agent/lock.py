@@ -21,8 +21,11 @@ from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor import Rules, Supervisor
 from coord.client import aio, records
 from coord.client.channel import ENDPOINTS_VARIABLE, Tls, Token
+from coord.client.timers import DeadlineTimer
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
-from coord.system import SystemClock, SystemRandomSource
+from coord.host_clock import member_clock
+from coord.ports import MemberMs
+from coord.system import SystemRandomSource
 
 FORWARDED_SIGNALS = (
     signal.SIGINT,
@@ -85,9 +88,11 @@ class LockedCommand:
         suffix = f"{os.getpid()}-{SystemRandomSource().token(4).hex()}"
         host = re.sub(r"[^A-Za-z0-9.-]", "-", socket.gethostname())
         self._request = request
-        self._clock = SystemClock()
+        self._clock = member_clock()
         self._guardian = OwnGuardian(f"coord-lock-{suffix}", request.environment)
-        self._processes = GuardianClient(self._clock, self._guardian.connect)
+        self._processes = GuardianClient(
+            self._clock, self._guardian.connect, pauses=self._clock.pauses
+        )
         self._supervisor = Supervisor(Rules(always=False, stop_timeout_ms=request.stop_timeout_ms))
         self._member = aio.Member(
             request.group,
@@ -107,13 +112,13 @@ class LockedCommand:
         self._program: GuardedProcess | None = None
         self._grant: Grant | None = None
         """The grant that the command was started under."""
-        self._kill_at_ms: int | None = None
+        self._kill_at_ms: MemberMs | None = None
         self._expired = False
         """A kill deadline has passed, so the guardian may have killed the command."""
         self._demotion = ""
         """Why the grant was revoked."""
         self._stopping = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: DeadlineTimer | None = None
 
     async def run(self) -> Outcome:
         """Returns when no process of the command is left. Raises CoordError if it cannot join."""
@@ -206,10 +211,9 @@ class LockedCommand:
                 case Stop():
                     # The command may have finished while this process was paused.
                     loop.call_later(READ_S, self._stop)
-        now = self._now()
-        if (wake_at := supervisor.wake_at(now)) is not None:
-            self._timer = loop.call_later(
-                (wake_at - now) / 1000, lambda: self._apply(supervisor.tick(self._now()))
+        if (wake_at := supervisor.wake_at(self._now())) is not None:
+            self._timer = DeadlineTimer(
+                self._clock, wake_at, lambda: self._apply(supervisor.tick(self._now()))
             )
 
     def _start(self, grant: Grant) -> None:
@@ -253,5 +257,5 @@ class LockedCommand:
         if not self._outcome.done():
             self._outcome.set_result(outcome)
 
-    def _now(self) -> int:
+    def _now(self) -> MemberMs:
         return self._clock.member_ms()

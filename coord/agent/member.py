@@ -36,10 +36,11 @@ from coord.client.channel import ENDPOINTS_VARIABLE
 from coord.client.handoff import HandoffTracker, SessionHandoff
 from coord.client.session import LeaseTracker
 from coord.client.shared_connection import SharedConnection
+from coord.client.timers import DeadlineTimer
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import CoordError, InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
-from coord.ports import Clock
+from coord.ports import Clock, MemberMs
 
 log = logging.getLogger("coord.agent")
 
@@ -110,7 +111,7 @@ class ManagedMember:
         """Why the driver's last call has to be repeated."""
         self._progress_task: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: DeadlineTimer | None = None
         self._stopped = asyncio.Event()
         self._state_changed = asyncio.Event()
         self._join_error = ""
@@ -270,7 +271,7 @@ class ManagedMember:
 
     def _new_member(self, handoff: Handoff | None) -> aio.Member:
         session = SessionHandoff.from_json(handoff.state["session"]) if handoff else None
-        until_ms = handoff.until_ms if handoff else 0
+        until_ms = handoff.until_ms if handoff else MemberMs(0)
         lease_tracker = HandoffTracker(self._set_session, session, until_ms)
         self._failsafe.tracker = lease_tracker
         if handoff and session and session.failsafe and "failsafe" in handoff.state:
@@ -369,11 +370,10 @@ class ManagedMember:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        now = self._now()
-        wake_at = self._supervisor.wake_at(now)
+        wake_at = self._supervisor.wake_at(self._now())
         if wake_at is not None:
-            self._timer = asyncio.get_running_loop().call_later(
-                (wake_at - now) / 1000, lambda: self._apply(self._supervisor.tick(self._now()))
+            self._timer = DeadlineTimer(
+                self._clock, wake_at, lambda: self._apply(self._supervisor.tick(self._now()))
             )
 
     def _execute(self, action: Action) -> None:
@@ -580,7 +580,7 @@ class ManagedMember:
         task.add_done_callback(finished)
         return task
 
-    def _now(self) -> int:
+    def _now(self) -> MemberMs:
         return self._clock.member_ms()
 
 

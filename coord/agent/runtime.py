@@ -29,8 +29,9 @@ from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import SharedConnection
 from coord.errors import ConfigError, CoordError
+from coord.host_clock import member_clock
 from coord.logqueue import stderr
-from coord.system import SystemClock, SystemRandomSource, process_start_time
+from coord.system import SystemRandomSource, process_start_time
 
 if TYPE_CHECKING:
     from coord.agent.health.http_server import HttpServer
@@ -63,7 +64,7 @@ class AgentRuntime:
         self._config = config
         self._parent = parent
         self._witness = witness
-        self._clock = SystemClock()
+        self._clock = member_clock(config.host_clock)
         self._connection = SharedConnection(
             endpoints=config.endpoints,
             tls=config.tls,
@@ -103,6 +104,7 @@ class AgentRuntime:
             "members": members,
             "watched": len(self._witness),
             "agent": os.getpid(),
+            "host_clock": self._clock.host_clock,
             "refused": self._parent.refused,
             "log_dropped": stderr.queue.dropped,
         }
@@ -133,6 +135,7 @@ class AgentRuntime:
                 state=settings.state,
                 exit_report_command=EXIT_REPORT_COMMAND,
             ),
+            pauses=clock.pauses,
         )
         handoff = await processes.open()
         serving = None

@@ -41,6 +41,7 @@ from coord.agent.actions import (
     Stop,
     Stopped,
 )
+from coord.ports import MemberMs
 
 MARGIN_DIVISOR = 10
 """The kill deadline is a tenth of the lease (at least MARGIN_MS) before the lease expires. Killing
@@ -144,7 +145,7 @@ class Supervisor:
         """Why the member is unhealthy; empty if it is healthy."""
         self._granted: Grant | None = None
         """The coordinator's current grant to this member."""
-        self._until_ms = 0
+        self._until_ms = MemberMs(0)
         self._lease_ms = 0
         self._primary = ""
         self._joined = False
@@ -166,12 +167,12 @@ class Supervisor:
         """The program's process has been started, as opposed to still being prepared."""
         self._prepared: Grant | None = None
         """The grant that the program was, or is being, started under."""
-        self._started_ms = 0
-        self._progressed_ms = 0
-        self._retry_ms = 0
+        self._started_ms = MemberMs(0)
+        self._progressed_ms = MemberMs(0)
+        self._retry_ms = MemberMs(0)
         self._failures = 0
         """Consecutive failures, with less than `within_ms` between them."""
-        self._resume_ms = 0
+        self._resume_ms = MemberMs(0)
         self._health = {name: _CheckState() for name in rules.checks}
 
     @property
@@ -186,12 +187,12 @@ class Supervisor:
             else "none"
         )
 
-    def serves(self, now: int) -> bool:
+    def serves(self, now: MemberMs) -> bool:
         """Whether clients should be sent to the program as primary at this instant."""
         current = self._desired_grant(now) == self.active_grant and not self._releasing
         return self.role == "primary" and current
 
-    def wake_at(self, now: int) -> int | None:
+    def wake_at(self, now: MemberMs) -> MemberMs | None:
         """When to call `tick` if nothing happens before."""
         times = [
             self._stop_deadline_ms(),
@@ -224,7 +225,9 @@ class Supervisor:
             failures=self._failures,
         )
 
-    def resume(self, now: int, handoff: SupervisorHandoff, *, left_ms: int, lease_ms: int) -> None:
+    def resume(
+        self, now: MemberMs, handoff: SupervisorHandoff, *, left_ms: int, lease_ms: int
+    ) -> None:
         """Restores a previous agent's state. No action follows until the caller has passed on what
         the member still owns: `promoted`, if it applies, and then `joined`."""
         self._until_ms, self._lease_ms = now + left_ms, lease_ms
@@ -237,15 +240,15 @@ class Supervisor:
 
     # ---- events ----
 
-    def tick(self, now: int) -> list[Action]:
+    def tick(self, now: MemberMs) -> list[Action]:
         return self._reconcile(now)
 
-    def joined(self, now: int) -> list[Action]:
+    def joined(self, now: MemberMs) -> list[Action]:
         """The member has a session, so no other process has its id."""
         self._joined = True
         return self._reconcile(now)
 
-    def join_failed(self, now: int, *, refused: bool) -> list[Action]:
+    def join_failed(self, now: MemberMs, *, refused: bool) -> list[Action]:
         """Only for a program that is safe to run as a standby while no coordinator answers.
 
         `refused`: a coordinator has answered, and another process may have this member's id.
@@ -254,12 +257,12 @@ class Supervisor:
         actions = self._stop("the member may not join its group") if refused else []
         return actions + self._reconcile(now)
 
-    def promoted(self, now: int, grant: Grant) -> list[Action]:
+    def promoted(self, now: MemberMs, grant: Grant) -> list[Action]:
         self._granted = grant
-        self._retry_ms = 0
+        self._retry_ms = MemberMs(0)
         return self._reconcile(now)
 
-    def demoted(self, now: int, grant: Grant) -> list[Action]:
+    def demoted(self, now: MemberMs, grant: Grant) -> list[Action]:
         """The coordinator is revoking the grant, or has revoked it. `Stopped` acknowledges that."""
         if self._granted == grant:
             self._granted = None
@@ -268,7 +271,7 @@ class Supervisor:
 
     def renewed(
         self,
-        now: int,
+        now: MemberMs,
         *,
         left_ms: int,
         lease_ms: int,
@@ -284,12 +287,12 @@ class Supervisor:
         )
         return deadline + self._reconcile(now)
 
-    def follow(self, now: int, primary: str) -> list[Action]:
+    def follow(self, now: MemberMs, primary: str) -> list[Action]:
         """`primary` is the other member that is primary; empty if there is none."""
         self._primary = primary
         return self._reconcile(now)
 
-    def started(self, now: int) -> list[Action]:
+    def started(self, now: MemberMs) -> list[Action]:
         """The program's process is running. The start timeout begins."""
         self._started_ms = now
         self._spawned = True
@@ -297,19 +300,19 @@ class Supervisor:
             self.phase = Phase.READY
         return self._reconcile(now)
 
-    def progressed(self, now: int) -> list[Action]:
+    def progressed(self, now: MemberMs) -> list[Action]:
         """The program is not ready, but its recovery advances: the start timeout begins again."""
         self._progressed_ms = now
         return self._reconcile(now)
 
-    def restart(self, now: int, reason: str) -> list[Action]:
+    def restart(self, now: MemberMs, reason: str) -> list[Action]:
         """The driver requests a restart."""
         actions = self._stop(reason)
         if actions:
             self._retry_ms = self._started_ms + RETRY_MS if self._spawned else now + RETRY_MS
         return actions + self._reconcile(now)
 
-    def exited(self, now: int, result: str, *, retry: bool = False) -> list[Action]:
+    def exited(self, now: MemberMs, result: str, *, retry: bool = False) -> list[Action]:
         """All of the program's processes have exited. `retry`: it could not be started, through no
         fault of its own."""
         expected = self.phase == Phase.STOPPING or self._desired_grant(now) != self.active_grant
@@ -322,7 +325,7 @@ class Supervisor:
         )
         return actions + self._reconcile(now)
 
-    def checked(self, now: int, name: str, good: bool, detail: str = "") -> list[Action]:
+    def checked(self, now: MemberMs, name: str, good: bool, detail: str = "") -> list[Action]:
         """A health check has finished."""
         rule, health = self.rules.checks[name], self._health[name]
         if not rule.host and self.phase not in (Phase.STARTING, Phase.READY):
@@ -344,7 +347,7 @@ class Supervisor:
         return actions + self._reconcile(now)
 
     def role_change_finished(
-        self, now: int, good: bool, detail: str = "", *, retry: bool = False
+        self, now: MemberMs, good: bool, detail: str = "", *, retry: bool = False
     ) -> list[Action]:
         """The driver has finished a role change. `retry`: it failed through no fault of the
         program."""
@@ -370,7 +373,7 @@ class Supervisor:
                 actions = [Log(f"on_standby failed: {detail}", is_error=True)]
         return actions + self._reconcile(now)
 
-    def leave(self, now: int) -> list[Action]:
+    def leave(self, now: MemberMs) -> list[Action]:
         """Stops the program permanently."""
         self._leaving = True
         return self._reconcile(now)
@@ -382,10 +385,10 @@ class Supervisor:
         checks = self.rules.checks.items()
         return [name for name, rule in checks if not rule.host and not self._health[name].good]
 
-    def _start_deadline_ms(self) -> int:
+    def _start_deadline_ms(self) -> MemberMs:
         return max(self._started_ms, self._progressed_ms) + self.rules.start_timeout_ms
 
-    def _desired_grant(self, now: int) -> Grant | None:
+    def _desired_grant(self, now: MemberMs) -> Grant | None:
         """The grant that the program should work under now."""
         safe = not self._leaving and now < self._stop_deadline_ms()
         return self._granted if safe else None
@@ -401,15 +404,15 @@ class Supervisor:
         max_ms = self._lease_ms // 4 - self.margin_ms
         return max(0, min(self.rules.stop_timeout_ms, max_ms))
 
-    def _kill_deadline_ms(self) -> int:
+    def _kill_deadline_ms(self) -> MemberMs:
         """When every process must be dead (rule 1)."""
         return self._until_ms - self.margin_ms
 
-    def _stop_deadline_ms(self) -> int:
+    def _stop_deadline_ms(self) -> MemberMs:
         """When the program is asked to stop (rule 2)."""
         return self._kill_deadline_ms() - self.grace_ms
 
-    def _reconcile(self, now: int) -> list[Action]:
+    def _reconcile(self, now: MemberMs) -> list[Action]:
         actions: list[Action] = []
         timeout_ms = self.rules.start_timeout_ms
         late = self._spawned and now >= self._start_deadline_ms()
@@ -425,7 +428,7 @@ class Supervisor:
             actions += step
         return actions
 
-    def _next_step(self, now: int) -> list[Action]:
+    def _next_step(self, now: MemberMs) -> list[Action]:
         """The next step. Empty if the desired state is reached or a step is in progress."""
         desired = self._desired_grant(now)
         if self.change is not None:
@@ -474,7 +477,7 @@ class Supervisor:
         self._followed = None
         return [SetKillDeadline(None)]
 
-    def _bring_up(self, now: int) -> list[Action]:
+    def _bring_up(self, now: MemberMs) -> list[Action]:
         """Starts the program and applies its role."""
         outdated = self.phase == Phase.STARTING and self._prepared != self.active_grant
         if outdated and not self._spawned and self.rules.role_specific_start:
@@ -510,7 +513,7 @@ class Supervisor:
                 return [ChangeRole(RoleChange.STANDBY, None)]
         return []
 
-    def _recovered(self, now: int) -> bool:
+    def _recovered(self, now: MemberMs) -> bool:
         """Whether the member may be promoted again. A program that always runs must first have been
         stable for UNHEALTHY_MS."""
         if any(health.bad for health in self._health.values()):
@@ -525,7 +528,7 @@ class Supervisor:
         self._serving = False
         return [Stop(reason)]
 
-    def _handle_failure(self, now: int, reason: str) -> list[Action]:
+    def _handle_failure(self, now: MemberMs, reason: str) -> list[Action]:
         """Rule 4: restart in place, or step down."""
         over_budget = self._count_failure(now) - self.rules.restarts
         if over_budget <= 0:
@@ -536,7 +539,7 @@ class Supervisor:
         self._resume_ms = now + min(UNHEALTHY_MS << min(over_budget - 1, 16), RESTART_DELAY_MAX_MS)
         return self._step_down(f"{reason}; {self.rules.restarts} restarts in place are used up")
 
-    def _count_failure(self, now: int) -> int:
+    def _count_failure(self, now: MemberMs) -> int:
         """Counts a failure, after resetting the count if `within_ms` passed without one."""
         if now - self._resume_ms >= self.rules.within_ms:
             self._failures = 0

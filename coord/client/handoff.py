@@ -17,6 +17,7 @@ from typing import Any, Self, TypeAlias
 from coord.client.failsafe.handoff import FailsafeHandoff
 from coord.client.failsafe.links import Endpoint
 from coord.client.session import Action, Authority, LeaseTracker, Promote
+from coord.ports import MemberMs
 
 Pairs: TypeAlias = tuple[tuple[int, int], ...]
 SEQUENCES_PER_ERA = 1 << 32
@@ -66,7 +67,7 @@ class HandoffTracker(LeaseTracker):
         self,
         publish: Callable[[SessionHandoff | None], object],
         inherited: SessionHandoff | None = None,
-        until_ms: int = 0,
+        until_ms: MemberMs = MemberMs(0),
     ) -> None:
         """`publish` is called with each new state BEFORE any action that results from it, and with
         None while the session must not be handed over. `until_ms` is the end of the inherited lease
@@ -80,7 +81,7 @@ class HandoffTracker(LeaseTracker):
         self.endpoint: Endpoint | None = None
         """The member's failsafe port, which the next process opens again."""
 
-    def resume(self, now: int) -> list[Action]:
+    def resume(self, now: MemberMs) -> list[Action]:
         """Continues the inherited session, if there is one.
 
         A session whose lease ended while it held terms is dropped, because the work under those
@@ -111,7 +112,7 @@ class HandoffTracker(LeaseTracker):
         promotions: list[Action] = [Promote(slot, term) for slot, term in handoff.terms]
         return promotions + self._due(now)
 
-    def _due(self, now: int) -> list[Action]:
+    def _due(self, now: MemberMs) -> list[Action]:
         # Every event ends with this call, before any of its actions is executed.
         actions = super()._due(now)
         state = self._handoff_state()
@@ -142,5 +143,7 @@ class HandoffTracker(LeaseTracker):
         view = self.failsafe.view
         if view is None or not self.failsafe.is_current(self.session):
             return None
-        extension_ms = self.failsafe.extended_ms - (self._deadline or 0) if self._terms else 0
+        extension_ms = (
+            self.failsafe.extended_ms - self._deadline if self._terms and self._deadline else 0
+        )
         return FailsafeHandoff(view, self.endpoint, max(0, extension_ms))

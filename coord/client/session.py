@@ -42,6 +42,7 @@ from coord.client.failsafe.tracker import (
 )
 from coord.compat import add_aliases
 from coord.core.leases import holder_deadline_ms
+from coord.ports import MemberMs
 
 REMEMBERED_HEARTBEATS = 64
 """Unacknowledged heartbeats whose send times are kept. About six are sent per lease (two per
@@ -49,8 +50,7 @@ interval, three intervals); one that is older than the lease cannot extend it.""
 REMEMBERED_SESSIONS = 16
 """Ended sessions that are kept so that their late messages are not taken for a new session."""
 STOP_TIMEOUT_MS = 10_000
-"""How long work may take to stop before the member lets its session expire, so that a stuck member
-does not keep the slot. Equal to a group's default release timeout."""
+"""A group's default release timeout. It applies until a node reports the group's own."""
 URGENT_MS = 50
 """Minimum gap before an expedited heartbeat. Limits members whose health flaps."""
 UNCONFIRMED_MAX = 1_000
@@ -151,18 +151,18 @@ class Authority:
     published, so a reader never sees an old term with a new deadline.
     """
 
-    until_ms: int = 0
+    until_ms: MemberMs = MemberMs(0)
     """End of the lease on the member's clock, exclusive."""
     terms: Mapping[int, int] = field(default_factory=dict)
     """Slot -> term."""
 
-    def term(self, slot: int, now: int) -> int | None:
+    def term(self, slot: int, now: MemberMs) -> int | None:
         return self.terms.get(slot) if now < self.until_ms else None
 
 
 @dataclass(frozen=True, slots=True)
 class _SentHeartbeat:
-    at_ms: int
+    at_ms: MemberMs
     taken: tuple[tuple[int, int], ...]
 
 
@@ -183,16 +183,16 @@ class StoppingWork:
 
     def __init__(self) -> None:
         self._by_slot: dict[int, Stopping] = {}
-        self._deadlines: list[tuple[int, int, int]] = []
-        """A heap of (stop deadline, slot, term). Entries of finished work are removed lazily."""
+        self._demotions: list[tuple[MemberMs, int, int]] = []
+        """A heap of (time, slot, term). Entries of finished work are removed lazily."""
 
     @property
     def slots(self) -> Collection[int]:
         return self._by_slot.keys()
 
-    def add(self, slot: int, stopping: Stopping, *, by_ms: int) -> None:
+    def add(self, slot: int, stopping: Stopping, *, since_ms: MemberMs) -> None:
         self._by_slot[slot] = stopping
-        heappush(self._deadlines, (by_ms, slot, stopping.term))
+        heappush(self._demotions, (since_ms, slot, stopping.term))
 
     def contains(self, slot: int, term: int) -> bool:
         stopping = self._by_slot.get(slot)
@@ -202,13 +202,13 @@ class StoppingWork:
         """Returns None if no work was stopping under this term."""
         return self._by_slot.pop(slot) if self.contains(slot, term) else None
 
-    def is_overdue(self, now: int) -> bool:
-        """Whether any work has missed its stop deadline."""
-        while self._deadlines:
-            by_ms, slot, term = self._deadlines[0]
+    def is_overdue(self, now: MemberMs, timeout_ms: int) -> bool:
+        """Whether any work has been stopping for `timeout_ms`."""
+        while self._demotions:
+            since_ms, slot, term = self._demotions[0]
             if self.contains(slot, term):
-                return now >= by_ms
-            heappop(self._deadlines)
+                return now >= since_ms + timeout_ms
+            heappop(self._demotions)
         return False
 
 
@@ -219,22 +219,26 @@ class LeaseTracker:
         """Further promotions wait while `unconfirmed_max` of them are not yet acknowledged."""
         self._unconfirmed_max = unconfirmed_max
         self._terms: dict[int, int] = {}
-        self.authority = Authority(0, self._terms)
+        self.authority = Authority(MemberMs(0), self._terms)
         self.session: bytes | None = None
         """The member's current session, if any."""
         self.lease_ms = 0
         self.heartbeat_ms = 0
+        self.release_timeout_ms = STOP_TIMEOUT_MS
+        """How long work may take to stop before heartbeats cease, so that a stuck member does not
+        keep the slot: the group's setting, as last reported."""
         self._drift_ppm = 0
-        self._deadline: int | None = None
+        self._deadline: MemberMs | None = None
         self._sequence = 0
         self._sent: dict[int, _SentHeartbeat] = {}
         self._sending = False
-        self._heartbeat_at = 0
-        self._confirmed_at = -URGENT_MS
-        self._repeat_at = 0
-        self._hedge_at: int | None = None
+        self._heartbeat_at = MemberMs(0)
+        self._confirmed_at = MemberMs(-URGENT_MS)
+        self._repeat_at = MemberMs(0)
+        self._hedge_at: MemberMs | None = None
+        self._promise_ends_at: MemberMs | None = None
         self._warned = False
-        self._expected_at: int | None = None
+        self._expected_at: MemberMs | None = None
         self._index = -1
         # Keyed by slot. A group has few enough slots to remember all that this member ever owned.
         self._offered: dict[int, int] = {}
@@ -252,24 +256,24 @@ class LeaseTracker:
         self._refused_session: bytes | None = None
         self.failsafe = FailsafeTracker()
 
-    def is_primary(self, slot: int, now: int) -> bool:
+    def is_primary(self, slot: int, now: MemberMs) -> bool:
         """Rule 2: only compares the lease deadline with `now`."""
         return self.authority.term(slot, now) is not None
 
-    def in_failsafe(self, now: int) -> bool:
+    def in_failsafe(self, now: MemberMs) -> bool:
         """Whether the member is primary only because of the other members' promises."""
-        return self.is_primary(0, now) and now >= (self._deadline or 0)
+        return self.is_primary(0, now) and now >= (self._deadline or MemberMs(0))
 
     @property
     def stopping(self) -> Collection[int]:
         """Slots that were demoted and whose work has not stopped yet."""
         return self._stopping.slots
 
-    def wake_at(self) -> int | None:
+    def wake_at(self) -> MemberMs | None:
         """When to call `tick` unless another event comes first. None: no timer is needed."""
         times = []
         if self._sending:
-            due = (self._heartbeat_at, self._hedge_at, self.failsafe.wake_at)
+            due = (self._heartbeat_at, self._hedge_at, self._promise_ends_at, self.failsafe.wake_at)
             times = [at for at in due if at is not None]
         if self.authority.terms:
             times.append(self.authority.until_ms)
@@ -279,12 +283,12 @@ class LeaseTracker:
 
     # Events.
 
-    def tick(self, now: int) -> list[Action]:
+    def tick(self, now: MemberMs) -> list[Action]:
         """Handles the passing of time. May be called at any time; must be called at `wake_at`."""
         return self._expire(now) + self._due(now)
 
     def opened(
-        self, now: int, session: bytes, *, lease_ms: int, heartbeat_ms: int, drift_ppm: int
+        self, now: MemberMs, session: bytes, *, lease_ms: int, heartbeat_ms: int, drift_ppm: int
     ) -> list[Action]:
         """A session was opened. Its lease starts with the first acknowledged heartbeat."""
         actions = self._expire(now)
@@ -300,12 +304,12 @@ class LeaseTracker:
         self._heartbeat_at = now
         return actions + self._after_work_stopped() + self._due(now)
 
-    def acked(self, now: int, session: bytes, sequence: int) -> list[Action]:
+    def acked(self, now: MemberMs, session: bytes, sequence: int) -> list[Action]:
         """A majority has stored the heartbeat. Rule 3 applies first: expired terms stay lost."""
         actions = self._expire(now)
         sent = self._sent.get(sequence) if session == self.session else None
         if sent is not None:
-            until: int = holder_deadline_ms(sent.at_ms, self.lease_ms, self._drift_ppm)
+            until = holder_deadline_ms(sent.at_ms, self.lease_ms, self._drift_ppm)
             self._deadline = until if self._deadline is None else max(self._deadline, until)
             until = max(self._deadline, self.failsafe.extended_ms)
             self.authority = replace(self.authority, until_ms=until)
@@ -322,7 +326,7 @@ class LeaseTracker:
 
     def roles(
         self,
-        now: int,
+        now: MemberMs,
         session: bytes,
         index: int,
         owned: Mapping[int, int],
@@ -364,21 +368,22 @@ class LeaseTracker:
         return actions + self._due(now)
 
     def release_requested(
-        self, now: int, session: bytes, slot: int, term: int, timeout_ms: int, reason: str
+        self, now: MemberMs, session: bytes, slot: int, term: int, timeout_ms: int, reason: str
     ) -> list[Action]:
         """The coordinator asked for a slot back. Heartbeats continue while the work stops."""
         actions = self._expire(now)
         # A node that has just restarted may repeat outdated requests.
         is_current = term >= self._highest.get(slot, 0)
         if session == self.session and not self._closing and is_current:
+            self.release_timeout_ms = timeout_ms
             why = reason or "the coordinator asked for the slot"
             if self.authority.terms.get(slot) == term:
-                actions += self._give_up(now, [slot], why, timeout_ms=timeout_ms)
+                actions += self._give_up(now, [slot], why)
             elif not self._stopping.contains(slot, term):
                 actions += self._release(slot, term)
         return actions + self._due(now)
 
-    def step_down(self, now: int, slot: int) -> list[Action]:
+    def step_down(self, now: MemberMs, slot: int) -> list[Action]:
         """The member gives up a slot voluntarily."""
         actions = self._expire(now)
         if slot in self.authority.terms:
@@ -392,12 +397,12 @@ class LeaseTracker:
         is released at once if the coordinator asks for it."""
         self._deferred.add(slot)
 
-    def end_deferrals(self, now: int) -> list[Action]:
+    def end_deferrals(self, now: MemberMs) -> list[Action]:
         self._candidates.update(dict.fromkeys(sorted(self._deferred)))
         self._deferred.clear()
         return self.tick(now)
 
-    def stopped(self, now: int, slot: int, term: int) -> list[Action]:
+    def stopped(self, now: MemberMs, slot: int, term: int) -> list[Action]:
         """The work that a Demote applied to has stopped."""
         actions = self._expire(now)
         stopping = self._stopping.pop(slot, term)
@@ -409,7 +414,7 @@ class LeaseTracker:
             actions += self._after_work_stopped()
         return actions + self._due(now)
 
-    def closed(self, now: int, session: bytes, cause: str, reason: str) -> list[Action]:
+    def closed(self, now: MemberMs, session: bytes, cause: str, reason: str) -> list[Action]:
         """The session has ended, or the coordinator refuses to renew it from now on."""
         actions = self._expire(now)
         if session == self.session:
@@ -423,36 +428,36 @@ class LeaseTracker:
             actions += self._after_work_stopped()
         return actions + self._due(now)
 
-    def stream_lost(self, now: int) -> list[Action]:
+    def stream_lost(self, now: MemberMs) -> list[Action]:
         """The stream broke. Keeps all terms, and sends a heartbeat at once to attach the session to
         another node."""
         actions = self._expire(now)
         self._heartbeat_at = self._repeat_at = now
         return actions + self._due(now)
 
-    def expedite_heartbeat(self, now: int) -> list[Action]:
+    def expedite_heartbeat(self, now: MemberMs) -> list[Action]:
         """Sends the next heartbeat early, but at least URGENT_MS after the previous one."""
         last = self._heartbeat_at - self.heartbeat_ms
         self._heartbeat_at = min(self._heartbeat_at, max(now, last + URGENT_MS))
         return self.tick(now)
 
-    def listening(self, now: int, listener: Listener) -> list[Action]:
+    def listening(self, now: MemberMs, listener: Listener) -> list[Action]:
         """The member's failsafe port is open."""
-        self.failsafe.listening(now, listener)
+        self.failsafe.listening(listener)
         return self.tick(now)
 
-    def promised(self, now: int, round_: int, peer: Peer) -> list[Action]:
+    def promised(self, now: MemberMs, round_: int, peer: Peer) -> list[Action]:
         """A peer agreed to an `AskPromise`. Rule 3 applies first: expired terms stay lost."""
         actions = self._expire(now)
         self.failsafe.answered(now, round_, peer)
         return actions + self._due(now)
 
-    def promise(self, now: int, peer: Peer, term: int, duration_ms: int) -> str:
+    def promise(self, peer: Peer, term: int, duration_ms: int) -> str:
         """Answers a peer's request: returns why it is refused, or nothing."""
         working = bool(self.authority.terms or self.stopping)
-        return self.failsafe.promise(now, peer, term, duration_ms, working=working)
+        return self.failsafe.promise(peer, term, duration_ms, working=working)
 
-    def leave(self, now: int) -> list[Action]:
+    def leave(self, now: MemberMs) -> list[Action]:
         """Gives up all slots, then closes the session. The tracker cannot be used again."""
         actions = self._expire(now)
         self._leaving = True
@@ -461,7 +466,7 @@ class LeaseTracker:
 
     # State transitions.
 
-    def _expire(self, now: int) -> list[Action]:
+    def _expire(self, now: MemberMs) -> list[Action]:
         """Applies lease expiry (rule 3). Runs before each event is handled."""
         actions: list[Action] = []
         if self._expected_at is not None and now - self._expected_at > FROZEN_MS:
@@ -475,11 +480,14 @@ class LeaseTracker:
             actions += self._give_up(now, list(self.authority.terms), why)
         return actions
 
-    def _due(self, now: int) -> list[Action]:
+    def _due(self, now: MemberMs) -> list[Action]:
         """Returns the promotions, heartbeats and warnings that are due. Runs after each event."""
+        # Read first: if a promise ends between the two readings, the timer still fires.
+        promised_ms = self.failsafe.promise_left_ms()
+        self._promise_ends_at = now + promised_ms if promised_ms else None
         actions = self._promote(now)
         # If work does not stop in time, heartbeats cease and the session expires.
-        stuck = self._stopping.is_overdue(now)
+        stuck = self._stopping.is_overdue(now, self.release_timeout_ms)
         self._sending = self.session is not None and not self._closing and not stuck
         if self._sending:
             if now >= self._heartbeat_at:
@@ -495,7 +503,7 @@ class LeaseTracker:
         self._expected_at = self.wake_at()
         return actions
 
-    def _run_failsafe(self, now: int) -> list[Action]:
+    def _run_failsafe(self, now: MemberMs) -> list[Action]:
         actions: list[Action] = [*self.failsafe.due(now, self._lease_facts())]
         until = self.failsafe.extended_ms
         if self.authority.terms and until > self.authority.until_ms:
@@ -514,10 +522,10 @@ class LeaseTracker:
             drift_ppm=self._drift_ppm,
         )
 
-    def _promote(self, now: int) -> list[Action]:
+    def _promote(self, now: MemberMs) -> list[Action]:
         if not self._candidates or self._leaving or self._deadline is None or now >= self._deadline:
             return []
-        if not self.failsafe.may_take_up(now):
+        if not self.failsafe.may_take_up():
             return []
         taken: dict[int, int] = {}
         while self._candidates and len(self._unconfirmed) + len(taken) < self._unconfirmed_max:
@@ -533,7 +541,7 @@ class LeaseTracker:
             self._heartbeat_at = min(self._heartbeat_at, max(now, self._confirmed_at + URGENT_MS))
         return [Promote(slot, term) for slot, term in taken.items()]
 
-    def _send_heartbeat(self, now: int, *, hedge: bool = False) -> list[Action]:
+    def _send_heartbeat(self, now: MemberMs, *, hedge: bool = False) -> list[Action]:
         assert self.session is not None
         self._sequence += 1
         taken = tuple(self._unconfirmed.items())
@@ -559,13 +567,12 @@ class LeaseTracker:
 
     def _give_up(
         self,
-        now: int,
+        now: MemberMs,
         slots: Iterable[int],
         why: str,
         *,
         released: bool = True,
         stepping_down: bool = False,
-        timeout_ms: int = STOP_TIMEOUT_MS,
     ) -> list[Action]:
         """Revokes the terms (rule 4) before the work is asked to stop."""
         actions: list[Action] = []
@@ -574,8 +581,8 @@ class LeaseTracker:
             self._given_up[slot] = term
             self._unconfirmed.pop(slot, None)
             stopping = Stopping(term, released, stepping_down)
-            self._stopping.add(slot, stopping, by_ms=now + timeout_ms)
-            actions.append(Demote(slot, term, why, timeout_ms))
+            self._stopping.add(slot, stopping, since_ms=now)
+            actions.append(Demote(slot, term, why, self.release_timeout_ms))
         self.authority = replace(self.authority)
         return actions
 
@@ -588,7 +595,7 @@ class LeaseTracker:
         self._releases[slot] = (term, stepping_down)
         return [SendReleased(self.session, slot, term, stepping_down)]
 
-    def _end_session(self, now: int, why: str) -> list[Action]:
+    def _end_session(self, now: MemberMs, why: str) -> list[Action]:
         assert self.session is not None
         self._ended.append(self.session)
         actions = self._give_up(now, list(self.authority.terms), why, released=False)

@@ -15,8 +15,12 @@ Timestamps of different machines are never compared.
 from collections import deque
 from collections.abc import Iterable
 from functools import lru_cache
+from typing import TypeVar
 
 from coord.core.ids import Handle, LogIndex, MonoMs
+from coord.ports import MemberMs, NodeMs
+
+_Time = TypeVar("_Time", MemberMs, int)
 
 PPM = 1_000_000
 
@@ -29,9 +33,9 @@ STALL_WINDOW_MS = 600_000
 """Only stalls within this period are reported."""
 
 
-def holder_deadline_ms(sent_at_ms: int, ttl_ms: int, drift_ppm: int) -> MonoMs:
+def holder_deadline_ms(sent_at_ms: _Time, ttl_ms: int, drift_ppm: int) -> _Time:
     """When a member must step down, on its own clock, unless a later heartbeat is acknowledged."""
-    return MonoMs(sent_at_ms + ttl_ms * (PPM - drift_ppm) // PPM)
+    return sent_at_ms + ttl_ms * (PPM - drift_ppm) // PPM
 
 
 @lru_cache  # Sessions with the same lease then share one int object.
@@ -58,7 +62,7 @@ class LeaseClock:
     It is neither replicated nor stored: after a restart, every lease starts again in full.
     """
 
-    def __init__(self, reading_ms: int) -> None:
+    def __init__(self, reading_ms: NodeMs) -> None:
         self._reading_ms = reading_ms
         self.now_ms = MonoMs(0)
         self._stalls: deque[tuple[MonoMs, int]] = deque(maxlen=STALLS_KEPT)
@@ -74,7 +78,7 @@ class LeaseClock:
         self._other_waits: dict[Handle, int] = {}
         """The waits of sessions that have a different one."""
 
-    def read(self, reading_ms: int) -> MonoMs:
+    def read(self, reading_ms: NodeMs) -> MonoMs:
         """Advances to a new reading of `ports.Clock.node_ms`. Elapsed time beyond one step is
         discarded and never made up for."""
         elapsed_ms = reading_ms - self._reading_ms

@@ -204,6 +204,8 @@ class Simulation:
             started_us=rng.integer(0, 10**12),
             wall_offset_ms=rng.integer(-(10**7), 10**7),
         )
+        if not {"pause_machine", "set_rtc_forward"}.isdisjoint(self.options.faults or FAULTS):
+            clock.use_rtc(int(SECOND * self.options.time_scale))
         self.machines[name] = clock
         return clock
 

@@ -47,6 +47,9 @@ class Member:
         self.tracker, self.now = tracker or LeaseTracker(), now
         self.agreeing, self.connected = {B, C}, False
         self.actions = []
+        self.gained_ms = 0
+        """How far the clock of its lease is ahead of the clock of its promises."""
+        self.tracker.failsafe.node_ms = lambda: self.now - self.gained_ms
 
     def join(self, owned, **view):
         self.connected = True
@@ -79,7 +82,7 @@ class Member:
         return taken
 
     def promise(self, peer=B, term=TERM, duration_ms=3030):
-        return self.tracker.promise(self.now, peer, term, duration_ms)
+        return self.tracker.promise(peer, term, duration_ms)
 
     @property
     def until_ms(self):
@@ -252,9 +255,27 @@ def test_a_link_test_does_not_delay_a_failover(standby):
     assert standby.is_primary
 
 
-def test_a_promise_does_not_delay_a_grant_after_a_release(standby):
+@pytest.mark.parametrize("view", [replace(VIEW, cluster_id="restored", peers=()), VIEW, None])
+def test_a_member_keeps_its_promise_although_the_cluster_knows_no_former_primary(standby, view):
     standby.promise()
-    standby.roles({0: TERM + 1}, lowest_term=TERM + 1)
+    standby.handle(standby.tracker.roles(standby.now, S1, 11, {0: TERM + 1}, view))
+    standby.run_until(13_029)
+    assert not standby.is_primary
+    standby.run_until(13_030)
+    assert standby.is_primary
+
+
+@pytest.mark.parametrize("promised", [True, False], ids=["own promise", "earlier process"])
+def test_a_promise_does_not_end_early_when_the_lease_clock_gains(standby, promised):
+    if promised:
+        standby.promise()
+    else:
+        standby.handle(standby.tracker.listening(standby.now, OWN))
+    standby.roles({0: TERM + 1}, **AFTER_EXPIRY)
+    standby.gained_ms = 250
+    standby.run_until(13_279)
+    assert not standby.is_primary
+    standby.run_until(13_280)
     assert standby.is_primary
 
 

@@ -16,6 +16,8 @@ from coord.agent.config.service import find_service_state
 from coord.agent.startup import missing_file_error
 from coord.config.load import config_error, parse_tables, read_text
 from coord.config.tables import Table
+from coord.errors import InvalidArgument
+from coord.host_clock import member_clock
 
 if TYPE_CHECKING:
     from coord.client.channel import Tls
@@ -52,6 +54,8 @@ class AgentConfig:
     """The control socket, for witness registrations and `coord-agent status`."""
     watchdog: WatchdogMode
     watchdog_device: str
+    host_clock: str
+    """See `coord.host_clock.member_clock`."""
     warnings: tuple[str, ...]
 
 
@@ -96,6 +100,7 @@ def load(
         socket=socket,
         watchdog=watchdog.choice("mode", WatchdogMode.OFF),
         watchdog_device=watchdog.text("device", "/dev/watchdog"),
+        host_clock=_read_host_clock(agent),
         warnings=tuple(f"line {note.line}: {note.message}" for note in notes.warnings),
     )
     for table in (*tables, agent, witness, watchdog, top):
@@ -112,6 +117,15 @@ def socket_of(path: str | Path) -> Path:
     name = "" if top.has_tables("member") else _state_name(top.table("member"))
     agent, witness = top.table("agent"), top.table("witness")
     return _state_and_socket(agent, witness, Path(path), name, find_service=True)[1]
+
+
+def _read_host_clock(agent: Table) -> str:
+    setting = agent.text("host_clock")
+    try:
+        member_clock(setting)
+    except InvalidArgument as error:
+        agent.error("host_clock", error.message)
+    return setting
 
 
 def _state_name(member: Table) -> str:

@@ -5,18 +5,24 @@ site-packages.
 
 A deadline is an absolute reading of the host's two steady clocks (`system.steady_ns`), so a delay
 on the way from one process to another cannot extend it. It has passed when either clock shows it.
+
+Both clocks may stop while a virtual machine is paused. So a deadline also carries the offset that
+the host clock had when it was set, and whoever holds it can take a later pause off it.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, Self, TypeAlias
+
+from coord.core.pauses import HostOffset
+from coord.ports import MemberMs
 
 Reading: TypeAlias = tuple[int, int]
 """CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW, in ns."""
 
 NS_PER_MS = 1_000_000
 POLL_MAX_MS = 100
-"""Timeouts pause while the host is suspended. The lease does not."""
+"""Timeouts pause while the host is suspended or paused. The lease does not."""
 SILENCE_MS = 250
 """How long a guardian has to respond after receiving a deadline that has already passed."""
 
@@ -39,17 +45,26 @@ class KillDeadline:
     """From the deadline to the end of the lease."""
     grace_ms: int = 0
     """From the stop signal to the deadline."""
+    host: tuple[str, HostOffset] | None = field(default=None, compare=False)
+    """The name of the host clock, and its offset up to which pauses have been taken off `at`."""
 
     @classmethod
     def from_member_clock(
-        cls, at_ms: int, margin_ms: int, grace_ms: int, *, now: Reading, member_ms: int
+        cls,
+        at_ms: MemberMs,
+        margin_ms: int,
+        grace_ms: int,
+        *,
+        now: Reading,
+        host: tuple[str, HostOffset] | None = None,
+        member_ms: MemberMs,
     ) -> Self:
-        """Converts a time on the agent's clock. Read `now` before `member_ms`: a pause between the
-        two then makes the deadline earlier."""
+        """Converts a time on the agent's clock. Read `member_ms` last: a pause between the readings
+        then makes the deadline earlier."""
         left_ns = (at_ms - member_ms) * NS_PER_MS
-        return cls((now[0] + left_ns, now[1] + left_ns), margin_ms, grace_ms)
+        return cls((now[0] + left_ns, now[1] + left_ns), margin_ms, grace_ms, host)
 
-    def lease_end_ms(self, *, member_ms: int, now: Reading) -> int:
+    def lease_end_ms(self, *, member_ms: MemberMs, now: Reading) -> MemberMs:
         """The end of the lease on the agent's clock. Read `member_ms` before `now`."""
         return member_ms + self.left_ms(now) + self.margin_ms
 
@@ -58,10 +73,21 @@ class KillDeadline:
         """In the guardian protocol, the key "fuse" holds the kill deadline."""
         if (at := message["fuse"]) is None:
             return None
-        return cls((at[0], at[1]), message.get("margin_ms", 0), message.get("grace_ms", 0))
+        margin_ms, grace_ms = message.get("margin_ms", 0), message.get("grace_ms", 0)
+        host = message.get("host")
+        return cls((at[0], at[1]), margin_ms, grace_ms, host and (host[0], HostOffset(*host[1])))
 
     def to_message(self) -> dict[str, Any]:
-        return {"fuse": list(self.at), "margin_ms": self.margin_ms, "grace_ms": self.grace_ms}
+        times = {"fuse": list(self.at), "margin_ms": self.margin_ms, "grace_ms": self.grace_ms}
+        return times | {"host": self.host}
+
+    def after_pauses(self, read_host_clock: Callable[[str], HostOffset | None]) -> Self:
+        """This deadline, earlier by the time that the machine has lost."""
+        if self.host is None or (reading := read_host_clock(self.host[0])) is None:
+            return self
+        offset, lost_ns = self.host[1].after(reading)
+        at = (self.at[0] - lost_ns, self.at[1] - lost_ns)
+        return replace(self, at=at, host=(self.host[0], offset))
 
     def left_ms(self, now: Reading) -> int:
         """Rounded down; negative after the deadline."""

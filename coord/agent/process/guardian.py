@@ -20,9 +20,10 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
     -> {"signal": ID, "number": N}
           forward a signal. If the first process then exits, the others get `ms` to stop. Older
           guardians ignore the message.
-    -> {"fuse": [boot_ns, raw_ns], "margin_ms": N, "grace_ms": N}
+    -> {"fuse": [boot_ns, raw_ns], "margin_ms": N, "grace_ms": N, "host": [name, [low, high]]}
           the kill deadline (system.steady_ns), or null. The lease expires `margin_ms` later.
-          Without an agent, the program gets the stop signal `grace_ms` earlier.
+          Without an agent, the program gets the stop signal `grace_ms` earlier. "host" is the host
+          clock and its offset (see `KillDeadline`), or null. Older guardians ignore that key.
     -> {"will": {"argv", "env", "patience_ms"}}
           the cleanup command and its timeout, or null. It runs once all processes have exited
           because the deadline passed or the agent was lost.
@@ -30,8 +31,8 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
           the handoff state for the next agent. With null, the program stops when this agent exits.
     -> {"epitaph": {...}}
           the exit report (witness/exit_report.py), or null if none is needed
-    <- {"held": {"bequest", "fuse", "margin_ms", "epitaph", "main": [ID, PID], "how", "last": ID,
-                 "guardian": PID, "version": N}}
+    <- {"held": {"bequest", "fuse", "margin_ms", "host", "epitaph", "main": [ID, PID], "how",
+                 "last": ID, "guardian": PID, "version": N}}
           the first message: what the previous agent stored, the running program, the last
           program's exit status ("how") and the highest ID so far ("last")
     <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
@@ -70,6 +71,8 @@ from coord.agent.process.linux import (
     set_process_name,
     signal_group,
 )
+from coord.core.pauses import HostOffset
+from coord.host_clock import read_host_clock
 from coord.logqueue import Output, stderr, stdout
 from coord.system import steady_ns
 
@@ -211,6 +214,9 @@ class Guardian:
 
     def now(self) -> Reading:
         return steady_ns()
+
+    def read_host_clock(self, name: str) -> HostOffset | None:
+        return read_host_clock(name)
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         if pid := fork():

@@ -17,8 +17,10 @@ from typing import Any
 
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.procfs import kill_tree
+from coord.client.timers import DeadlineTimer
+from coord.host_clock import PauseMeter, read_host_clock
 from coord.limits.fatal_errors import mark_essential
-from coord.ports import Clock
+from coord.ports import Clock, MemberMs
 from coord.system import steady_ns
 
 log = logging.getLogger("coord.agent")
@@ -49,7 +51,7 @@ class Handoff:
     """The state that the previous agent stored in the guardian."""
 
     state: dict[str, Any]
-    until_ms: int
+    until_ms: MemberMs
     """The end of the lease on this agent's clock; 0 if there was no kill deadline."""
     main: GuardedProcess | None
     """The program, if it is still running."""
@@ -66,13 +68,16 @@ class GuardianClient:
         clock: Clock,
         connect: Callable[[], Awaitable[socket.socket]],
         kill_guardian: Callable[[int], None] = kill_tree,
+        *,
+        pauses: PauseMeter | None = None,
     ) -> None:
         """`connect` returns a socket to the guardian. If the previous guardian was killed, all of
-        its processes have exited by then."""
+        its processes have exited by then. `pauses` are those that `clock` counts."""
         self._clock = clock
+        self._pauses = pauses
         self._connect = connect
         self._kill_guardian = kill_guardian
-        self._backstop: asyncio.Task[None] | None = None
+        self._backstop: DeadlineTimer | asyncio.TimerHandle | None = None
         self._deadline: KillDeadline | None = None
         self._connected = False
         self._version = 1
@@ -97,9 +102,11 @@ class GuardianClient:
             name, pid = stored["main"]
             main = self._running[name] = GuardedProcess(name)
             main.pid.set_result(pid)
-        until_ms = 0
+        until_ms = MemberMs(0)
         if deadline := KillDeadline.from_message(stored):
-            until_ms = deadline.lease_end_ms(member_ms=self._clock.member_ms(), now=steady_ns())
+            member_ms = self._clock.member_ms()
+            deadline = deadline.after_pauses(read_host_clock)
+            until_ms = deadline.lease_end_ms(member_ms=member_ms, now=steady_ns())
             self._set_backstop(deadline)
         return Handoff(stored["bequest"], until_ms, main, stored["how"], stored["epitaph"])
 
@@ -152,7 +159,9 @@ class GuardianClient:
             self.stop(process)
             raise
 
-    def set_kill_deadline(self, at_ms: int | None, margin_ms: int = 0, grace_ms: int = 0) -> None:
+    def set_kill_deadline(
+        self, at_ms: MemberMs | None, margin_ms: int = 0, grace_ms: int = 0
+    ) -> None:
         """Has all processes killed at `at_ms` on the member's clock. None clears the deadline.
 
         The lease expires `margin_ms` later. Without an agent, the program gets the stop signal
@@ -162,8 +171,10 @@ class GuardianClient:
             self._set("fuse", {"fuse": None})
             self._set_backstop(None)
         else:
+            pauses, now = self._pauses, steady_ns()
+            host = (pauses.clock.name, pauses.offset) if pauses and pauses.offset else None
             deadline = KillDeadline.from_member_clock(
-                at_ms, margin_ms, grace_ms, now=steady_ns(), member_ms=self._clock.member_ms()
+                at_ms, margin_ms, grace_ms, now=now, host=host, member_ms=self._clock.member_ms()
             )
             self._set("fuse", deadline.to_message())
             self._set_backstop(deadline)
@@ -200,19 +211,20 @@ class GuardianClient:
 
     def _set_backstop(self, deadline: KillDeadline | None) -> None:
         """Enforces the deadline if the guardian does not."""
-        now = steady_ns()
+        member_ms, now = self._clock.member_ms(), steady_ns()
         if deadline is not None and self._deadline is not None and deadline.passed(now):
             return  # Repeating that the lease is over must not postpone anything.
         if self._backstop is not None:
             self._backstop.cancel()
         self._deadline = deadline
         if deadline is not None:
-            self._backstop = asyncio.create_task(self._enforce(deadline.backstop(now)))
+            at_ms = member_ms + deadline.backstop(now).left_ms(now)
+            self._backstop = DeadlineTimer(self._clock, at_ms, self._enforce_soon)
 
-    async def _enforce(self, backstop: KillDeadline) -> None:
-        while (timeout_ms := backstop.timeout_ms(steady_ns())) is not None:  # noqa: ASYNC110
-            await asyncio.sleep(timeout_ms / 1000)
-        await asyncio.sleep(READ_S)
+    def _enforce_soon(self) -> None:
+        self._backstop = asyncio.get_running_loop().call_later(READ_S, self._enforce)
+
+    def _enforce(self) -> None:
         if self._connected and not all(process.spared for process in self._running.values()):
             self._kill_guardian(self.guardian)
             log.error("the guardian missed its deadline and was killed with its program")

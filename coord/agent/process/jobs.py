@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from coord.agent.process.deadline import NS_PER_MS, Due, KillDeadline, Reading
+from coord.core.pauses import HostOffset
 
 VERSION = 2
 """The protocol version. Version 1 guardians, which send none, write to their log between killing a
@@ -31,6 +32,9 @@ class Host(Protocol):
     pid: int
 
     def now(self) -> Reading: ...
+
+    def read_host_clock(self, name: str) -> HostOffset | None:
+        """None if that fails."""
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         """Returns the pid. Raises OSError."""
@@ -94,6 +98,8 @@ class Jobs:
         self._last_result = ""
         """The exit status of the last main program."""
         self._deadline: KillDeadline | None = None
+        self._received: list[int] | None = None
+        """The deadline as the agent sent it, before pauses were taken off."""
         self._enforced: KillDeadline | None = None
         self._leftovers = False
         """Processes that must be dead may still exist."""
@@ -112,6 +118,7 @@ class Jobs:
             "bequest": self._handoff,
             "fuse": deadline.at if deadline else None,
             "margin_ms": deadline.margin_ms if deadline else 0,
+            "host": deadline.host if deadline else None,
             "last": self._last_id,
             "main": next(([job.name, job.pid] for job in self._jobs.values() if job.main), None),
             "how": self._last_result,
@@ -129,7 +136,7 @@ class Jobs:
             case {"signal": name, "number": number} if (job := self._jobs.get(name)) is not None:
                 self._forward(job, number)
             case {"fuse": _}:
-                self._deadline = KillDeadline.from_message(message)
+                self._deadline, self._received = KillDeadline.from_message(message), message["fuse"]
             case {"will": cleanup}:
                 self._cleanup, self._demoting = cleanup, False
             case {"bequest": handoff}:
@@ -172,7 +179,7 @@ class Jobs:
             self._signal_adopted()
         if due.kill_program and self._enforced != self._deadline:
             self._enforced = self._deadline
-            self._host.send({"enforced": self._deadline and list(self._deadline.at)})
+            self._host.send({"enforced": self._received})
         if due.kill_agent and self._handoff and (agent := self._handoff.pop("agent", 0)):
             self._host.kill(agent)  # While the socket is open, this pid is the agent's.
             self._host.log("the agent hung and was killed")
@@ -298,6 +305,8 @@ class Jobs:
     def _due(self) -> Due:
         if self._deadline is None:
             return Due()
+        if not self._deadline.passed(self._host.now()):  # A slow host clock must not delay a kill.
+            self._deadline = self._deadline.after_pauses(self._host.read_host_clock)
         return self._deadline.due(self._host.now(), agent_connected=self._connected)
 
     def _after(self, ms: int) -> int:

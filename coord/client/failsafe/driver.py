@@ -15,6 +15,7 @@ from coord.client.session import Action, LeaseTracker
 from coord.client.stream import ChannelPool
 from coord.errors import Unavailable
 from coord.logqueue import sdk_logger
+from coord.ports import MemberMs
 
 log = sdk_logger("coord.client")
 
@@ -36,6 +37,7 @@ class FailsafeDriver:
         self._group, self._member = group, member
         self._addresses = addresses
         self._tracker = tracker
+        tracker.failsafe.node_ms = pool.clock.node_ms
         self._pool = pool
         self._run_actions = run_actions
         self._links: Links | None = None
@@ -46,7 +48,7 @@ class FailsafeDriver:
         self._errors: dict[str, str] = {}
         """Why the last request to each peer failed."""
         self._was_active = False
-        self.partition_until_ms = 0
+        self.partition_until_ms = MemberMs(0)
         """For drills: nothing is asked or answered before this time."""
 
     def follow_roles(self) -> None:
@@ -92,7 +94,7 @@ class FailsafeDriver:
         if self._links is not None and self._serving is not None:
             self._serving.cancel()
             self._links = None
-            self._tracker.failsafe.listening(self._now(), None)
+            self._tracker.failsafe.listening(None)
 
     async def _serve(
         self, links: Links, cluster_id: str, previous: asyncio.Task[None] | None
@@ -143,7 +145,7 @@ class FailsafeDriver:
             return "it is not taking part"
         if listener is None or listener.incarnation != request.incarnation:
             return "another incarnation has this address now"
-        return self._tracker.promise(now, peer, request.term, request.duration.ToMilliseconds())
+        return self._tracker.promise(peer, request.term, request.duration.ToMilliseconds())
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
@@ -154,5 +156,5 @@ class FailsafeDriver:
     def _log(self, message: str) -> None:
         log.warning("%s/%s: %s", self._group, self._member, message)
 
-    def _now(self) -> int:
+    def _now(self) -> MemberMs:
         return self._pool.clock.member_ms()

@@ -7,10 +7,12 @@
    deadline that has passed is never extended. Nor is that of a process that does not hold its
    registered incarnation, because whichever process holds it may report this one as stopped.
 3. A member promises only if it does not work as primary and knows no later term. The promise lasts
-   lease * (1 + drift).
-4. While a former primary may be running, a member takes up no grant before its promises have ended.
-   An earlier process may have made one, so it also waits for one promise after it starts to listen.
-   It must hold its confirmed incarnation, because whichever process holds that may be promising.
+   lease * (1 + drift), on the clock that errs on the slow side.
+4. A member takes up no grant before its promises have ended, whatever the coordinator says: one
+   that was restored from a backup may not know of the primary. While a former primary may be
+   running, an earlier process may have made a promise, so the member also waits for one after it
+   starts to listen. And it must hold its confirmed incarnation, because whichever process holds
+   that may be promising.
 5. The owner acknowledges a new successor set only when its deadline no longer depends on promises
    from an earlier set.
 
@@ -18,10 +20,12 @@ So a successor's last promise outlasts the old primary's deadline. `coord.core.f
 that the old primary had to ask that successor. tools/model/failsafe.pml checks both parts together.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
 from coord.core.leases import expiry_wait_ms, holder_deadline_ms
+from coord.ports import MemberMs, NodeMs
 
 ROUNDS_PER_LEASE = 10
 """While acknowledgements are late, or a link is not yet known to work."""
@@ -95,20 +99,20 @@ class LeaseFacts(NamedTuple):
     """The term that the member works under."""
     stopping: bool
     """Work under an earlier term has not stopped yet."""
-    deadline_ms: int | None
+    deadline_ms: MemberMs | None
     """The end of the lease from heartbeats alone."""
     lease_ms: int
     heartbeat_ms: int
     drift_ppm: int
 
     @property
-    def late_at_ms(self) -> int | None:
+    def late_at_ms(self) -> MemberMs | None:
         return None if self.deadline_ms is None else self.deadline_ms - self.lease_ms // 2
 
 
 @dataclass(slots=True)
 class _Round:
-    at_ms: int
+    at_ms: MemberMs
     promises: bool
     """False for a test of the links."""
     answered: set[Peer] = field(default_factory=set)
@@ -118,27 +122,29 @@ class FailsafeTracker:
     """Implements rules 1-5 for one member, across its sessions."""
 
     def __init__(self) -> None:
+        self.node_ms: Callable[[], NodeMs] = NodeMs
+        """Reads the clock on which promises run. It stands still until the driver has set it."""
         self.view: FailsafeView | None = None
         """None unless the group is in failsafe mode."""
         self.listener: Listener | None = None
-        self.extended_ms = 0
+        self.extended_ms = MemberMs(0)
         """The deadline that promises have given the current term."""
         self._extended_version = 0
         """The version of the set whose promises gave `extended_ms`; 0 if that is not known."""
-        self.wake_at: int | None = None
+        self.wake_at: MemberMs | None = None
         self._view_session: bytes | None = None
         self._is_owner = False
-        self._listening_since_ms: int | None = None
+        self._listening_since_ms: NodeMs | None = None
         self._lowest_term = 0
-        self._promised_until_ms = 0
+        self._promised_until_ms = NodeMs(0)
         self._promised_term = 0
         self._rounds: dict[int, _Round] = {}
         self._round = 0
-        self._round_at_ms: int | None = None
-        self._asked_since_ms: dict[Peer, int] = {}
-        self._answered_at_ms: dict[Peer, int] = {}
+        self._round_at_ms: MemberMs | None = None
+        self._asked_since_ms: dict[Peer, MemberMs] = {}
+        self._answered_at_ms: dict[Peer, MemberMs] = {}
         self._report: SendFailsafeReport | None = None
-        self._report_at_ms = 0
+        self._report_at_ms = MemberMs(0)
 
     # Events.
 
@@ -155,26 +161,26 @@ class FailsafeTracker:
         else:
             self._lowest_term = max(self._lowest_term, view.lowest_term)
 
-    def listening(self, now: int, listener: Listener | None) -> None:
+    def listening(self, listener: Listener | None) -> None:
         """From now on, no other process makes promises for this incarnation. None: it has stopped
         listening."""
         self.listener = listener
-        self._listening_since_ms = None if listener is None else now
+        self._listening_since_ms = None if listener is None else self.node_ms()
         self._round_at_ms = None  # Requests could not be sent until now.
 
     def term_started(self) -> None:
         """Promises and link tests hold for one term."""
-        self.extended_ms, self._round_at_ms = 0, None
+        self.extended_ms, self._round_at_ms = MemberMs(0), None
         self._rounds.clear()
         self._asked_since_ms.clear()
         self._answered_at_ms.clear()
 
-    def answered(self, now: int, number: int, peer: Peer) -> None:
+    def answered(self, now: MemberMs, number: int, peer: Peer) -> None:
         if self.view and peer in self.view.peers and (round_ := self._rounds.get(number)):
             round_.answered.add(peer)
             self._answered_at_ms[peer] = now
 
-    def promise(self, now: int, peer: Peer, term: int, duration_ms: int, *, working: bool) -> str:
+    def promise(self, peer: Peer, term: int, duration_ms: int, *, working: bool) -> str:
         """Rule 3. Makes the promise, or returns why not."""
         if self.view is None or self.listener is None or peer not in self.view.peers:
             return f"{peer.member} is not a successor"
@@ -185,7 +191,7 @@ class FailsafeTracker:
         if duration_ms > peer.promise_ms:
             return f"a promise lasts at most {peer.promise_ms} ms"
         if duration_ms:
-            self._promised_until_ms = max(self._promised_until_ms, now + duration_ms)
+            self._promised_until_ms = max(self._promised_until_ms, self.node_ms() + duration_ms)
             self._promised_term = term
         return ""
 
@@ -195,30 +201,35 @@ class FailsafeTracker:
         """Whether the view was sent to this session."""
         return self._view_session == session
 
-    def promised_term(self, now: int) -> int | None:
+    def promised_term(self) -> int | None:
         """The term of the primary that has this member's promise now."""
-        return self._promised_term if now < self._promised_until_ms else None
+        return self._promised_term if self.node_ms() < self._promised_until_ms else None
 
-    def may_take_up(self, now: int) -> bool:
+    def promise_left_ms(self) -> int:
+        """The time until all known promises have ended."""
+        free_ms = self._free_at_ms(self.view)
+        return max(0, free_ms - self.node_ms()) if free_ms else 0
+
+    def may_take_up(self) -> bool:
         """Rule 4."""
         view = self.view
-        if view is None:  # A cluster restored from an older backup may not know of the mode.
-            return now >= self._promised_until_ms
-        if not view.former_term:
-            return True
-        return self._is_confirmed_successor(view) and self._promises_have_ended(now, view)
+        if view is not None and view.former_term and not self._is_confirmed_successor(view):
+            return False
+        return self._promises_have_ended()
 
     def _is_confirmed_successor(self, view: FailsafeView) -> bool:
         """The coordinator checks this for a grant, but the session may have moved to a process with
         another incarnation since it registered."""
         return view.confirmed and self._holds_incarnation(view)
 
-    def _promises_have_ended(self, now: int, view: FailsafeView) -> bool:
-        free_ms = self._free_at_ms(view)
-        return free_ms is not None and now >= free_ms
+    def _promises_have_ended(self) -> bool:
+        free_ms = self._free_at_ms(self.view)
+        return free_ms is not None and self.node_ms() >= free_ms
 
-    def _free_at_ms(self, view: FailsafeView) -> int | None:
+    def _free_at_ms(self, view: FailsafeView | None) -> NodeMs | None:
         """When all promises of this incarnation have ended. None: that is not known yet."""
+        if view is None or not view.former_term:
+            return self._promised_until_ms
         if self._listening_since_ms is None:
             return None
         return max(self._promised_until_ms, self._listening_since_ms + view.former_promise_ms)
@@ -238,17 +249,18 @@ class FailsafeTracker:
             return "this process does not listen as the incarnation that it registered"
         if self.extended_ms >= self._limit_ms(view, lease):
             return f"the failsafe limit of {view.limit_ms} ms was reached"
-        ended_ms = max(self.extended_ms, lease.deadline_ms or 0)
+        ended_ms = max(self.extended_ms, lease.deadline_ms or MemberMs(0))
         silent = [
             peer.member
             for peer in view.peers
-            if self._answered_at_ms.get(peer, -lease.lease_ms) < ended_ms - lease.lease_ms // 2
+            if self._answered_at_ms.get(peer, MemberMs(-lease.lease_ms))
+            < ended_ms - lease.lease_ms // 2
         ]
         return f"no promise came from {', '.join(silent)}" if silent else "promises came too late"
 
     # What is due.
 
-    def due(self, now: int, lease: LeaseFacts) -> list[FailsafeAction]:
+    def due(self, now: MemberMs, lease: LeaseFacts) -> list[FailsafeAction]:
         """Call it after each event, once an expired term has been given up (rule 2). It may raise
         `extended_ms`."""
         view, self.wake_at = self.view, None
@@ -259,11 +271,11 @@ class FailsafeTracker:
             actions += self._ask(now, view, lease, lease.term)
             self._extend(view, lease)
         actions += self._send_report(now, view, lease)
-        if view.former_term and (free_ms := self._free_at_ms(view)) is not None and free_ms > now:
-            self._wake(free_ms)
         return actions
 
-    def _ask(self, now: int, view: FailsafeView, lease: LeaseFacts, term: int) -> list[AskPromise]:
+    def _ask(
+        self, now: MemberMs, view: FailsafeView, lease: LeaseFacts, term: int
+    ) -> list[AskPromise]:
         """Rule 1. While acknowledgements arrive in time, the rounds only test the links."""
         late_ms = lease.late_at_ms
         assert late_ms is not None
@@ -306,13 +318,13 @@ class FailsafeTracker:
         return round_.answered.issuperset(view.peers)
 
     @staticmethod
-    def _limit_ms(view: FailsafeView, lease: LeaseFacts) -> int:
+    def _limit_ms(view: FailsafeView, lease: LeaseFacts) -> MemberMs:
         """The ordinary deadline already includes one lease after the heartbeat was sent."""
         beyond_ms = view.limit_ms - lease.lease_ms
-        return holder_deadline_ms(lease.deadline_ms or 0, beyond_ms, lease.drift_ppm)
+        return holder_deadline_ms(lease.deadline_ms or MemberMs(0), beyond_ms, lease.drift_ppm)
 
     def _test_links(
-        self, now: int, view: FailsafeView, lease: LeaseFacts
+        self, now: MemberMs, view: FailsafeView, lease: LeaseFacts
     ) -> tuple[str, ...] | None:
         """The peers that have not answered for a lease. None while some peer is too new to tell."""
         unreachable = []
@@ -325,7 +337,7 @@ class FailsafeTracker:
         return tuple(unreachable)
 
     def _send_report(
-        self, now: int, view: FailsafeView, lease: LeaseFacts
+        self, now: MemberMs, view: FailsafeView, lease: LeaseFacts
     ) -> list[SendFailsafeReport]:
         """Reports what the coordinator does not show yet. Without a majority, reports would only
         queue up at the nodes."""
@@ -336,7 +348,7 @@ class FailsafeTracker:
         unreachable: tuple[str, ...] = ()
         if self._may_acknowledge(now, view, lease):
             acknowledged = view.version
-        if view.confirmed and self._has_outwaited_former(now, view, lease):
+        if view.confirmed and self._has_outwaited_former(view, lease):
             lowest_term = self._lowest_term
         links = self._test_links(now, view, lease) if lease.term and view.limit_ms else None
         if links is not None and (view.version, links) != (view.tested, view.unreachable):
@@ -352,19 +364,21 @@ class FailsafeTracker:
         self._report, self._report_at_ms = report, now
         return [report]
 
-    def _may_acknowledge(self, now: int, view: FailsafeView, lease: LeaseFacts) -> bool:
+    def _may_acknowledge(self, now: MemberMs, view: FailsafeView, lease: LeaseFacts) -> bool:
         """Rule 5."""
         wanted = self._is_owner and not view.former_term and view.acknowledged < view.version
         # On a slow link, every acknowledgement is late, and some promise always counts.
         is_current = self._extended_version == view.version
-        return wanted and (is_current or self.extended_ms <= max(now, lease.deadline_ms or 0))
+        return wanted and (
+            is_current or self.extended_ms <= max(now, lease.deadline_ms or MemberMs(0))
+        )
 
-    def _has_outwaited_former(self, now: int, view: FailsafeView, lease: LeaseFacts) -> bool:
+    def _has_outwaited_former(self, view: FailsafeView, lease: LeaseFacts) -> bool:
         """Whether this member is not the former primary, and no promise of it keeps that alive."""
         if not 0 < view.former_term < self._lowest_term or lease.stopping:
             return False
         is_former = lease.term is not None and lease.term <= view.former_term
-        return self._promises_have_ended(now, view) and not is_former
+        return self._promises_have_ended() and not is_former
 
-    def _wake(self, at_ms: int) -> None:
+    def _wake(self, at_ms: MemberMs) -> None:
         self.wake_at = at_ms if self.wake_at is None else min(self.wake_at, at_ms)

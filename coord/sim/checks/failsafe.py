@@ -112,7 +112,7 @@ class FailsafeChecker:
                 self._check(member)
 
     def promise_made(self, member: SimMember, incarnation: str, duration_ms: int) -> None:
-        until_us = member.clock.true_us_at_member_ms(member.clock.member_ms() + duration_ms)
+        until_us = member.clock.true_us_after_node_ms(duration_ms)
         self._promised_us[incarnation] = max(until_us, self._promised_us.get(incarnation, 0))
 
     def authority_changed(self, member: SimMember) -> None:

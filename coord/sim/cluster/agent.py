@@ -52,7 +52,6 @@ class SimAgent(SimMember):
     _until_ms = 0
     _reloading = False
     _highest_term = 0
-    _unchecked_until_us = 0
 
     @cached_property
     def programs(self) -> Programs:
@@ -86,16 +85,9 @@ class SimAgent(SimMember):
         super().freeze(machine=machine)
         self._pending_writes = {}
 
-    def thaw(self) -> None:
-        if self.clock.suspended:
-            # The program resumes with its host and runs until the guardian next reads the clock.
-            # Only fencing by term covers that time.
-            span_us = self.clock.true_span_us(
-                POLL_MAX_MS * self.time_scale * MS + KILL_MAX_S * SECOND
-            )
-            self._unchecked_until_us = self.world.now_us + span_us + MS
-            self.world.at(self._unchecked_until_us, self.check_program)
-        super().thaw()
+    def _resumed(self) -> None:
+        """The program resumes with its host and runs until the guardian next reads the clocks."""
+        self._skip_checks(POLL_MAX_MS * self.time_scale * MS + KILL_MAX_S * SECOND)
 
     # ---- for the checkers ----
 
@@ -106,6 +98,9 @@ class SimAgent(SimMember):
 
     def lease_end_us(self) -> int:
         return self.clock.true_us_at_member_ms(self._until_ms)
+
+    def _check_again(self) -> None:
+        self.check_program()
 
     def check_program(self) -> None:
         """Called when the program may have started to act as primary."""
@@ -147,7 +142,9 @@ class SimAgent(SimMember):
         settings = self._settings()
         witness = resume_witness(self.rng, self.reporter)
         self.kernel.witness = current(), witness
-        guardian = GuardianClient(self.clock, self._connect, self.kernel.kill)
+        guardian = GuardianClient(
+            self.clock, self._connect, self.kernel.kill, pauses=self.clock.pauses
+        )
         handoff = await guardian.open()
         self.kernel.read("settings")  # A driver may read its files here.
         holders = {current().pid: START_TIME, guardian.guardian: START_TIME}

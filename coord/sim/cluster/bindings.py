@@ -13,12 +13,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from coord import host_clock
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio, callbacks, calls, driver, endpoints, stream
+from coord.client import aio, callbacks, calls, driver, endpoints, stream, timers
 from coord.client.failsafe import driver as failsafe_driver
 from coord.client.registration import Registration
+from coord.core import pauses
 from coord.errors import CoordError
 from coord.sim.env.kernel import START_TIME, TOKEN, current
 from coord.sim.patches import Patches
@@ -34,6 +36,9 @@ INTERVALS = (
     (agent, "JOIN_RETRY_S"),
     (guardian_client, "POLL_S"),
     (deadline, "POLL_MAX_MS"),
+    (timers, "POLL_MS"),
+    (host_clock, "READ_EVERY_NS"),
+    (pauses, "JUMP_NS"),
 )
 """Multiplied by `Options.time_scale`, like leases and election timeouts."""
 
@@ -116,6 +121,9 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         patches.replace(driver, "observe", _observe)
         patches.replace(guardian_client, "asyncio", _ASYNCIO)
         patches.replace(guardian_client, "steady_ns", lambda: current().clock.steady_ns())
+        patches.replace(
+            guardian_client, "read_host_clock", lambda name: current().clock.read_host_clock(name)
+        )
         patches.replace(registry, "read", _read_registry)
         patches.replace(registry, "write", _write_registry)
         patches.replace(procfs, "_pidfd_open", lambda pid: current().kernel.pidfd_open(pid))
@@ -126,7 +134,16 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         patches.replace(procfs, "_check_namespace", lambda: None)
         for module in (agent, procfs, monitor):
             patches.replace(module, "os", _OS)
-        for module in (driver, failsafe_driver, callbacks, calls, agent, guardian_client, monitor):
+        for module in (
+            driver,
+            failsafe_driver,
+            callbacks,
+            calls,
+            agent,
+            guardian_client,
+            monitor,
+            timers,
+        ):
             patches.replace(module, "log", SimLog(module.log))
         patches.replace(
             endpoints, "BACKOFF_MS", tuple(ms * time_scale for ms in endpoints.BACKOFF_MS)

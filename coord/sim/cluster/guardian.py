@@ -8,6 +8,7 @@ from collections.abc import Container
 
 from coord.agent.process.deadline import KillDeadline, Reading
 from coord.agent.process.jobs import Jobs
+from coord.core.pauses import HostOffset
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.programs import Programs
 from coord.sim.env.kernel import Handle, SimLoop, current
@@ -130,6 +131,9 @@ class SimGuardian:
 
     def now(self) -> Reading:
         return self._member.clock.steady_ns()
+
+    def read_host_clock(self, name: str) -> HostOffset | None:
+        return self._member.clock.read_host_clock(name)
 
     def spawn(
         self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool = True

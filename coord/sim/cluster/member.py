@@ -7,14 +7,16 @@ from typing import Any, Protocol
 from coord.client.aio import Member
 from coord.client.records import Grant
 from coord.client.session import Authority, LeaseTracker
+from coord.client.timers import POLL_MS
 from coord.core.ids import GroupName, MemberId, SessionId
 from coord.core.planning.ranking import Report
 from coord.errors import CoordError
+from coord.host_clock import READ_EVERY_NS
 from coord.sim.cluster.links import SimLinks
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.streams import SimNodes
 from coord.sim.cluster.witness import SimReporter, resume_witness
-from coord.sim.env.clock import MachineClock, World
+from coord.sim.env.clock import MS, MachineClock, World
 from coord.sim.env.kernel import Killed, SimKernel, current
 from coord.sim.env.network import Network
 from coord.sim.env.rng import SimRandomSource
@@ -103,7 +105,8 @@ class SimMember:
         """
         self._generation = 0
         self._last_authority: Authority | None = None
-        self._thawed_ms = 0
+        self._thawed_us = 0
+        self._unchecked_until_us = 0
         self._member: Member | None = None
         self._stop = asyncio.Event()
         self._loop = self._agent = self.kernel.fork()
@@ -156,12 +159,42 @@ class SimMember:
                 self.clock.suspend()
 
     def thaw(self) -> None:
+        if self.clock.paused:
+            self.world.at(self.clock.paused_until_us + 1, self.thaw)
+            return
+        if self.clock.suspended:
+            self._resumed()
         self.kernel.thaw()
         if self.frozen:
             self.frozen = False
-            self._thawed_ms = self.clock.member_ms()
+            self._thawed_us = self.world.now_us
             for slot, term in self._pending_writes.items():
                 self.watcher.wrote(self, slot, term)
+
+    def pause(self, span_us: int) -> None:
+        """The hypervisor stops the machine with all its clocks. Nothing ends that early."""
+
+        def resume() -> None:
+            self._resumed()
+            self.clock.end_pause()
+            for process in list(self.kernel.processes.values()):
+                if not process.frozen:
+                    process.thaw()
+
+        self.clock.pause(span_us)
+        self.world.after(span_us, resume)
+
+    def _resumed(self) -> None:
+        if self.clock.paused:  # `is_primary` may use a reading of the host clock from before.
+            self._skip_checks(READ_EVERY_NS / 1000 * self.time_scale)
+
+    def _skip_checks(self, span_us: float) -> None:
+        """Only fencing by term covers this time."""
+        self._unchecked_until_us = self.world.now_us + self.clock.true_span_us(span_us) + MS
+        self.world.at(self._unchecked_until_us, self._check_again)
+
+    def _check_again(self) -> None:
+        self.watcher.authority_changed(self)
 
     def leave(self) -> None:
         if self.alive and not self.frozen:
@@ -190,6 +223,8 @@ class SimMember:
 
     def primary_terms(self) -> dict[int, int]:
         """Slot -> term for the slots of which it considers itself primary at this instant."""
+        if self.clock.paused or self.world.now_us < self._unchecked_until_us:
+            return {}
         authority = self.tracker.authority
         return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
 
@@ -278,9 +313,11 @@ class SimMember:
     def _demoted(self, grant: Grant) -> "asyncio.Future[None]":
         if not current().alive:
             raise Killed
-        now_ms = self.clock.member_ms()
-        late_ms = now_ms - self.tracker.authority.until_ms
-        if late_ms > DEMOTE_LATE_MS and now_ms - self._thawed_ms > self.tracker.lease_ms:
+        late_ms = self.clock.member_ms() - self.tracker.authority.until_ms
+        # Timers follow a jump of the clock at their next poll.
+        jumped_us = max(self._thawed_us, self.clock.jumped_us)
+        poll_us = self.clock.true_span_us((2 * POLL_MS * self.time_scale + DEMOTE_LATE_MS) * MS)
+        if late_ms > DEMOTE_LATE_MS and self.world.now_us - jumped_us > poll_us:
             self.watcher.fail(f"{self.key}: on_demote ran {late_ms} ms after the lease ended")
         stopped: asyncio.Future[None] = self._loop.create_future()
         delay_s = self.stop_ms / 1000 * self.rng.between(0.5, 1.5)

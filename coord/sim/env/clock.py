@@ -2,8 +2,13 @@
 
 import atexit
 import heapq
+import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
+
+from coord.core.pauses import HostOffset
+from coord.host_clock import HostClock, PauseMeter
+from coord.ports import MemberMs, NodeMs
 
 Call = Callable[[], None]
 
@@ -70,9 +75,10 @@ class World:
 
 
 class MachineClock:
-    """Implements `coord.ports.Clock` for one machine, with a rate error of `rate_ppm`.
+    """Implements `coord.ports.Clock` for one machine, whose oscillator is off by `rate_ppm`.
 
-    During a suspend CLOCK_MONOTONIC_RAW stops and CLOCK_BOOTTIME continues, so both are modelled.
+    A suspend stops CLOCK_MONOTONIC_RAW and the timers. A pause by the hypervisor also stops
+    CLOCK_BOOTTIME, but not the RTC. Slewing changes the rate of CLOCK_BOOTTIME and the timers.
     """
 
     def __init__(self, world: World, rate_ppm: int, started_us: int, wall_offset_ms: int) -> None:
@@ -81,63 +87,148 @@ class MachineClock:
         self._started_us = started_us
         self.wall_offset_ms = wall_offset_ms
         """Changes when the wall clock is set. Safety must not depend on it."""
-        self._suspended_us = 0
-        self._suspended_at_us: int | None = None
+        self.rtc_offset_us = 0
+        self.pauses: PauseMeter | None = None
+        """The real code, after `use_rtc`."""
+        self.paused = False
+        self.paused_until_us = 0
+        self.slew_ppm = 0
+        self._stopped_at_us: int | None = None
+        self._stopped_us = 0
+        """The length of all past suspends and pauses."""
+        self._paused_us = 0
+        self._unnoticed_us = 0
+        """Pauses that `pauses` has yet to count."""
+        self._lost_ms = 0
+        self._jumped_us = 0
+        self._slewed = (0, 0, 0)
+        """The raw clock when the rate last changed, and what slewing had added and taken away."""
         # The clock is usually read several times per instant, so the last reading is cached.
         self._read_at_us = -1
-        self._read_us = 0
-        self._read_s = 0.0
+        self._raw_us = self._boot_us = self._node_us = self._member_us = 0
+        self._engine_s = 0.0
 
-    def _boot_us(self) -> int:
+    def _oscillator_us(self) -> int:
         elapsed_us = self._world.now_us
         return self._started_us + elapsed_us + elapsed_us * self._rate_ppm // 1_000_000
 
-    def _raw_us(self) -> int:
-        if self._read_at_us != self._world.now_us:
-            now_us = self._boot_us() if self._suspended_at_us is None else self._suspended_at_us
-            self._read_us = now_us - self._suspended_us
-            self._read_s = self._read_us / SECOND
-            self._read_at_us = self._world.now_us
-        return self._read_us
+    def _read(self) -> None:
+        self._read_at_us = self._world.now_us
+        now_us, stopped_at_us = self._oscillator_us(), self._stopped_at_us
+        running_us = now_us if stopped_at_us is None else stopped_at_us
+        raw_us = self._raw_us = running_us - self._stopped_us
+        with_suspends_us = (running_us if self.paused else now_us) - self._paused_us
+        added_us, taken_us = self._slew_us()
+        self._boot_us = with_suspends_us + added_us - taken_us
+        self._node_us, self._member_us = raw_us - taken_us, with_suspends_us + added_us
+        self._engine_s = (raw_us + added_us - taken_us) / SECOND
+
+    def _slew_us(self) -> tuple[int, int]:
+        since_us, added_us, taken_us = self._slewed
+        change_us = (self._raw_us - since_us) * abs(self.slew_ppm) // 1_000_000
+        if self.slew_ppm > 0:
+            return added_us + change_us, taken_us
+        return added_us, taken_us + change_us
+
+    # ---- faults ----
+
+    def use_rtc(self, resolution_us: int) -> None:
+        def read_ns() -> int:
+            now_us = self._oscillator_us() + self.rtc_offset_us
+            return (now_us - now_us % resolution_us) * 1000
+
+        rtc = HostClock("rtc", read_ns, resolution_us * 1000, lambda: self.steady_ns()[0])
+        self.pauses = PauseMeter(rtc)
+
+    def slew(self, ppm: int) -> None:
+        self._read()
+        self._slewed = (self._raw_us, *self._slew_us())
+        self.slew_ppm, self._jumped_us = ppm, self._world.now_us
 
     @property
     def suspended(self) -> bool:
-        return self._suspended_at_us is not None
+        """Or paused."""
+        return self._stopped_at_us is not None
 
     def suspend(self) -> None:
-        if self._suspended_at_us is None:
-            self._suspended_at_us = self._boot_us()
+        if self._stopped_at_us is None:
+            self._stopped_at_us = self._oscillator_us()
             self._read_at_us = -1
 
     def resume(self) -> None:
-        if self._suspended_at_us is not None:
-            self._suspended_us += self._boot_us() - self._suspended_at_us
-            self._suspended_at_us = None
-            self._read_at_us = -1
+        if self._stopped_at_us is not None and not self.paused:
+            self._stopped_us += self._oscillator_us() - self._stopped_at_us
+            self._stopped_at_us = None
+            self._read_at_us, self._jumped_us = -1, self._world.now_us
 
-    def node_ms(self) -> int:
-        return self._raw_us() // MS
+    def pause(self, span_us: int) -> None:
+        self.suspend()
+        self.paused, self.paused_until_us = True, self._world.now_us + span_us
 
-    def member_ms(self) -> int:
-        return self._boot_us() // MS
+    def end_pause(self) -> None:
+        assert self._stopped_at_us is not None
+        length_us = self._oscillator_us() - self._stopped_at_us
+        self._paused_us += length_us
+        self._unnoticed_us += length_us
+        self.paused = False
+        self.resume()
+
+    # ---- what the product reads ----
+
+    def node_ms(self) -> NodeMs:
+        if self._read_at_us != self._world.now_us:
+            self._read()
+        return NodeMs(self._node_us // MS)
+
+    def member_ms(self) -> MemberMs:
+        if self._read_at_us != self._world.now_us:
+            self._read()
+        if self.pauses and not self.paused and (lost_ms := self.pauses.lost_ms()) != self._lost_ms:
+            self._lost_ms, self._unnoticed_us, self._jumped_us = lost_ms, 0, self._world.now_us
+        return MemberMs(self._member_us // MS + self._lost_ms)
 
     def engine_s(self) -> float:
         if self._read_at_us != self._world.now_us:
-            self._raw_us()
-        return self._read_s
+            self._read()
+        return self._engine_s
 
     def wall_ms(self) -> int:
-        return 1_800_000_000_000 + self._boot_us() // MS + self.wall_offset_ms
-
-    def true_span_us(self, span_us: float) -> int:
-        """The true time in which this clock advances by at least `span_us`."""
-        return int(max(0, span_us) * 1_000_000 / (1_000_000 + self._rate_ppm)) + 3
+        return 1_800_000_000_000 + self.steady_ns()[0] // 1_000_000 + self.wall_offset_ms
 
     def steady_ns(self) -> tuple[int, int]:
         """As `system.steady_ns`."""
-        return self._boot_us() * 1000, self._raw_us() * 1000
+        if self._read_at_us != self._world.now_us:
+            self._read()
+        return self._boot_us * 1000, self._raw_us * 1000
+
+    def read_host_clock(self, name: str) -> HostOffset | None:
+        return self.pauses.clock.read() if self.pauses else None
+
+    # ---- true time ----
+
+    @property
+    def jumped_us(self) -> int:
+        """When `member_ms` last gained on the timers."""
+        return self._world.now_us if self.slew_ppm < 0 else self._jumped_us
+
+    def true_span_us(self, span_us: float) -> int:
+        """The true time in which the timers advance by at least `span_us`."""
+        return int(max(0, span_us) / self._rate(self.slew_ppm)) + 3
+
+    def true_us_after_node_ms(self, duration_ms: int) -> int:
+        """The earliest true time at which `node_ms` has advanced so far. Only for checkers."""
+        span_us = (self.node_ms() + duration_ms) * MS - self._node_us
+        return self._world.now_us + int(span_us / self._rate(0))
 
     def true_us_at_member_ms(self, reading_ms: int) -> int:
-        """The true time at which `member_ms` reaches a value. Only for checkers."""
-        elapsed_us = reading_ms * MS - self._started_us
-        return -(-elapsed_us * 1_000_000 // (1_000_000 + self._rate_ppm))
+        """The true time at which `member_ms` reaches a value, once it counts all pauses. Only for
+        checkers."""
+        self.steady_ns()
+        now_us = self._member_us + self._lost_ms * MS + self._unnoticed_us
+        if self.paused and self._stopped_at_us is not None:
+            now_us += self._oscillator_us() - self._stopped_at_us
+        span_us = (reading_ms * MS - now_us) / self._rate(max(0, self.slew_ppm))
+        return self._world.now_us + math.ceil(span_us)
+
+    def _rate(self, slew_ppm: int) -> float:
+        return (1 + self._rate_ppm / 1e6) * (1 + slew_ppm / 1e6)

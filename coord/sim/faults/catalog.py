@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from coord.sim.faults import admin, host, member, network, node
 from coord.sim.faults.admin import ADMIN_FAULTS
+from coord.sim.faults.clocks import CLOCK_FAULTS, pause_machine, set_rtc_forward, slew_clock
 from coord.sim.faults.context import Fault
 from coord.sim.faults.disk import DISK_FAULTS
 from coord.sim.faults.failsafe import FAILSAFE_FAULTS
@@ -41,6 +42,7 @@ BASIC_FAULTS: dict[Fault, float] = {
     member.start_duplicate_member: 1,
     member.step_wall_clock: 1,
     **HOST_FAULTS,
+    **CLOCK_FAULTS,
 }
 
 
@@ -70,6 +72,9 @@ FAILSAFE_RUN_FAULTS = _by_name(
         admin.operator_moves_a_slot: 0.5,
         admin.operator_removes_a_member: 0.3,
         restore_from_backup: 0.2,
+        pause_machine: 0.3,
+        set_rtc_forward: 0.5,
+        slew_clock: 2,
     }
 )
 """For runs with `Options.failsafe_only`."""

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from coord.sim.aliases import MUTANT_ALIASES
 from coord.sim.mutants import core, member, node
 from coord.sim.mutants.base import Mutant
+from coord.sim.mutants.clocks import CLOCK_MUTANTS
 from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
 from coord.sim.mutants.host import HOST_MUTANTS
 from coord.sim.mutants.raft import RAFT_MUTANTS
@@ -329,6 +330,7 @@ MUTANTS = (
     *RAFT_MUTANTS,
     *SETTINGS_MUTANTS,
     *FAILSAFE_MUTANTS,
+    *CLOCK_MUTANTS,
 )
 
 

@@ -20,6 +20,7 @@ from coord.core.fsm.transaction import Transaction
 from coord.core.ids import GroupName, LogIndex, Term
 from coord.core.leases import LeaseClock
 from coord.core.state import Failsafe, Group, Session, State, Successor
+from coord.ports import MemberMs, NodeMs
 from coord.sim.mutants.base import Mutant
 from coord.sim.patches import Patches
 
@@ -30,7 +31,7 @@ Original = Callable[..., Any]
 
 def extension_from_answer(patches: Patches) -> None:
     def answered(
-        original: Original, self: FailsafeTracker, now: int, number: int, peer: Peer
+        original: Original, self: FailsafeTracker, now: MemberMs, number: int, peer: Peer
     ) -> None:
         if round_ := self._rounds.get(number):
             round_.at_ms = now
@@ -54,7 +55,7 @@ def no_limit(patches: Patches) -> None:
 
 
 def late_promise_revives(patches: Patches) -> None:
-    def promised(original: Original, self: LeaseTracker, now: int, *args: Any) -> Any:
+    def promised(original: Original, self: LeaseTracker, now: MemberMs, *args: Any) -> Any:
         actions = original(self, now, *args)
         view, ended_ms = self.failsafe.view, self.authority.until_ms
         if view and self.session and not self._terms and 0 in self._given_up and now >= ended_ms:
@@ -71,19 +72,18 @@ def promises_to_old_terms(patches: Patches) -> None:
     def promise(
         original: Original,
         self: FailsafeTracker,
-        now: int,
         peer: Peer,
         term: int,
         *args: Any,
         **kwargs: Any,
     ) -> Any:
-        return original(self, now, peer, max(term, self._lowest_term), *args, **kwargs)
+        return original(self, peer, max(term, self._lowest_term), *args, **kwargs)
 
     patches.wrap(FailsafeTracker, "promise", promise)
 
 
 def grant_ignores_promises(patches: Patches) -> None:
-    patches.replace(FailsafeTracker, "_promises_have_ended", lambda self, now, view: True)
+    patches.replace(FailsafeTracker, "_promises_have_ended", lambda self: True)
 
 
 def extends_without_incarnation(patches: Patches) -> None:
@@ -126,7 +126,11 @@ def restart_forgets_promises(patches: Patches) -> None:
 
 def acknowledged_while_extended(patches: Patches) -> None:
     def may_acknowledge(
-        original: Original, self: FailsafeTracker, now: int, view: FailsafeView, lease: LeaseFacts
+        original: Original,
+        self: FailsafeTracker,
+        now: MemberMs,
+        view: FailsafeView,
+        lease: LeaseFacts,
     ) -> Any:
         return original(self, now, view, lease._replace(deadline_ms=self.extended_ms))
 
@@ -134,8 +138,12 @@ def acknowledged_while_extended(patches: Patches) -> None:
 
 
 def reported_while_promising(patches: Patches) -> None:
-    def has_outwaited(original: Original, self: FailsafeTracker, now: int, *args: Any) -> Any:
-        return original(self, 1 << 60, *args)
+    def has_outwaited(original: Original, self: FailsafeTracker, *args: Any) -> Any:
+        real, self.node_ms = self.node_ms, lambda: NodeMs(1 << 60)
+        try:
+            return original(self, *args)
+        finally:
+            self.node_ms = real
 
     patches.wrap(FailsafeTracker, "_has_outwaited_former", has_outwaited)
 
@@ -189,7 +197,11 @@ def confirmed_despite_former(patches: Patches) -> None:
         return replace(changed, former_term=record.former_term)
 
     def may_acknowledge(
-        original: Original, self: FailsafeTracker, now: int, view: FailsafeView, lease: LeaseFacts
+        original: Original,
+        self: FailsafeTracker,
+        now: MemberMs,
+        view: FailsafeView,
+        lease: LeaseFacts,
     ) -> Any:
         return original(self, now, replace(view, former_term=0), lease)
 
@@ -203,7 +215,11 @@ def unconfirmed_may_report(patches: Patches) -> None:
         return record, replace(entry, since=LogIndex(0))
 
     def send_report(
-        original: Original, self: FailsafeTracker, now: int, view: FailsafeView, lease: LeaseFacts
+        original: Original,
+        self: FailsafeTracker,
+        now: MemberMs,
+        view: FailsafeView,
+        lease: LeaseFacts,
     ) -> Any:
         return original(self, now, replace(view, confirmed=True), lease)
 

@@ -7,6 +7,7 @@ from typing import Any
 from coord.client import session
 from coord.client.session import LeaseTracker
 from coord.core import leases
+from coord.ports import MemberMs
 from coord.sim.cluster.member import SimMember
 from coord.sim.cluster.witness import SimReporter
 from coord.sim.env.clock import MS, SECOND, MachineClock
@@ -15,7 +16,11 @@ from coord.sim.patches import Patches
 
 def lease_from_ack(patches: Patches) -> None:
     def acked(
-        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, sequence: int
+        original: Callable[..., Any],
+        self: LeaseTracker,
+        now: MemberMs,
+        session: bytes,
+        sequence: int,
     ) -> Any:
         sent = self._sent.get(sequence)
         if sent is not None:
@@ -27,7 +32,11 @@ def lease_from_ack(patches: Patches) -> None:
 
 def lease_from_opening(patches: Patches) -> None:
     def opened(
-        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, **kwargs: int
+        original: Callable[..., Any],
+        self: LeaseTracker,
+        now: MemberMs,
+        session: bytes,
+        **kwargs: int,
     ) -> Any:
         actions = original(self, now, session, **kwargs)
         if self.session == session and self._deadline is None:
@@ -44,7 +53,7 @@ def no_drift_margins(patches: Patches) -> None:
 
 
 def late_ack_revives(patches: Patches) -> None:
-    def settle(original: Callable[..., Any], self: LeaseTracker, now: int) -> Any:
+    def settle(original: Callable[..., Any], self: LeaseTracker, now: MemberMs) -> Any:
         real, self.authority = self.authority, replace(self.authority, until_ms=now + 1)
         actions = original(self, now)
         self.authority = replace(self.authority, until_ms=real.until_ms)
@@ -65,7 +74,7 @@ def released_before_stopped(patches: Patches) -> None:
     def release_requested(
         original: Callable[..., Any],
         self: LeaseTracker,
-        now: int,
+        now: MemberMs,
         session: bytes,
         slot: int,
         term: int,
@@ -100,9 +109,9 @@ def lost_link_is_death(patches: Patches) -> None:
 def lease_from_grant(patches: Patches) -> None:
     """The member restarts its lease when it learns of a grant."""
 
-    def roles(original: Callable[..., Any], self: LeaseTracker, now: int, *args: Any) -> Any:
+    def roles(original: Callable[..., Any], self: LeaseTracker, now: MemberMs, *args: Any) -> Any:
         if args[0] == self.session and args[2]:
-            self._deadline = max(self._deadline or 0, now + self.lease_ms)
+            self._deadline = max(self._deadline or MemberMs(0), now + self.lease_ms)
             self.authority = replace(self.authority, until_ms=self._deadline)
         return original(self, now, *args)
 
@@ -113,7 +122,11 @@ def unknown_ack_renews(patches: Patches) -> None:
     """An ack of an unknown heartbeat renews the lease from its arrival."""
 
     def acked(
-        original: Callable[..., Any], self: LeaseTracker, now: int, session: bytes, sequence: int
+        original: Callable[..., Any],
+        self: LeaseTracker,
+        now: MemberMs,
+        session: bytes,
+        sequence: int,
     ) -> Any:
         if session == self.session and sequence not in self._sent and self._deadline:
             self._deadline = max(self._deadline, now + self.lease_ms)
@@ -135,7 +148,7 @@ def sequences_repeat(patches: Patches) -> None:
 
 def clock_stops_in_suspend(patches: Patches) -> None:
     """A member's clock stops while its machine is suspended."""
-    patches.replace(MachineClock, "member_ms", lambda self: self._raw_us() // MS)
+    patches.replace(MachineClock, "member_ms", lambda self: self.steady_ns()[1] // (1000 * MS))
 
 
 def witness_ends_any_session(patches: Patches) -> None:

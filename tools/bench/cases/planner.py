@@ -15,6 +15,7 @@ from coord.core.planning.planner import Decision, Planner
 from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Opening, Settings, State
 from coord.daemon.gc_tuning import tune_gc
+from coord.ports import NodeMs
 
 GROUPS, MEMBERS = 1_000, 5
 LEASE_MS = 1_000
@@ -24,8 +25,8 @@ class Leader:
     """The state machine and planner as a leader runs them, without a network."""
 
     def __init__(self) -> None:
-        self.state, self.leases, self.planner = State(), LeaseClock(0), Planner()
-        self.now_ms = 0
+        self.state, self.leases, self.planner = State(), LeaseClock(NodeMs(0)), Planner()
+        self.now_ms = NodeMs(0)
         self.passes_ms: list[float] = []
         self.commit(Found(settings=Settings(cluster_id="bench", lease_default_ms=LEASE_MS)))
 

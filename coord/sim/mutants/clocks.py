@@ -1,0 +1,56 @@
+"""Mutants that use the wrong clock, or miss a pause of the machine."""
+
+from collections.abc import Callable
+from typing import Any
+
+from coord.agent.process.deadline import KillDeadline
+from coord.client import timers
+from coord.client.failsafe.driver import FailsafeDriver
+from coord.host_clock import PauseMeter
+from coord.sim.mutants.base import Mutant
+from coord.sim.patches import Patches
+
+
+def promise_on_member_clock(patches: Patches) -> None:
+    def create(original: Callable[..., Any], self: Any, *args: Any) -> None:
+        original(self, *args)
+        self._tracker.failsafe.node_ms = self._pool.clock.member_ms
+
+    patches.wrap(FailsafeDriver, "__init__", create)
+
+
+CLOCK_MUTANTS = (
+    Mutant(
+        name="pause-unnoticed",
+        safeguard="a member takes a pause of its machine off its lease",
+        change=lambda patches: patches.replace(PauseMeter, "lost_ms", lambda self: 0),
+        faults=("pause_machine",),
+    ),
+    Mutant(
+        name="guardian-ignores-pause",
+        safeguard="the guardian takes a pause off the kill deadline without the agent",
+        change=lambda patches: patches.replace(KillDeadline, "after_pauses", lambda self, _: self),
+        faults=("pause_machine",),
+        agents=True,
+    ),
+    Mutant(
+        name="timers-ignore-pause",
+        safeguard="on_demote runs as soon as the member's clock shows a pause",
+        change=lambda patches: patches.replace(timers, "GAIN_MIN_MS", 1 << 60),
+        faults=("set_rtc_forward", "pause_machine"),
+    ),
+    Mutant(
+        name="promise-follows-slew",
+        safeguard="a promise runs on the clock that errs on the slow side",
+        change=promise_on_member_clock,
+        faults=("members_lose_the_nodes", "slew_clock", "slew_clock"),
+        failsafe=True,
+    ),
+    Mutant(
+        name="promise-counts-pauses",
+        safeguard="an RTC that is set forward shortens no promise",
+        change=promise_on_member_clock,
+        faults=("members_lose_the_nodes", *("set_rtc_forward",) * 8),
+        failsafe=True,
+    ),
+)
