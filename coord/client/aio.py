@@ -26,8 +26,9 @@ from coord.client.work import Work, WorkRunner
 from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
+from coord.host_clock import MemberClock, member_clock
 from coord.ports import Clock, RandomSource
-from coord.system import SystemClock, SystemRandomSource
+from coord.system import SystemRandomSource
 from coord.wire.replication import encode_replication
 
 __all__ = ["Client", "Member"]
@@ -92,6 +93,7 @@ class Member(MemberAliases):
         end_stuck_callbacks: bool = True,
         failsafe_address: str = "",
         failsafe_listen: str = "",
+        host_clock: str = "",
     ) -> None:
         """`endpoints` defaults to the environment variable COORD_ENDPOINTS (comma separated).
 
@@ -111,6 +113,9 @@ class Member(MemberAliases):
         - `failsafe_address` (HOST or HOST:PORT) is where the other members reach this one if the
           group is in failsafe mode. The default is a free port, on this host's address towards the
           nodes. `failsafe_listen` is the address to bind if that differs, as behind NAT.
+        - `host_clock` notices a pause of this virtual machine: "rtc", the path of a PTP device, or
+          "off". The default is the environment variable COORD_HOST_CLOCK, or else the RTC if there
+          is one.
         """
         callbacks = {"on_promote": on_promote, "on_demote": on_demote, "on_at_risk": on_at_risk}
         for name, callback in callbacks.items():
@@ -125,7 +130,7 @@ class Member(MemberAliases):
         self._tls = tls
         self._token = token
         self._discover = NodeDirectory.of(self._endpoints, discover)
-        self._clock = clock or SystemClock()
+        self._clock = clock or member_clock(host_clock)
         self._rng = rng or SystemRandomSource()
         self._witness = witness or os.environ.get(VARIABLE, "")
         self._report = member_pb2.Beat(health=HEALTH["healthy"])
@@ -150,6 +155,7 @@ class Member(MemberAliases):
             nofailover=nofailover,
             labels=labels or {},
             drillable=drillable,
+            host_clock=self._clock.host_clock if isinstance(self._clock, MemberClock) else "",
         )
 
     def _create_pool(self) -> ChannelPool:

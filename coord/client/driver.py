@@ -40,6 +40,7 @@ from coord.client.session import (
     WarnAtRisk,
 )
 from coord.client.stream import ChannelPool, HedgedStreams
+from coord.client.timers import DeadlineTimer
 from coord.errors import (
     BY_REASON,
     AlreadyExists,
@@ -50,6 +51,7 @@ from coord.errors import (
     Unavailable,
 )
 from coord.logqueue import sdk_logger
+from coord.ports import MemberMs
 
 log = sdk_logger("coord.client")
 
@@ -138,11 +140,11 @@ class SessionDriver:
         self._pending_logs: deque[tuple[int, str, tuple[object, ...]]] = deque()
         self._executing = False
         self._changed = asyncio.Event()
-        self._tick_timer: asyncio.TimerHandle | None = None
+        self._tick_timer: DeadlineTimer | None = None
         self._open_timer: asyncio.TimerHandle | None = None
         self._released: list[SendReleased] = []
         self._release_timer: asyncio.TimerHandle | None = None
-        self._released_at = 0
+        self._released_at = MemberMs(0)
         self._pending_close: SendClose | None = None
         self._open_error: CoordError | None = None
         self._last_error = "no answer"
@@ -410,8 +412,7 @@ class SessionDriver:
             self._tick_timer = None
         at = self._tracker.wake_at()
         if at is not None:
-            wait_s = max(0, at - self._now()) / 1000
-            self._tick_timer = asyncio.get_running_loop().call_later(wait_s, self._tick)
+            self._tick_timer = DeadlineTimer(self._pool.clock, at, self._tick)
 
     def _tick(self) -> None:
         self._run_actions(self._tracker.tick(self._now()))
@@ -550,7 +551,7 @@ class SessionDriver:
 
     # Helpers.
 
-    def _now(self) -> int:
+    def _now(self) -> MemberMs:
         return self._pool.clock.member_ms()
 
     def _owned(self) -> int:

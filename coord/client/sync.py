@@ -51,6 +51,7 @@ class MemberOptions(TypedDict, total=False):
     end_stuck_callbacks: bool
     failsafe_address: str
     failsafe_listen: str
+    host_clock: str
 
 
 class ClientOptions(TypedDict, total=False):
