@@ -1,0 +1,120 @@
+"""Runs tests on a copy of the checkout, in a child process that is forked for speed."""
+
+import importlib
+import multiprocessing
+import os
+import signal
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any
+
+import hypothesis
+import pytest
+
+_SLOW_IMPORTS = ("grpc.aio", "aiohttp.web", "pytest_asyncio.plugin", "hypothesis.strategies")
+
+
+class BrokenTests(Exception):
+    """Tests fail without a mutant."""
+
+
+def run_pytest(file: str, plugin: object) -> bool:
+    """Whether the tests of one file pass. Only for the process that `child` starts."""
+    options = ["-q", "-m", "not needs", "--tb=line", "--assert=plain", "-p", "no:cacheprovider"]
+    options += ["-p", "pytest_asyncio.plugin", "--disable-plugin-autoload", "--basetemp=tmp"]
+    code = pytest.main([*options, file], plugins=[plugin])
+    return code in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
+
+
+@contextmanager
+def child(root: Path, work: Callable[[Callable[[Any], None]], None]) -> Iterator[Connection]:
+    """Runs `work(send)` in `root`, and yields the connection that receives what it sends."""
+    for module in _SLOW_IMPORTS:
+        importlib.import_module(module)
+    assert "coord" not in sys.modules, "the child would test the checkout instead of its copy"
+    receiver, sender = multiprocessing.Pipe(duplex=False)
+    pid = os.fork()
+    if pid == 0:
+        try:
+            _enter(root)
+            work(sender.send)
+        finally:
+            os._exit(0)
+    sender.close()
+    os.setpgid(pid, pid)
+    try:
+        yield receiver
+    finally:
+        os.killpg(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+        receiver.close()
+
+
+def _enter(root: Path) -> None:
+    os.setpgid(0, 0)
+    os.chdir(root)
+    sys.path.insert(0, str(root))
+    sys.dont_write_bytecode = False
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    os.environ["PYTHONPATH"] = str(root)
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    output = os.open("pytest.log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+    os.dup2(output, 1)
+    os.dup2(output, 2)
+    # Every run tries the same examples, and does not spend time on simplifying a failure.
+    phases = [hypothesis.Phase.explicit, hypothesis.Phase.generate]
+    hypothesis.settings.register_profile("mutate", derandomize=True, deadline=None, phases=phases)
+    hypothesis.settings.load_profile("mutate")
+
+
+class _Selection:
+    """A pytest plugin that runs the given tests in their order, and announces each."""
+
+    def __init__(self, tests: list[str], send: Callable[[Any], None]) -> None:
+        self._tests = tests
+        self._send = send
+
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        by_name = {item.nodeid: item for item in items}
+        items[:] = [by_name[test] for test in self._tests if test in by_name]
+
+    def pytest_runtest_logstart(self, nodeid: str) -> None:
+        self._send(nodeid)
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed:
+            self._send(False)
+
+
+def first_failure(root: Path, limits_s: dict[str, float]) -> str | None:
+    """The first of these tests that fails, crashes or exceeds its time limit."""
+    by_file: dict[str, list[str]] = {}
+    for test in limits_s:
+        by_file.setdefault(test.partition("::")[0], []).append(test)
+
+    def work(send: Callable[[Any], None]) -> None:
+        for file, tests in by_file.items():
+            send(tests[0])  # It takes the blame if the file cannot be imported.
+            if not run_pytest(file, _Selection(tests, send)):
+                return
+        send(True)
+
+    if not limits_s:
+        return None
+    running = next(iter(limits_s))
+    with child(root, work) as messages, suppress(EOFError):
+        while messages.poll(limits_s[running]):
+            message = messages.recv()
+            if isinstance(message, bool):
+                return None if message else running
+            running = message
+    return running
+
+
+def require_pass(root: Path, test: str) -> None:
+    """Raises BrokenTests unless the test passes in one of two attempts."""
+    if first_failure(root, {test: 120}) and first_failure(root, {test: 120}):
+        raise BrokenTests(f"{test} fails without a mutant. Fix it first.")

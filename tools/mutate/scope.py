@@ -1,0 +1,63 @@
+"""The code that decides authority or durability, and the tests that have to detect its mutants."""
+
+from collections.abc import Iterable
+from pathlib import Path
+
+SOURCES = (
+    # Lease rules
+    "coord/core/leases.py",
+    "coord/core/failsafe.py",
+    "coord/core/planning/planner.py",
+    "coord/client/session.py",
+    "coord/client/ownership.py",
+    "coord/client/handoff.py",
+    "coord/client/failsafe/tracker.py",
+    # State machine
+    "coord/core/fsm",
+    "coord/core/state.py",
+    "coord/core/nodes.py",
+    # Raft
+    "coord/engine/raft",
+    "coord/engine/bootstrap.py",
+    # Storage
+    "coord/engine/storage",
+    "coord/engine/stored_log.py",
+    "coord/wire/commands.py",
+    "coord/wire/states.py",
+    # Session handlers
+    "coord/server/member",
+    # Wiring
+    "coord/node/coordinator.py",
+    "coord/node/heartbeats.py",
+    "coord/node/leader.py",
+    "coord/node/pending.py",
+    "coord/node/replica.py",
+    "coord/node/state_check.py",
+    "coord/node/taken.py",
+    "coord/node/waiters.py",
+    "coord/daemon/join_guard.py",
+    "coord/daemon/quarantine.py",
+    "coord/daemon/wiring.py",
+)
+
+TESTS = (
+    "tests/core",
+    "tests/wire",
+    "tests/engine/raft",
+    "tests/engine/storage",
+    "tests/node",
+    "tests/server/member",
+    "tests/server/test_outcomes.py",
+    "tests/client/test_session*.py",
+    "tests/client/test_handoff*.py",
+    "tests/client/test_failsafe_tracker*.py",
+    "tests/sim/test_scenarios.py",
+    "tests/daemon",
+)
+
+
+def files(root: Path, patterns: Iterable[str], name: str = "*.py") -> list[str]:
+    """The files that match a pattern, or that match `name` in a directory that does."""
+    matches = [path for pattern in patterns for path in root.glob(pattern)]
+    found = {file for path in matches for file in (path.rglob(name) if path.is_dir() else [path])}
+    return sorted(str(file.relative_to(root)) for file in found)
