@@ -74,10 +74,13 @@ class _Visitor(cst.CSTVisitor):
         self._module = module
         self._scopes: list[cst.FunctionDef | cst.ClassDef] = []
         self._counts: Counter[str] = Counter()
+        self._indent = 0
 
     def on_visit(self, node: cst.CSTNode) -> bool:
         if _is_left_out(node):
             return False
+        if isinstance(node, cst.BaseStatement):
+            self._indent = self.get_metadata(PositionProvider, node).start.column
         if isinstance(node, cst.FunctionDef | cst.ClassDef):
             self._scopes.append(node)
         elif any(isinstance(scope, cst.FunctionDef) for scope in self._scopes):
@@ -94,8 +97,7 @@ class _Visitor(cst.CSTVisitor):
     def _add(self, node: cst.CSTNode, mutated: cst.CSTNode) -> None:
         span = self.get_metadata(PositionProvider, node)
         code = self._module.code_for_node(mutated).strip()
-        if isinstance(node, cst.Match):
-            code = code.replace("\n", "\n" + " " * span.start.column)
+        code = code.replace("\n", "\n" + " " * self._indent)
         function = ".".join(scope.name.value for scope in self._scopes)
         self._counts[function] += 1
         name = f"{self._path}:{function}:{self._counts[function]}"

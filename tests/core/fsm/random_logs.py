@@ -226,7 +226,9 @@ class RandomLog:
 
     def set_pause(self):
         paused, reason = self.any(True, False), self.any("", "why")
-        return c.SetPause(request_id="", group=self.name(), paused=paused, reason=reason, until_ms=9)
+        return c.SetPause(
+            request_id="", group=self.name(), paused=paused, reason=reason, until_ms=9
+        )
 
     def set_drain(self):
         return c.SetDrain(

@@ -1,0 +1,491 @@
+"""What a leader proposes in each phase, and when."""
+
+import pytest
+
+from coord.core import commands as c
+from coord.core.events import Ended, Opened, Renewed
+from coord.core.fsm import transfers
+from coord.core.leases import LeaseClock
+from coord.core.nodes import FEATURE_LEVEL, RECORDED_LEVEL
+from coord.core.planning.planner import REPORT_DELAY_MS
+from coord.core.planning.ranking import DEGRADED, FAILED, NO_REPORT, Probe, Report
+from coord.core.state import FAILSAFE_LEVEL, Cause, Group, GroupSpec, State
+from coord.engine.port import PeerStatus
+from coord.errors import InvalidArgument, NotLeader, TooMuch
+from coord.node import leader as module
+from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, Phase
+from coord.node.port import MemberFacts
+from coord.store.v1.peer_pb2 import Beats, Held
+from coord.wire.commands import encode_command
+from tests.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine
+
+WALL_MS, WINDOW_MS = 1_700_000, 50
+FIRST_BARRIER = c.Barrier(tokens=(RAFT_TERM,))
+NOTE = c.Note(request_id="r")
+PLAIN, FAILSAFE = Group(name="p"), Group(name="f", spec=GroupSpec(failsafe_ms=9000))
+
+
+class Node(Log):
+    def __init__(self, groups=(), **spec):
+        self.engine, self.leases, self.now_ms = ScriptedEngine(), LeaseClock(0), 10_000
+        self.leader = Leader(self.engine, self.leases, SETTINGS, groups, lambda: WALL_MS)
+        super().__init__(**spec)
+
+    def observe(self, events):
+        for event in events:
+            match event:
+                case Opened(s):
+                    self.leases.opened(s.handle, s.opened_index, self.leases.now_ms, s.ttl_ms, 0)
+                case Renewed(index, handles):
+                    self.leases.renewed(handles, index, self.leases.now_ms)
+                case Ended(session):
+                    self.leases.ended(session.handle)
+        self.leader.observe(self.state, events, self.now_ms)
+
+    def update(self):
+        return self.leader.update_phase(self.engine.role, self.state, self.now_ms)
+
+    def step(self, after_ms=0):
+        """Returns what the leader proposes."""
+        self.now_ms += after_ms
+        self.leases.now_ms += after_ms
+        assert self.update() == []
+        self.leader.propose_due(self.state, self.now_ms)
+        return self.engine.proposed()
+
+    def reach(self, phase):
+        self.engine.lead()
+        self.update()
+        if phase >= Phase.COLLECTING:
+            self.update()
+        if phase >= Phase.COMMITTING:
+            self.held("n2")
+            self.held("n3")
+            assert self.step() == [FIRST_BARRIER]
+        if phase >= Phase.ACTIVE:
+            self.apply(FIRST_BARRIER)
+        assert self.leader.phase is phase
+        return self
+
+    def held(self, peer, round=RAFT_TERM, **beats):
+        self.leader.handle_held(peer, Held(round=round, beats=beats), self.state, self.now_ms)
+
+    def beats(self, **fields):
+        self.leader.add_heartbeats("n2", Beats(**fields), self.state, self.now_ms)
+
+    def report(self, session, sequence=1, progress=-1, **fields):
+        report = {"sequence": sequence, "progress": progress, **fields}
+        self.beats(reports=[{"handle": session.handle, "report": report}])
+
+    def request(self, command=NOTE):
+        self.leader.add_request("n2", "r", encode_command(command))
+
+    @property
+    def due_in_ms(self):
+        return self.leader.due_in_ms(self.now_ms)
+
+    @property
+    def declined(self):
+        return [(origin, id_, type(error)) for origin, id_, error in self.leader.declined]
+
+
+def active(**spec):
+    """An active leader with nothing to do, a primary with handle 1 and a standby."""
+    node = Node(**spec).reach(Phase.ACTIVE)
+    node.primary, node.standby = node.grant(node.join("a")), node.join("b")
+    assert node.step() == []
+    return node
+
+
+# ---- taking office ----
+
+
+def test_a_follower_keeps_nothing_for_a_later_term():
+    node = Node()
+    node.beats(handles=[1], sequences=[1])
+    node.leader.add_barriers([5])
+    node.request()
+    assert (node.step(), node.due_in_ms) == ([], None)
+    assert node.declined == [("n2", "r", NotLeader)]
+    assert node.reach(Phase.ACTIVE).step(1000) == []
+
+
+def test_a_new_leader_asks_connected_peers_and_waits_for_its_first_entry():
+    node = Node()
+    node.engine.peers += (PeerStatus("n4", False),)
+    node.engine.lead(noop_index=0)
+    assert node.update() == ["n2", "n3"]
+    for noop_index, phase in (
+        (0, Phase.CATCHING_UP),
+        (2, Phase.CATCHING_UP),
+        (1, Phase.COLLECTING),
+    ):
+        node.engine.lead(noop_index=noop_index)
+        assert (node.step(), node.leader.phase) == ([], phase)
+    assert node.leader.view(node.state).noop_index == 1
+
+
+def test_it_waits_only_for_peers_that_follow_it_and_have_not_answered():
+    node = Node()
+    node.engine.peers += (PeerStatus("n4", False, 1), PeerStatus("n5", True, 0))
+    node.reach(Phase.CATCHING_UP).held("n2")
+    node.update()
+    node.held("n3", round=RAFT_TERM - 1, handles=[2], sequences=[2])
+    assert (node.step(), node.due_in_ms) == ([], COLLECT_MS)
+    node.held("n3", handles=[1], sequences=[4])
+    assert node.due_in_ms == 0
+    assert node.step() == [c.Renew(handles=(1,), sequences=(4,)), FIRST_BARRIER]
+
+
+def test_it_expires_nothing_and_serves_no_request_until_its_barrier_is_applied():
+    node = Node()
+    node.grant(node.join("a"))
+    node.leases.now_ms += 9000
+    node.reach(Phase.COLLECTING).request()
+    assert node.step(COLLECT_MS - 1) == []
+    assert node.step(1) == [FIRST_BARRIER]
+    node.apply(c.Barrier(tokens=(RAFT_TERM - 1,)))
+    assert (node.step(RETRY_MS - 1), node.due_in_ms) == ([], 1)
+    assert node.step(1) == [FIRST_BARRIER]
+    node.apply(FIRST_BARRIER)
+    assert node.due_in_ms == 0
+    request, expiry = node.step()
+    assert (request, expiry.endings[0].cause) == (NOTE, Cause.EXPIRED)
+    assert f"raft term {RAFT_TERM}" in node.leader.decisions[0]
+    assert "g/a sent no heartbeat" in node.leader.decisions[1]
+
+
+@pytest.mark.parametrize(
+    "part",
+    [
+        {"strange": [{"session_id": b"a", "sequence": 3}]},
+        {"reports": [{"handle": 1, "report": {"health": FAILED}}]},
+    ],
+)
+def test_while_it_catches_up_it_renews_at_once_and_keeps_what_needs_the_state(part):
+    node = Node().reach(Phase.CATCHING_UP)
+    node.engine.lead(noop_index=2)
+    node.beats(handles=[9], sequences=[1], **part)
+    assert node.due_in_ms == 0
+    assert node.step() == [c.Renew(handles=(9,), sequences=(1,))]
+    node.join("a")
+    renewals = [c.Renew(handles=(1,), sequences=(3,))] if "strange" in part else []
+    assert node.step() == [*renewals, FIRST_BARRIER]
+    assert node.leader.has_report(1) == ("reports" in part)
+
+
+@pytest.mark.parametrize("elected_again", [False, True])
+def test_a_new_term_starts_without_the_state_of_the_last(elected_again):
+    node = active(start_grace_ms=500)
+    node.report(node.primary, progress=5)
+    node.leader.record_probe(node.state, 1, Probe(False, "refused"))
+    node.beats(handles=[1], sequences=[1])
+    node.leader.add_barriers([5])
+    node.request()
+    node.engine.lead(RAFT_TERM + 1) if elected_again else node.engine.follow("n2")
+    node.update()
+    assert node.leader.phase is (Phase.CATCHING_UP if elected_again else Phase.FOLLOWING)
+    assert node.declined == [("n2", "r", NotLeader)]
+    view = node.leader.view(node.state)
+    assert not any((view.reports, view.probes, view.reported, view.opened_ms, view.owner_progress))
+    assert node.due_in_ms is None
+    assert node.reach(Phase.ACTIVE).step(WINDOW_MS) == []
+
+
+# ---- bootstrap and feature level ----
+
+
+def test_an_empty_cluster_is_founded_before_anything_else():
+    node = Node()
+    node.state = State(applied=1)
+    found = c.Found(settings=SETTINGS, at_ms=WALL_MS)
+    assert node.reach(Phase.CATCHING_UP).step() == [found]
+    assert (node.step(RETRY_MS - 1), node.due_in_ms) == ([], 1)
+    assert node.step(1) == [found]
+    node.apply(found)
+    node.held("n2")
+    node.held("n3")
+    assert node.step() == [FIRST_BARRIER]
+
+
+@pytest.mark.parametrize("in_time", [False, True])
+def test_a_configured_failsafe_group_waits_for_its_feature_level(in_time):
+    node = Node((PLAIN, FAILSAFE))
+    node.state.feature_level = 0
+    [found] = node.reach(Phase.CATCHING_UP).step()
+    assert found.groups == (PLAIN,)
+    node.apply(found)
+    assert (node.step(), node.due_in_ms) == ([], None)
+    assert (node.step(LEVEL_WAIT_MS - 1), node.leader.phase) == ([], Phase.CATCHING_UP)
+    if not in_time:
+        assert (node.step(1), node.leader.phase) == ([], Phase.COLLECTING)
+        assert "group 'f' is in failsafe mode" in node.leader.decisions[0]
+        node.apply(*node.step(COLLECT_MS))
+    node.leader.peer_levels = {"n2": FAILSAFE_LEVEL, "n3": FAILSAFE_LEVEL}
+    assert node.step() == [c.RaiseLevel(level=FAILSAFE_LEVEL)]
+    node.apply(c.RaiseLevel(level=FAILSAFE_LEVEL))
+    [found] = node.step()
+    assert found.groups == (FAILSAFE,)
+    node.apply(found)
+    assert node.step() == []
+
+
+def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():
+    node = Node((FAILSAFE,))
+    node.state.feature_level = 0
+    node.join("a")
+    assert node.reach(Phase.COLLECTING).due_in_ms == COLLECT_MS
+
+
+@pytest.mark.parametrize(
+    ("present", "peer", "raised"),
+    [
+        (0, None, None),
+        (0, RECORDED_LEVEL - 1, None),
+        (0, RECORDED_LEVEL, RECORDED_LEVEL),
+        (RECORDED_LEVEL, RECORDED_LEVEL, None),
+        (0, FEATURE_LEVEL + 1, FEATURE_LEVEL),
+    ],
+)
+def test_the_feature_level_is_raised_to_what_every_node_supports(present, peer, raised):
+    node = active()
+    node.state.feature_level = present
+    node.leader.peer_levels = {"n2": FEATURE_LEVEL + 1} | ({"n3": peer} if peer else {})
+    expected = [c.RaiseLevel(level=raised)] if raised else []
+    assert [node.step(ms) for ms in (0, RETRY_MS - 1, 1)] == [expected, [], expected]
+
+
+# ---- heartbeats ----
+
+
+@pytest.mark.parametrize("fast", [False, True])
+def test_a_batch_is_due_one_window_after_its_first_heartbeat_reached_any_node(fast):
+    node, beats = active(), {"handles": [1], "sequences": [4], "waited_ms": 20}
+    assert node.due_in_ms == 2000
+    if fast:
+        assert node.leader.try_add_heartbeats(Beats(**beats), node.now_ms)
+    else:
+        node.beats(**beats)
+    assert (node.step(WINDOW_MS - 21), node.due_in_ms) == ([], 1)
+    assert node.step(1) == [c.Renew(handles=(1,), sequences=(4,))]
+
+
+def test_only_plain_heartbeats_at_an_active_leader_take_the_fast_path():
+    node = active()
+    for part in ("strange", "reports", "taken"):
+        assert not node.leader.try_add_heartbeats(Beats(**{part: [{}]}), 0)
+    assert not Node().reach(Phase.COMMITTING).leader.try_add_heartbeats(Beats(), 0)
+
+
+def test_a_heartbeat_that_has_arrived_is_proposed_before_the_expiry():
+    node = active()
+    node.step(1999)
+    node.beats(handles=[1], sequences=[4])
+    assert node.due_in_ms == 1
+    assert [type(command) for command in node.step(1)] == [c.Renew, c.Transfer, c.Transfer]
+    assert node.due_in_ms == RETRY_MS
+
+
+def test_only_an_active_leader_declares_a_session_unknown():
+    node = Node().reach(Phase.COMMITTING)
+    node.beats(strange=[{"session_id": b"x"}])
+    node.apply(FIRST_BARRIER)
+    node.beats(strange=[{"session_id": b"y"}])
+    assert node.leader.unknown_sessions == {"n2": [b"y"]}
+
+
+@pytest.mark.parametrize(("identity", "counts"), [("", True), ("svc", True), ("other", False)])
+def test_a_heartbeat_by_session_id_counts_only_from_its_owner(identity, counts):
+    node = active()
+    node.join("c", identity="svc")
+    node.beats(strange=[{"session_id": b"c", "sequence": 4, "identity": identity}])
+    assert node.step(WINDOW_MS) == [c.Renew(handles=(3,), sequences=(4,))] * counts
+
+
+def test_a_large_batch_is_split_and_confirms_a_takeover_once(monkeypatch):
+    monkeypatch.setattr(module, "RENEW_MAX", 2)
+    node = active()
+    node.beats(handles=[1, 2, 3], sequences=[4, 5, 6])
+    node.step(10)
+    node.beats(taken=[{"handle": 9}, {"handle": 1, "term": 2}, *[{"handle": 1, "term": 1}] * 2])
+    taken = c.Taken(handle=1, slot=0, term=1, delay_ms=10)
+    assert node.step(WINDOW_MS - 10) == [
+        c.Renew(handles=(1, 2), sequences=(4, 5), taken=(taken,)),
+        c.Renew(handles=(3,), sequences=(6,)),
+    ]
+
+
+@pytest.mark.parametrize(("commit_ms", "delay_ms"), [(0, 1), (30, 30)])
+@pytest.mark.parametrize("requested", [False, True])
+def test_the_delay_of_a_takeover_counts_from_the_decision(requested, commit_ms, delay_ms):
+    node = active()
+    if requested:
+        node.request(c.Transfer(endings=(c.Ending(handle=1, cause=Cause.CLOSED),)))
+    else:
+        node.end(node.primary)
+    [transfer] = node.step()
+    node.now_ms += commit_ms
+    node.apply(transfer)
+    node.beats(taken=[{"handle": 2, "term": 2}], waited_ms=20)
+    assert node.step(WINDOW_MS - 1) == []
+    assert node.step(1) == [c.Renew(taken=(c.Taken(handle=2, slot=0, term=2, delay_ms=delay_ms),))]
+
+
+# ---- reports ----
+
+
+def test_only_the_newest_report_of_a_live_session_is_kept():
+    node = active()
+    assert not node.leader.has_report(2)
+    node.report(node.standby, 0)
+    assert (node.leader.has_report(2), node.leader.reports) == (True, {})
+    for sequence, detail, kept in ((5, "x", "x"), (4, "y", "x"), (5, "z", "z"), (6, "", "")):
+        node.report(node.standby, sequence, detail=detail)
+        assert node.leader.reports[2].detail == kept
+    node.leader.record_probe(node.state, 2, Probe(False, "refused"))
+    node.end(node.standby)
+    node.report(node.standby, 7, detail="late")
+    node.leader.record_probe(node.state, 2, Probe(False, "late"))
+    view = node.leader.view(node.state)
+    assert not any((view.reports, view.probes, view.reported, node.leader.facts(2)))
+
+
+@pytest.mark.parametrize(
+    ("change", "fitness_changed", "due_in_ms"),
+    [
+        ({"detail": "other"}, False, 2000),
+        ({"health": DEGRADED}, False, 0),
+        ({"health": FAILED}, True, 0),
+        ({"replication": {"state": 6}}, True, 0),
+        ({"progress": 6}, False, REPORT_DELAY_MS),
+    ],
+)
+def test_a_report_wakes_the_planner_if_it_can_change_a_decision(change, fitness_changed, due_in_ms):
+    node = active(max_lag=10)
+    node.report(node.standby, detail="first")
+    assert (node.due_in_ms, node.step(), node.leader.fitness_changed) == (0, [], False)
+    node.report(node.standby, **change)
+    assert (node.leader.fitness_changed, node.due_in_ms) == (fitness_changed, due_in_ms)
+
+
+def test_facts_combine_report_probe_and_lease():
+    node = active()
+    node.report(node.standby, progress=5)
+    node.leader.record_probe(node.state, 2, Probe(False, "refused"))
+    assert node.leader.facts(1) == MemberFacts(
+        report=NO_REPORT, silent_ms=0, lease_left_ms=2000, probe=""
+    )
+    node.step(300)
+    assert node.leader.facts(2) == MemberFacts(
+        report=Report(progress=5), silent_ms=300, lease_left_ms=1700, probe="refused"
+    )
+    view = node.leader.view(node.state)
+    assert (view.wall_ms, view.probes[2].detail, list(view.reported)) == (WALL_MS, "refused", [2])
+
+
+@pytest.mark.parametrize("trigger", ["heartbeat", "request", "expiry"])
+def test_the_progress_of_an_owner_is_logged_before_its_session_can_end(trigger):
+    node = active(max_lag=10)
+    node.report(node.primary, progress=5)
+    assert node.step() == []
+    if trigger == "heartbeat":
+        node.beats(handles=[1], sequences=[1])
+    elif trigger == "request":
+        node.request()
+    first = node.step(2000 if trigger == "expiry" else WINDOW_MS)[0]
+    assert first.progress == (c.Progress(handle=1, progress=5),)
+    assert node.leader.view(node.state).owner_progress == {"g": 5}
+
+
+@pytest.mark.parametrize("change", ["setting", "level", "owner"])
+def test_progress_that_was_reported_earlier_is_logged_once_it_matters(change):
+    node = active(max_lag=0 if change == "setting" else 10)
+    node.state.feature_level = 0 if change == "level" else FEATURE_LEVEL
+    session = node.standby if change == "owner" else node.primary
+    node.report(session, progress=5)
+    node.request()
+    assert node.step() == [NOTE]
+    if change == "setting":
+        node.apply(c.PutGroup(request_id="", name="g", spec=GroupSpec(max_lag=10), generation=1))
+    elif change == "level":
+        node.apply(c.RaiseLevel(level=FEATURE_LEVEL))
+    else:
+        node.end(node.primary)
+        node.grant(session)
+    node.request()
+    assert node.step() == [c.Renew(progress=(c.Progress(handle=session.handle, progress=5),)), NOTE]
+
+
+def test_a_new_group_does_not_inherit_the_progress_of_a_deleted_one():
+    node = active(start_grace_ms=500)
+    assert node.leader.view(node.state).opened_ms == {1: 0, 2: 0}
+    node.report(node.primary, progress=5)
+    node.request()
+    node.step()
+    node.apply(c.DeleteGroup(request_id="", name="g"))
+    node.end(node.primary)
+    node.end(node.standby)
+    view = node.leader.view(node.state)
+    assert (view.owner_progress, view.opened_ms) == ({}, {})
+
+
+def test_the_view_has_the_timers_of_the_planner():
+    node = active()
+    node.step(30)
+    node.end(node.primary)
+    view = node.leader.view(node.state)
+    assert (view.vacant_ms, view.opened_ms) == ({("g", 0): 30}, {})
+    assert view.former_since_ms is node.leader.planner.former_since_ms
+
+
+# ---- requests ----
+
+
+def test_barriers_are_proposed_together_and_once():
+    node = active()
+    node.leader.add_barriers([5])
+    node.leader.add_barriers([6])
+    assert node.due_in_ms == 0
+    assert (node.step(), node.step()) == ([c.Barrier(tokens=(5, 6))], [])
+
+
+def test_requests_that_cannot_be_proposed_are_declined(monkeypatch):
+    monkeypatch.setattr(module, "REQUESTS_MAX", 2)
+    node = active()
+    node.leader.add_request(None, "garbage", b"\xff")
+    node.request()
+    node.leader.add_request("n3", "third", b"")
+    node.leader.add_barriers([5])
+    node.engine.refusal = TooMuch("the disk is full")
+    assert node.step() == []
+    assert node.declined == [
+        ("n3", "third", TooMuch),
+        (None, "garbage", InvalidArgument),
+        ("n2", "r", TooMuch),
+    ]
+    texts = ("2 requests", "cannot decode", "disk is full")
+    assert all(
+        text in one[2].message for text, one in zip(texts, node.leader.declined, strict=True)
+    )
+    assert node.leader.decisions[-1] == "a Barrier could not be proposed: the disk is full"
+
+
+@pytest.mark.parametrize("requested", [False, True])
+def test_a_transfer_of_many_slots_is_proposed_in_parts(monkeypatch, requested):
+    monkeypatch.setattr(transfers, "GRANTS_PER_ENTRY", 2)
+    node = Node(slots=5).reach(Phase.ACTIVE)
+    node.join("a")
+    parts = node.step()
+    if requested:
+        for part in parts:
+            node.apply(part)
+        node.join("b")
+        node.request(c.Transfer(endings=(c.Ending(handle=1, cause=Cause.CLOSED),)))
+        parts = node.step()[:3]
+    assert [len(part.grants) for part in parts] == [2, 2, 1]
+    assert {part.at_ms for part in parts} == {WALL_MS}
+    for part in parts:
+        node.apply(part)
+    assert {slot.last_member for slot in node.state.groups["g"].slots} == {"ab"[requested]}
+    continuation = node.state.history["g"][-1]
+    assert (continuation.cause, bool(continuation.evidence)) == (Cause.VACANT, True)
