@@ -8,11 +8,13 @@ PREVIOUS_RELEASE = "86be2ee"
 
 NUMBERS = (1, 2, 3)
 """Guest N is the node nN at 10.0.0.N, as in docs/install.md."""
+NO_HOST_CLOCK = 3
+"""The guest whose RTC stops while it is paused."""
 WORKSTATION = "10.0.0.254"
 """The bridge's address. It also stands in for the router that the agents ping."""
 VIRTUAL_IP = "10.0.0.100"
 SERVICE_PORT = 9001
-REPORT_PORT = 9002
+REPORT_PORT, SDK_REPORT_PORT = 9002, 9003
 """Where guest_programs/ send their reports."""
 USER = "anna"
 """The operator's account on the guests. It may use sudo."""

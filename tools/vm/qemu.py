@@ -7,7 +7,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from tools.vm.layout import LOGS, NUMBERS, WORKSTATION, mac_address
+from tools.vm.layout import LOGS, NO_HOST_CLOCK, NUMBERS, WORKSTATION, mac_address
 
 QEMU = ("qemu-system-x86_64", "-nodefaults", "-display", "none", "-m", "1024")
 ACCELERATORS = {"kvm": ("-accel", "kvm", "-cpu", "host"), "tcg": ("-accel", "tcg")}
@@ -46,6 +46,7 @@ def start_guests(directory: Path, image: Path, accelerator: str) -> None:
         kernel_options = f"{KERNEL_OPTIONS} systemd.hostname={name}"
         command: tuple[str | Path, ...] = (
             *(*QEMU, *ACCELERATORS[accelerator], "-daemonize"),
+            *("-rtc", f"clock={'vm' if number == NO_HOST_CLOCK else 'host'}"),
             *("-kernel", image / "kernel", "-initrd", image / "initrd", "-append", kernel_options),
             # Writes go to a temporary file, so that the guests can share the image.
             *("-drive", f"file={image / 'disk'},format=raw,if=virtio,snapshot=on"),

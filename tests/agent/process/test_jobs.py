@@ -9,6 +9,7 @@ import pytest
 from coord.agent.process.deadline import NS_PER_MS, KillDeadline
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
+from coord.core.pauses import HostOffset
 from coord.system import SystemClock
 
 PID, WORKER = 7, 8
@@ -99,3 +100,21 @@ def test_the_client_sends_the_keys_that_released_guardians_expect():
         {"bequest": {"program": 1}},
         {"epitaph": {"ward": 2}},
     ]
+
+
+def test_a_pause_is_taken_off_a_deadline_that_was_set_before_it(host):
+    """The message may have waited in the socket, so what the guardian saw earlier is no guide."""
+    host.read_host_clock.return_value = HostOffset(400 * NS_PER_MS, 400 * NS_PER_MS)
+    jobs = Jobs(host)
+    jobs.connect()
+    jobs.handle(KillDeadline((DEADLINE_NS,) * 2, host=("rtc", HostOffset(0, 0))).to_message())
+    jobs.handle(RUN | {"run": 1, "main": True})
+    jobs.step()
+    jobs.step()
+    host.signal_group.assert_not_called()
+    host.arm.assert_called_with(KillDeadline((600 * NS_PER_MS,) * 2))
+    host.now.return_value = (600 * NS_PER_MS,) * 2
+    host.read_host_clock.side_effect = AssertionError("it must not come before the kill")
+    jobs.step()
+    host.signal_group.assert_called_with(PID, signal.SIGKILL)
+    host.send.assert_called_with({"enforced": [DEADLINE_NS] * 2})

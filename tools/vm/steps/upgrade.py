@@ -14,14 +14,12 @@ REMOVE_COORD = f"""
 sudo systemctl stop coordd@n1
 sudo rm -rf /var/lib/coord /var/lib/coord-agent {SITE_PACKAGES}/coord {SITE_PACKAGES}/coord-*
 """
-# That release has no --wheels.
 INSTALL_PREVIOUS = f"""
-sudo PIP_NO_INDEX=1 PIP_FIND_LINKS=previous/wheels previous/deploy/setup-debian \\
-  --node n1 --config cluster.toml --package previous/wheels/coord-*.whl
+sudo previous/deploy/setup-debian --node n1 --config cluster.toml --wheels previous/wheels
 sudo systemctl start {UNIT}
 """
-SAMPLE = "coord/daemon/main.py"
-"""A file that differs between the releases, whose version numbers may be equal."""
+SAMPLE = "coord/system.py"
+"""A file that differs between the releases."""
 
 
 async def upgrade(testbed: Testbed) -> None:

@@ -1,0 +1,173 @@
+"""Measuring the pauses of a virtual machine, and choosing the clock that shows them."""
+
+import os
+
+import pytest
+from mypy import api as mypy
+
+from coord import host_clock
+from coord.errors import InvalidArgument
+from coord.host_clock import HostClock, PauseMeter, member_clock
+
+MS = 1_000_000
+PHASES_MS = range(0, 1000, 70)
+
+
+class Guest:
+    """A machine whose meter is read every 100 ms while it runs."""
+
+    def __init__(self, phase_ms=0, resolution_ms=1000, settle_ms=3000):
+        self.boot_ns, self.host_ns = 77 * MS, (1_800_000_000_000 + phase_ms) * MS
+        self.resolution_ns, self.failing, self.readings = resolution_ms * MS, False, 0
+        self.meter = PauseMeter(
+            HostClock("rtc", self.read_ns, self.resolution_ns, lambda: self.boot_ns)
+        )
+        self.run(settle_ms)
+
+    def read_ns(self):
+        self.readings += 1
+        if self.failing:
+            raise OSError("the RTC does not answer")
+        return self.host_ns - self.host_ns % self.resolution_ns
+
+    def run(self, ms, host_rate=1):
+        for _ in range(ms // 100):
+            self.boot_ns += 100 * MS
+            self.host_ns += int(100 * MS * host_rate)
+            self.meter.lost_ms()
+        return self.meter.lost_ms()
+
+    def pause(self, ms):
+        self.host_ns += ms * MS
+
+
+@pytest.mark.parametrize("settle_ms", [0, 3000], ids=["just started", "settled"])
+@pytest.mark.parametrize("pause_ms", [2500, 22_340, 3_600_000])
+def test_the_first_reading_counts_at_least_the_whole_pause(pause_ms, settle_ms):
+    for phase_ms in PHASES_MS:
+        guest = Guest(phase_ms, settle_ms=settle_ms)
+        guest.pause(pause_ms)
+        lost_ms = guest.run(100)
+        assert pause_ms <= lost_ms <= pause_ms + (1100 if settle_ms else 2000)
+        assert guest.run(5000) == lost_ms
+
+
+@pytest.mark.parametrize("pause_ms", [100, 300, 450, 700, 1200, 1590])
+def test_a_short_pause_is_counted_by_the_next_tick_of_the_rtc(pause_ms):
+    for phase_ms in PHASES_MS:
+        guest = Guest(phase_ms)
+        guest.pause(pause_ms)
+        most_ms = pause_ms + (1100 if pause_ms > 500 else 0)
+        assert pause_ms - 200 <= guest.run(1100) <= most_ms
+
+
+def test_a_precise_clock_counts_a_pause_exactly():
+    guest = Guest(resolution_ms=1)
+    guest.pause(700)
+    assert guest.run(100) in (700, 701)
+
+
+def test_rounding_loses_nothing():
+    assert {Guest(phase_ms).run(60_000) for phase_ms in PHASES_MS} == {0}
+
+
+@pytest.mark.parametrize(("host_rate", "most_ms"), [(1.0005, 30), (0.9995, 0), (13 / 12, 5000)])
+def test_drift_costs_no_more_than_itself(host_rate, most_ms):
+    assert Guest().run(60_000, host_rate) <= most_ms
+
+
+def test_an_rtc_that_is_set_back_costs_nothing_and_hides_no_later_pause():
+    guest = Guest()
+    guest.pause(-3_600_000)
+    assert guest.run(100) == 0
+    guest.pause(5000)
+    assert 5000 <= guest.run(100) <= 7000
+
+
+def test_a_pause_is_counted_when_the_clock_can_be_read_again():
+    guest = Guest()
+    guest.failing = True
+    guest.pause(5000)
+    assert guest.run(1000) == 0
+    guest.failing = False
+    assert guest.run(100) >= 5000
+
+
+@pytest.mark.parametrize("failing", [False, True])
+def test_frequent_callers_share_a_reading(failing):
+    guest = Guest()
+    guest.failing, guest.readings = failing, 0
+    for _ in range(1000):
+        guest.boot_ns += MS
+        guest.meter.lost_ms()
+    assert guest.readings == 20
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    """A guest with an RTC, in a directory."""
+
+    def forget():
+        host_clock.open_host_clock.cache_clear()
+        host_clock._member_clock.cache_clear()
+
+    (tmp_path / "rtc").write_text("1800000000\n")
+    (tmp_path / "cpu").write_text("processor\t: 0\nflags\t\t: fpu hypervisor\n")
+    monkeypatch.setattr(host_clock, "RTC_FILE", str(tmp_path / "rtc"))
+    monkeypatch.setattr(host_clock, "CPU_FILE", str(tmp_path / "cpu"))
+    monkeypatch.setattr(host_clock, "READ_EVERY_NS", 0)
+    monkeypatch.delenv("COORD_HOST_CLOCK", raising=False)
+    forget()
+    yield tmp_path
+    forget()
+
+
+@pytest.mark.parametrize(
+    ("cpu", "setting", "chosen"),
+    [
+        ("flags : fpu hypervisor", "", "rtc"),
+        ("Features : fp asimd", "", "rtc"),
+        ("flags : fpu", "", "physical"),
+        ("flags : fpu", "rtc", "rtc"),
+        ("flags : fpu hypervisor", "off", "off"),
+    ],
+)
+def test_a_pause_advances_only_the_lease_clock_of_a_guest(machine, cpu, setting, chosen):
+    (machine / "cpu").write_text(cpu)
+    clock = member_clock(setting)
+    assert clock.host_clock == chosen
+    (machine / "rtc").write_text("1800003600\n")
+    assert (clock.member_ms() > 3_000_000) == (chosen == "rtc")
+    assert clock.node_ms() < 3_000_000
+
+
+def test_a_guest_without_an_rtc_says_so(machine):
+    (machine / "rtc").unlink()
+    assert member_clock().host_clock == "none"
+    with pytest.raises(InvalidArgument, match=r"cannot be read.*load its driver"):
+        member_clock("rtc")
+
+
+def test_the_argument_overrides_the_environment(machine, monkeypatch):
+    monkeypatch.setenv("COORD_HOST_CLOCK", "off")
+    assert [member_clock(setting).host_clock for setting in ("", "rtc")] == ["off", "rtc"]
+
+
+@pytest.mark.parametrize("setting", ["RTC", "ptp0", "/dev/null", "/dev/no-such-ptp"])
+def test_a_setting_that_names_no_clock_is_an_error(machine, setting):
+    before = len(os.listdir("/proc/self/fd"))
+    with pytest.raises(InvalidArgument, match='"off"'):
+        member_clock(setting)
+    assert len(os.listdir("/proc/self/fd")) == before
+
+
+def test_the_type_checker_keeps_the_two_kinds_of_time_apart(tmp_path):
+    right = ["own = own + 5", "print(own - own > 5, wait <= wait - 5)", "own = max(own, own)"]
+    wrong = ["own = wait", "own = wait + 5", "print(own < wait)", "print(own - wait > 5)"]
+    head = ["from coord.ports import MemberMs, NodeMs", "own, wait = MemberMs(1), NodeMs(1)"]
+    program = "\n".join(head + wrong + right)
+    report, *_ = mypy.run(
+        ["--config-file=", f"--cache-dir={tmp_path}", "--follow-imports=silent", "-c", program]
+    )
+    lines = {int(line.split(":")[1]) for line in report.splitlines() if ": error:" in line}
+    assert lines == {3, 4, 5, 6}, report
