@@ -20,6 +20,8 @@ from coord.core.planning.view import View
 from coord.core.state import Outcome, State
 from coord.engine.port import Engine, EngineStatus, LogTail, RaftRole, StateSnapshot
 from coord.errors import CoordError, Unavailable
+from coord.node.clock_log import ClockLog
+from coord.node.cluster_clock import ClusterClock
 from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.leader import Phase
@@ -114,6 +116,7 @@ class Coordinator:
         self._listeners: list[Listener] = []
         self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
         self._report_due = asyncio.Event()
+        self._clock_log = ClockLog()
         self._fitness = Fitness(replica.leader)
         self._forwarder = Forwarder(self._send, lambda: self.leading)
         self._saving: set[asyncio.Task[None]] = set()
@@ -259,6 +262,7 @@ class Coordinator:
     def _add_report(self, node: NodeName, report: peer_pb2.NodeReport) -> None:
         self._waiting.pop(node, None)
         self._reports.add(node, report)
+        self._clock_log.add(node, report)
 
     def _note_quorum(self) -> None:
         if self.status().quorum:
@@ -278,6 +282,7 @@ class Coordinator:
         report.node = self.name
         report.streams = len(self._waiters.streams)
         self._state_check.add_to_report(report)
+        self.cluster_clock.add_to_report(report)
         if report.role == RaftRole.LEADER.value:
             self._fitness.publish(self.state, report)
         return report
@@ -334,6 +339,10 @@ class Coordinator:
     @property
     def state(self) -> State:
         return self._replica.state
+
+    @property
+    def cluster_clock(self) -> ClusterClock:
+        return self._replica.cluster_clock
 
     @property
     def roster(self) -> Roster:

@@ -7,10 +7,20 @@ not have to wait for a second lease either.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from enum import IntEnum
 
-from coord.core.commands import Barrier, Command, Found, RaiseLevel, Renew, Taken, Transfer
+from coord.core.commands import (
+    Barrier,
+    Command,
+    Found,
+    RaiseLevel,
+    Renew,
+    SetPause,
+    Taken,
+    Transfer,
+)
 from coord.core.events import Ended, Event, GroupChanged, Moved, NodesChanged, Opened, Passed
 from coord.core.fsm.transfers import split
 from coord.core.ids import (
@@ -33,6 +43,7 @@ from coord.core.progress import OwnerProgress
 from coord.core.state import FAILSAFE_LEVEL, IDENTITY_LEVEL, Group, Settings, State
 from coord.engine.port import Engine, Leadership
 from coord.errors import CoordError, InvalidArgument, TooMuch
+from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
 from coord.node.pending import REQUESTS_MAX, not_leader
 from coord.node.port import MemberFacts
@@ -79,7 +90,7 @@ class Leader:
         leases: LeaseClock,
         settings: Settings,
         groups: tuple[Group, ...],
-        wall_ms: Callable[[], int],
+        clock: ClusterClock,
         cluster_uid: str = "",
     ) -> None:
         """`cluster_uid` is a random value, which this node proposes if the cluster has no UID."""
@@ -107,7 +118,7 @@ class Leader:
         self._groups_missing = False
         """Some configured group has not been created yet."""
         self._groups_proposed: tuple[Group, ...] = ()
-        self._wall_ms = wall_ms
+        self._clock = clock
         self._raft_term = 0
         self._batch = RenewalBatch()
         self._early: deque[tuple[Origin, peer_pb2.Beats]] = deque(maxlen=EARLY_MAX)
@@ -188,8 +199,7 @@ class Leader:
         if ready or not state.settings.cluster_id:
             if ready != self._groups_proposed:
                 self._groups_proposed, self._retry_ms = ready, 0
-            at_ms = WallMs(self._wall_ms())
-            command = Found(settings=self._settings, groups=ready, at_ms=at_ms)
+            command = Found(settings=self._settings, groups=ready, at_ms=self._clock.now_ms())
             self._propose_with_retry(command, now_ms)
             return True
         if new and not state.sessions and now_ms < self._deadline_ms:
@@ -374,7 +384,8 @@ class Leader:
             former_since_ms=self.planner.former_since_ms,
             noop_index=self._noop_index,
             opened_ms=self._opened_ms,
-            wall_ms=WallMs(self._wall_ms()),
+            wall_ms=self._clock.now_ms(),
+            timeline=self._clock.timeline,
         )
 
     def propose_due(self, state: State, now_ms: int) -> None:
@@ -454,6 +465,8 @@ class Leader:
                 if isinstance(command, Transfer) and not command.grants:
                     command = self.planner.complete(view, command)
                     self._record_decision(command, now_ms)
+                elif isinstance(command, SetPause) and command.at_ms:
+                    data = encode_command(_starting_at(command, view.wall_ms))
                 first, *rest = _split_command(command)
                 self._engine.propose(encode_command(first) if isinstance(first, Transfer) else data)
                 for part in rest:
@@ -510,6 +523,12 @@ class Leader:
             if due_ms is not None:
                 delays.append(due_ms - self._leases.now_ms)
         return max(0, min(delays)) if delays else None
+
+
+def _starting_at(command: SetPause, now_ms: WallMs) -> SetPause:
+    """The node that took the request may not have had the cluster's time."""
+    until_ms = command.until_ms and command.until_ms - command.at_ms + now_ms
+    return replace(command, at_ms=now_ms, until_ms=WallMs(until_ms))
 
 
 def _split_command(command: Command) -> Sequence[Command]:

@@ -17,6 +17,7 @@ from coord.core.planning.ranking import Report as Report
 from coord.core.planning.view import View
 from coord.core.state import Outcome, Session, State
 from coord.engine.port import EngineStatus, LogTail
+from coord.node.cluster_clock import ClusterClock
 from coord.store.v1 import peer_pb2
 
 
@@ -94,6 +95,11 @@ class Coordinator(Protocol):
     @property
     def roster(self) -> Roster:
         """The cluster's nodes."""
+        ...
+
+    @property
+    def cluster_clock(self) -> ClusterClock:
+        """The time for commands and schedules. This node's own wall clock may be wrong."""
         ...
 
     def header(self) -> Header: ...

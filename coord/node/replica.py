@@ -28,6 +28,7 @@ from coord.errors import (
     error_from_name,
 )
 from coord.node.batch_window import BatchWindow
+from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
 from coord.node.leader import Leader, Phase
 from coord.node.pending import PendingRequests
@@ -98,8 +99,9 @@ class Replica:
         self.name = name
         self.state = State()
         self.leases = LeaseClock(clock.node_ms())
+        self.cluster_clock = ClusterClock(name, clock)
         self.leader = Leader(
-            engine, self.leases, settings, tuple(groups), clock.wall_ms, cluster_uid
+            engine, self.leases, settings, tuple(groups), self.cluster_clock, cluster_uid
         )
         self._engine = engine
         self._clock = clock
@@ -163,6 +165,8 @@ class Replica:
         message = envelope.talk
         if message.HasField("node_report"):
             self.leader.peer_levels[peer] = message.node_report.feature_level
+            leads = message.node_report.role == "leader" and self.leader.phase is Phase.FOLLOWING
+            self.cluster_clock.receive(peer, message.node_report, from_leader=leads)
         batched = message.HasField("beats") and self.leader.try_add_heartbeats(
             message.beats, self._now_ms()
         )
@@ -179,6 +183,7 @@ class Replica:
 
     def disconnected(self, peer: NodeName) -> None:
         self.leader.peer_levels.pop(peer, None)  # It may restart with another version.
+        self.cluster_clock.disconnected(peer)
         self._engine.disconnected(peer)
 
     @property
@@ -247,6 +252,8 @@ class Replica:
         elif self._leaderless_ms is not None and leadership.in_contact:
             self.leases.outage_ended(now_ms - self._leaderless_ms)
             self._leaderless_ms = None
+        if leadership.in_contact and self.cluster_clock.is_update_due:
+            self.cluster_clock.update(self._voters())
         if leadership.leader != self._leader_name:
             self._leader_name = leadership.leader
             self._requeue_heartbeats(now_ms)
@@ -266,6 +273,11 @@ class Replica:
                 self._appended[index] = (raft_term, appended_ms)
         self._peer_messages = peer_messages
         return ready
+
+    def _voters(self) -> set[NodeName]:
+        if self.state.roster.epoch:
+            return {name for name, _ in self.state.roster.voters}
+        return {self.name, *(peer.name for peer in self._engine.status().peers)}
 
     def _requeue_heartbeats(self, now_ms: int) -> None:
         """Buffers again what an earlier leader may have lost, unless newer heartbeats are due."""

@@ -133,11 +133,11 @@ async def start_server(
     )
     timing_monitor = TimingMonitor(coordinator, clock, config) if config else None
     queries = Queries(coordinator, headers, clock, groups, timing_monitor)
-    submitter, drills = CommandSubmitter(coordinator, clock, rng), Drills(coordinator, clock, rng)
-    scheduler = Scheduler(coordinator, drills, clock, rng)
-    operations = Operations(coordinator, headers, queries, submitter, drills, clock=clock)
+    submitter, drills = CommandSubmitter(coordinator, rng), Drills(coordinator, rng)
+    scheduler = Scheduler(coordinator, drills, rng)
+    operations = Operations(coordinator, headers, queries, submitter, drills)
     membership = Membership(coordinator, headers, submitter)
-    schedules = Schedules(coordinator, headers, submitter, scheduler, clock)
+    schedules = Schedules(coordinator, headers, submitter, scheduler)
     configuration = Configuration(coordinator, headers, submitter, CLUSTER_SLOTS_MAX)
     dispatcher = Dispatcher(
         coordinator,

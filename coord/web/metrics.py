@@ -35,6 +35,7 @@ from coord.core.state import Cause, Group, State, Transition
 from coord.engine.port import RaftRole
 from coord.errors import CoordError, InvalidArgument
 from coord.logqueue import stderr
+from coord.node.cluster_clock import clock_offset_ms
 from coord.node.freshness import measure_freshness
 from coord.node.port import Coordinator
 from coord.web.build_queue import BuildQueue
@@ -60,6 +61,10 @@ SAMPLED: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "coord_log_lines_dropped_total": ("Log lines dropped because output blocked or failed.", ()),
     "coord_stalls": ("Number of times this node stalled in the last ten minutes.", ()),
     "coord_worst_stall_seconds": ("Longest stall of this node in the last ten minutes.", ()),
+    "coord_clock_offset_seconds": (
+        "How far this node's wall clock is ahead of the cluster's time; negative: behind.",
+        (),
+    ),
     "coord_diverged_nodes": ("Nodes whose replicated state differs from the others'.", ()),
     "coord_feature_level": ("Active feature level; 0 until all nodes support level 3.", ()),
     "coord_certificate_expiry_timestamp_seconds": (
@@ -375,6 +380,7 @@ def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
             yield "coord_round_trip_seconds", (), report.round_trip_ms / 1000
             yield "coord_stalls", (), report.stalls
             yield "coord_worst_stall_seconds", (), report.worst_stall_ms / 1000
+            yield "coord_clock_offset_seconds", (), (clock_offset_ms(report) or 0) / 1000
             yield "coord_streams", (), report.streams
             yield "coord_certificate_reload_failed", (), bool(report.certificate_problem)
             for kind, end_s in sorted(report.certificates_expire_s.items()):

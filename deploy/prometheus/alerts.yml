@@ -184,6 +184,14 @@ groups:
           summary: "{{ $labels.instance }} stalls repeatedly"
           description: "Its machine is overloaded or is being paused. Failovers are delayed while it is the leader."
 
+      - alert: CoordClockOffset
+        expr: abs(coord_clock_offset_seconds) > 2
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The wall clock of {{ $labels.instance }} differs from the cluster's time"
+          description: "Leases are not affected, but scheduled operations need most nodes' clocks to be right. Check its time synchronization."
+
       - alert: CoordPausedForLong
         expr: max by (job, group) (coord_paused) == 1
         for: 1d

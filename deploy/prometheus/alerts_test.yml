@@ -227,3 +227,17 @@ tests:
             exp_annotations:
               summary: payments has no primary
               description: "Slots without an owner: 1. For the cause, run: coordctl explain payments"
+
+  - name: one wall clock stays behind, and another jumps briefly
+    interval: 10s
+    input_series:
+      - {series: 'coord_clock_offset_seconds{job="coord", instance="n1"}', values: "-5x20"}
+      - {series: 'coord_clock_offset_seconds{job="coord", instance="n2"}', values: "0x12 3600x8"}
+    alert_rule_test:
+      - eval_time: 150s
+        alertname: CoordClockOffset
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coord, instance: n1}
+            exp_annotations:
+              summary: The wall clock of n1 differs from the cluster's time
+              description: "Leases are not affected, but scheduled operations need most nodes' clocks to be right. Check its time synchronization."

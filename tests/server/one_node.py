@@ -30,6 +30,7 @@ from coord.core.planning.view import View
 from coord.core.state import GroupSpec, Outcome, Settings, State
 from coord.engine.port import EngineStatus, LogTail, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
+from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX
 from coord.node.port import Header, MemberFacts, MemberStream, Report
 from coord.node.taken import check_taken
@@ -73,6 +74,8 @@ class OneNode:
     def __init__(self, name: str = "n1") -> None:
         self.name = NodeName(name)
         self.clock = Clock()
+        self.cluster_clock = ClusterClock(self.name, self.clock)
+        self.cluster_clock.update([self.name])
         self.state = State(settings=Settings(cluster_id="c-1", cluster_name="test"))
         self.leading = True
         self.draining = False

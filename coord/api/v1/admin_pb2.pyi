@@ -403,14 +403,16 @@ class ListDrillsResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_types_pb2.ResponseHeader, _Mapping]] = ..., drills: _Optional[_Iterable[_Union[Drill, _Mapping]]] = ...) -> None: ...
 
 class ScheduleRequest(_message.Message):
-    __slots__ = ("appointment", "request_id", "dry_run")
+    __slots__ = ("appointment", "request_id", "dry_run", "delay")
     APPOINTMENT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    DELAY_FIELD_NUMBER: _ClassVar[int]
     appointment: _types_pb2.Appointment
     request_id: str
     dry_run: bool
-    def __init__(self, appointment: _Optional[_Union[_types_pb2.Appointment, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
+    delay: _duration_pb2.Duration
+    def __init__(self, appointment: _Optional[_Union[_types_pb2.Appointment, _Mapping]] = ..., request_id: _Optional[str] = ..., dry_run: bool = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ScheduleResponse(_message.Message):
     __slots__ = ("header", "appointment")

@@ -1,6 +1,7 @@
 """`coordctl agenda`: scheduled operations, which the API calls appointments."""
 
 from collections.abc import Iterable, Iterator
+from datetime import timedelta
 
 import click
 
@@ -19,9 +20,16 @@ from coord.cli.output.render import (
 from coord.cli.rpc.endpoints import connect
 
 
-def schedule(settings: Settings, operation: types_pb2.Appointment, change: ChangeOptions) -> None:
+def schedule(
+    settings: Settings,
+    operation: types_pb2.Appointment,
+    change: ChangeOptions,
+    delay: timedelta | None = None,
+) -> None:
     """Schedule an operation and print when it will run."""
     request = admin_pb2.ScheduleRequest(appointment=operation, **change.fields)
+    if delay is not None:
+        request.delay.FromTimedelta(delay)
     response = connect(settings).call(request, admin_pb2.ScheduleResponse)
     settings.show(response, lambda response: format_scheduled(response.appointment, change))
 

@@ -1,7 +1,6 @@
 """`coordctl switchover` and `failover`: operator-initiated changes of primary."""
 
 from collections.abc import Iterator
-from datetime import datetime
 
 import click
 
@@ -12,7 +11,7 @@ from coord.cli.options import ChangeOptions, Command, Settings, mutating
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import BAD, WARN, colorize, wrap
 from coord.cli.output.transitions import format_delay, format_movement
-from coord.cli.parsing.times import parse_future_time
+from coord.cli.parsing.times import FutureTime, parse_future_time
 from coord.cli.rpc.endpoints import connect
 
 SWITCHOVER_TIMEOUT_MS = 30_000
@@ -48,7 +47,7 @@ def switchover(
     to: str,
     slot: int,
     reason: str,
-    at: datetime | None,
+    at: FutureTime | None,
     change: ChangeOptions,
 ) -> None:
     """Move the primary role to another member in a planned switchover.
@@ -66,9 +65,9 @@ def switchover(
     """
     if at is not None:
         operation = types_pb2.Appointment(group=group, act="switchover", to=to, slot=slot)
-        operation.at.FromDatetime(at)
+        operation.at.FromDatetime(at.at)
         operation.reason = reason
-        schedule(settings, operation, change)
+        schedule(settings, operation, change, at.delay)
         return
     request = admin_pb2.SwitchoverRequest(
         group=group, to=to, slot=slot, reason=reason, **change.fields

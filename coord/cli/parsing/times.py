@@ -3,6 +3,7 @@
 import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
+from typing import NamedTuple
 
 import click
 
@@ -26,7 +27,13 @@ _CLOCK = re.compile(rf"(?:^|,? |(?<=\d)t)(?:at )?({CLOCK})")
 _ZONE = re.compile(rf" ?\(?({OFFSET}|[a-z_]+/[a-z0-9_/+-]+|[a-z]{{1,5}})\)?(?=,? |$)")
 
 
-def parse_future_time(text: str) -> datetime:
+class FutureTime(NamedTuple):
+    at: datetime
+    delay: timedelta | None
+    """Set if it was given as a duration, which does not depend on this machine's clock."""
+
+
+def parse_future_time(text: str) -> FutureTime:
     """The type of an option that takes a time in the future."""
     now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000).astimezone()
     try:
@@ -37,7 +44,11 @@ def parse_future_time(text: str) -> datetime:
         raise click.BadParameter(
             f"{text!r} is not a time: {error}. Examples: {EXAMPLES}."
         ) from None
-    return at
+    return FutureTime(at, at - now if _match_relative(text) else None)
+
+
+def _match_relative(text: str) -> re.Match[str] | None:
+    return _RELATIVE.fullmatch(" ".join(text.split()))
 
 
 def parse_time(text: str, now: datetime) -> datetime:
@@ -48,7 +59,7 @@ def parse_time(text: str, now: datetime) -> datetime:
         text = f"{datetime.strptime(text, '%H:%M'):%H:%M}"
     if at := _parse_iso(text):
         return at if at.tzinfo else localize(at, "")
-    if match := _RELATIVE.fullmatch(" ".join(text.split())):
+    if match := _match_relative(text):
         duration = timedelta(milliseconds=parse_duration(match[match.lastindex or 0]))
         return now - duration if match[3] else now + duration
     day, clock, zone = _split(normalize(text))

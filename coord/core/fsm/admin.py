@@ -199,6 +199,9 @@ def set_pause(txn: Transaction, command: SetPause) -> Outcome:
     group = txn.state.groups.get(command.group)
     if group is None:
         return rejected("NotFound", f"there is no group '{command.group}'")
+    is_expiry = command.until_ms and not command.paused  # Proposed since feature level 6.
+    if is_expiry and group.pause is not None and group.pause.until_ms != command.until_ms:
+        return Outcome()  # An operator has replaced the pause that ended.
     pause = None
     if command.paused:
         pause = Pause(

@@ -4,7 +4,7 @@ Planning a handover, granting and explaining all use `rank_for` (which members a
 `why_blocked` (whether the group may change owners), so they cannot disagree.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from coord.core import failsafe
@@ -170,7 +170,7 @@ class _Assignment:
             released = slot.owner != NO_SESSION and slot.owner not in self._ended
             if blocked or not released or request.cause == Cause.UNHEALTHY:
                 return False
-        elif _paused_since_vacant(self._view, self._group, slot):
+        elif _paused_since_vacant(self._group, slot):
             return False
         session = target.session
         # The operator's override covers the session that existed then, not a later one.
@@ -281,17 +281,16 @@ def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
         if request
         else cause in OPERATOR_CAUSES
     )
-    if (requested or cause == Cause.ASSERTED) and not _paused_since_vacant(view, group, slot):
+    if (requested or cause == Cause.ASSERTED) and not _paused_since_vacant(group, slot):
         return ""
-    if is_paused(group, view.wall_ms):
-        assert group.pause is not None
+    if group.pause is not None:
         return f"the group is paused ({group.pause.reason or 'no reason given'})"
     if slot.term == 0:
         return ""  # The first grant is not a failover.
     if group.spec.failover == FailoverMode.MANUAL:
         return f"the group is in manual mode; run: {failover_command(group)}"
     limit = group.spec.max_failovers
-    if limit and (count := recent_failovers(view.state, group, view.wall_ms)) >= limit:
+    if limit and (count := recent_failovers(view.state, group, view.age_ms)) >= limit:
         return (
             f"{count} failovers in {group.spec.flap_window_ms // 1000} s reached max_failovers; "
             f"fix the cause, then run: {failover_command(group)}"
@@ -336,23 +335,18 @@ def why_blocked_by_restore(view: View, group: Group) -> str:
     return ""
 
 
-def _paused_since_vacant(view: View, group: Group, slot: Slot) -> bool:
+def _paused_since_vacant(group: Group, slot: Slot) -> bool:
     """Whether a pause began after the slot became vacant. It then overrides the earlier request."""
     if group.pause is None or slot.owner != NO_SESSION:
         return False
-    return is_paused(group, view.wall_ms) and group.pause.since_ms > slot.vacant_since_ms
+    return group.pause.since_ms > slot.vacant_since_ms
 
 
-def is_paused(group: Group, wall_ms: WallMs) -> bool:
-    return group.pause is not None and not 0 < group.pause.until_ms <= wall_ms
-
-
-def recent_failovers(state: State, group: Group, wall_ms: int) -> int:
-    since_ms = wall_ms - group.spec.flap_window_ms
+def recent_failovers(state: State, group: Group, age_ms: Callable[[WallMs], int]) -> int:
     return sum(
         1
         for transition in state.history.get(group.name, ())
         if transition.cause in FAILOVERS
-        and transition.at_ms > since_ms
+        and age_ms(transition.at_ms) < group.spec.flap_window_ms
         and any(move.new not in ("", move.old) for move in transition.moves)
     )

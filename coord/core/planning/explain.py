@@ -10,7 +10,6 @@ from coord.core.planning.assignment import (
     Choice,
     choose,
     failover_command,
-    is_paused,
     must_hold,
     rank_for,
     why_blocked,
@@ -64,7 +63,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         summary = [_describe_slot(view, group, index) for index in range(min(len(group.slots), 8))]
     if len(group.slots) > 8 and len(summary) > 1:
         summary.append(f"... and {len(group.slots) - 8} more slots")
-    if group.pause and is_paused(group, view.wall_ms):
+    if group.pause:
         why = f": {group.pause.reason}" if group.pause.reason else ", with no reason given."
         summary.append(f"Paused by {group.pause.actor or 'an operator'}{why}")
     summary += _describe_failsafe(view, group)

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from coord.core.commands import AskedRelease, AskRelease, Command, Refuse
 from coord.core.fsm.transfers import drained_place, is_eligible
 from coord.core.ids import NO_SESSION, Handle, MemberId, MonoMs, SlotIndex, Term
-from coord.core.planning.assignment import choose, is_paused, rank_for, why_blocked
+from coord.core.planning.assignment import choose, rank_for, why_blocked
 from coord.core.planning.drain_order import POLL_MS, DrainQueue
 from coord.core.planning.placement import Recipient, rebalance, spread
 from coord.core.planning.ranking import HEALTHY, NO_REPORT, Candidate, rank, why_unfit
 from coord.core.planning.view import View
-from coord.core.state import Cause, Failback, FailoverMode, Group
+from coord.core.state import Cause, Failback, FailoverMode, Group, Pause
 
 MOVES_AT_ONCE = 100
 """The most slots of a group to request in one round. Releasing a slot means stopping work, and a
@@ -44,6 +44,8 @@ class Timers:
     """The last request, until its outcome is known: slot, term and owner."""
     backoff_ms: int = 0
     retry_at_ms: int = 0
+    pause: tuple[Pause, MonoMs] | None = None
+    """The latest pause with an end, and when this leader first saw it."""
 
 
 def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
@@ -59,7 +61,7 @@ def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue)
     if group.slots[0].release:
         return None, None
     proposal, drain_ms = _plan_drain(view, group, drain_queue)
-    if proposal or is_paused(group, view.wall_ms) or group.spec.failover == FailoverMode.MANUAL:
+    if proposal or group.pause or group.spec.failover == FailoverMode.MANUAL:
         return proposal, drain_ms
     if any(slot.owner == NO_SESSION for slot in group.slots):
         return None, drain_ms

@@ -36,19 +36,18 @@ from coord.core.events import (
     SlotsChanged,
     TakenOver,
 )
-from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term
+from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.planning import moves
 from coord.core.planning.assignment import (
     OPERATOR_CAUSES,
     Choice,
     awaited_successor,
     choose,
-    is_paused,
     must_hold,
 )
 from coord.core.planning.drain_order import DrainQueue
 from coord.core.planning.view import View
-from coord.core.state import Cause, Group, Slot
+from coord.core.state import IDENTITY_LEVEL, Cause, Group, Slot
 
 RETRY_MS = 500
 """A decision that was neither applied nor rejected within this time is made again."""
@@ -383,15 +382,8 @@ class Planner:
         now_ms = view.leases.now_ms
         if ended := self._plan_end_failsafe_wait(view, group):
             return ended
-        if group.pause is not None and group.pause.until_ms:
-            if not is_paused(group, view.wall_ms):
-                command = SetPause(
-                    request_id="", group=group.name, paused=False, at_ms=view.wall_ms
-                )
-                return [Decision(command, f"{group.name}: the pause is over")]
-            self._wake_at(
-                MonoMs(now_ms + min(1000, group.pause.until_ms - view.wall_ms)), group.name
-            )
+        if ended := self._plan_end_pause(view, group):
+            return ended
         overdue, deadline_ms = self._releases.overdue(view, group)
         if overdue:
             return [Decision(*refusal) for refusal in overdue]
@@ -406,6 +398,30 @@ class Planner:
         if recheck_ms is not None:
             self._wake_at(MonoMs(now_ms + recheck_ms), group.name)
         return [Decision(*decision)] if decision else []
+
+    def _plan_end_pause(self, view: View, group: Group) -> list[Decision]:
+        """Ends a pause when its duration has elapsed: by the cluster's time or, if that cannot
+        tell, since this leader first saw it."""
+        pause, now_ms = group.pause, view.leases.now_ms
+        if pause is None or not pause.until_ms:
+            return []
+        timers = self._timers[group.name]
+        if timers.pause is None or timers.pause[0] != pause:
+            timers.pause = (pause, now_ms)
+        elapsed_ms = max(view.age_ms(pause.since_ms), now_ms - timers.pause[1])
+        left_ms = pause.until_ms - pause.since_ms - elapsed_ms
+        if left_ms > 0:
+            self._wake_at(MonoMs(now_ms + min(1000, left_ms)), group.name)
+            return []
+        named = view.state.feature_level >= IDENTITY_LEVEL
+        command = SetPause(
+            request_id="",
+            group=group.name,
+            paused=False,
+            until_ms=pause.until_ms if named else WallMs(0),
+            at_ms=view.wall_ms,
+        )
+        return [Decision(command, f"{group.name}: the pause is over")]
 
     def _plan_end_failsafe_wait(self, view: View, group: Group) -> list[Decision]:
         """Declares the former primary stopped, once this leader has itself waited for its limit."""

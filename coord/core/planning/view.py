@@ -3,6 +3,7 @@
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
+from coord.core.cluster_time import WITHOUT_STEPS, Timeline
 from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
 from coord.core.planning.ranking import NO_REPORT, Candidate, Probe, Report
@@ -32,6 +33,11 @@ class View:
     former_since_ms: Mapping[GroupName, tuple[Term, MonoMs]] = field(default_factory=dict)
     """Each group's former term in failsafe mode, and when this leader first saw it."""
     wall_ms: WallMs = WallMs(0)
+    """The cluster's time."""
+    timeline: Timeline = WITHOUT_STEPS
+
+    def age_ms(self, at_ms: WallMs) -> int:
+        return self.timeline.age_ms(at_ms, self.wall_ms)
 
     def candidates(self, group: Group, without: frozenset[Handle] = frozenset()) -> list[Candidate]:
         """Every live session of the group except `without`."""
@@ -41,7 +47,7 @@ class View:
                 session=session,
                 report=self.reports.get(session.handle, NO_REPORT),
                 silent_ms=self.leases.silent_ms(session.handle),
-                in_start_grace=bool(grace_ms) and self._age_ms(session) < grace_ms,
+                in_start_grace=bool(grace_ms) and self._session_age_ms(session) < grace_ms,
                 awaiting_report=self._is_awaiting_report(group, session),
             )
             for member in self.state.members.get(group.name, {}).values()
@@ -62,10 +68,10 @@ class View:
             return False
         return self.state.renewed[session.handle][0] == session.opened_index
 
-    def _age_ms(self, session: Session) -> int:
+    def _session_age_ms(self, session: Session) -> int:
         if session.handle in self.opened_ms:
             return self.leases.now_ms - self.opened_ms[session.handle]
-        return self.wall_ms - session.opened_at_ms
+        return self.age_ms(session.opened_at_ms)
 
     def _is_awaiting_report(self, group: Group, session: Session) -> bool:
         """True for one lease at most: by then the session is renewed, or has expired."""

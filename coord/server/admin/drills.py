@@ -9,7 +9,7 @@ from typing import Final
 from coord.api.v1 import admin_pb2
 from coord.core.commands import Note
 from coord.core.events import Event, Moved, TakenOver
-from coord.core.ids import NO_SESSION, GroupName, SlotIndex, WallMs
+from coord.core.ids import NO_SESSION, GroupName, SlotIndex
 from coord.core.planning.explain import explain
 from coord.core.planning.ranking import HEALTHY
 from coord.core.state import DRILL, Audit, Cause, Group, Member, Session, State, Transition
@@ -22,7 +22,7 @@ from coord.errors import (
     after_change,
 )
 from coord.node.port import Coordinator
-from coord.ports import Clock, RandomSource
+from coord.ports import RandomSource
 from coord.server.admin.switchover import run_switchover
 from coord.wire.api import duration_to_proto, timestamp_to_proto
 
@@ -85,9 +85,8 @@ def check_kind(kind: str) -> None:
 class Drills:
     """Runs drills on the leader."""
 
-    def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
+    def __init__(self, coordinator: Coordinator, rng: RandomSource) -> None:
         self._coordinator = coordinator
-        self._clock = clock
         self._rng = rng
         self._running: dict[str, asyncio.Task[admin_pb2.Drill]] = {}
 
@@ -155,7 +154,7 @@ class Drills:
                 action="start drill",
                 target=group.name,
                 outcome=f"{kind} of {primary.member}",
-                at_ms=WallMs(self._clock.wall_ms()),
+                at_ms=self._coordinator.cluster_clock.now_ms(),
             )
         )
         if self.check(group, kind).handle != primary.handle:
@@ -180,7 +179,7 @@ class Drills:
         drill = admin_pb2.Drill(
             group=group.name,
             kind=kind,
-            at=timestamp_to_proto(self._clock.wall_ms()),
+            at=timestamp_to_proto(self._coordinator.cluster_clock.now_ms()),
             objective=duration_to_proto(group.spec.objective_ms),
             actor=actor,
         )
@@ -235,7 +234,7 @@ class Drills:
                 action=DRILL,
                 target=drill.group,
                 outcome=format_outcome(drill),
-                at_ms=WallMs(self._clock.wall_ms()),
+                at_ms=self._coordinator.cluster_clock.now_ms(),
             )
         )
 

@@ -7,6 +7,7 @@ from typing import Final
 from coord.api.v1 import types_pb2
 from coord.core.ids import NodeName
 from coord.core.nodes import NodeRole
+from coord.node.cluster_clock import clock_offset_ms
 from coord.node.port import Coordinator
 from coord.node.state_check import divergences, explain
 from coord.server.admin.certificates import expiry_to_proto
@@ -47,6 +48,8 @@ def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
                 node.role = "leader" if name == leader else roles.get(NodeName(name), "follower")
             elif node.role == "leader" and not status.quorum and not coordinator.waiting_for:
                 node.role = "former leader"
+            if report.abstaining:
+                node.role = "abstaining"
         if name in disconnected or (name != coordinator.name and not 0 <= silence_ms <= SILENT_MS):
             node.role = "unreachable"
         node.silent_for.CopyFrom(duration_to_proto(max(0, silence_ms)))
@@ -56,7 +59,7 @@ def nodes_to_proto(coordinator: Coordinator) -> list[types_pb2.Node]:
 
 def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb2.Node:
     checkpoint = report.checkpoints[-1] if report.checkpoints else peer_pb2.Checkpoint()
-    return types_pb2.Node(
+    node = types_pb2.Node(
         name=report.node,
         role=report.role,
         api=report.api,
@@ -81,6 +84,9 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
         certificates_expire=expiry_to_proto(report),
         certificate_problem=report.certificate_problem,
     )
+    if (offset_ms := clock_offset_ms(report)) is not None:
+        node.clock_offset.FromMilliseconds(offset_ms)
+    return node
 
 
 def find_divergences(coordinator: Coordinator) -> list[str]:

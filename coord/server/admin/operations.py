@@ -24,7 +24,6 @@ from coord.core.spec import SLOTS_MAX
 from coord.core.state import Transition
 from coord.errors import Conflict, InvalidArgument, NotFound
 from coord.node.port import Coordinator
-from coord.ports import Clock
 from coord.server.admin.drills import Drills
 from coord.server.admin.queries import Queries, find_group
 from coord.server.admin.submit import CommandSubmitter
@@ -58,13 +57,10 @@ class Operations:
         queries: Queries,
         submitter: CommandSubmitter,
         drills: Drills,
-        *,
-        clock: Clock,
     ) -> None:
         self._coordinator = coordinator
         self._headers = headers
         self._queries = queries
-        self._clock = clock
         self._submitter = submitter
         self._drills = drills
         self._slots_pending = 0
@@ -134,15 +130,16 @@ class Operations:
 
     async def Pause(self, request: admin_pb2.PauseRequest, call: Call) -> admin_pb2.PauseResponse:
         check_text("reason", request.reason)
+        common = self._submitter.common_fields("pause", request, call)
         until_ms = 0
         if request.HasField("duration"):
-            until_ms = self._clock.wall_ms() + duration_from_proto(request.duration)
+            until_ms = common["at_ms"] + duration_from_proto(request.duration)
         command = SetPause(
             group=GroupName(request.group),
             paused=True,
             reason=request.reason,
             until_ms=WallMs(until_ms),
-            **self._submitter.common_fields("pause", request, call),
+            **common,
         )
         await self._submitter.submit(command, call, dry_run=request.dry_run)
         return admin_pb2.PauseResponse(header=self._headers.now())

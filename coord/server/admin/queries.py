@@ -80,7 +80,7 @@ class Queries:
         timing = self._timing_monitor.to_proto() if self._timing_monitor else None
         any_failsafe = any(group.HasField("failsafe") for group in groups)
         warnings = cluster_warnings(nodes, quorum=quorum, any_failsafe=any_failsafe)
-        warnings += certificate_warnings(nodes, self._clock.wall_ms())
+        warnings += certificate_warnings(nodes, self._coordinator.cluster_clock.now_ms())
         if call.staleness is None:
             warnings += timing.broken if timing else []
             warnings += [f"{group.name}: {text}" for group in groups for text in group.warnings]
@@ -128,7 +128,7 @@ class Queries:
         state = self._coordinator.state
         message = self._group_cache.to_proto(state, group)
         message.members.extend(members_to_proto(state, group, self._coordinator.facts))
-        now_ms = self._clock.wall_ms()
+        now_ms = self._coordinator.cluster_clock.now_ms()
         if state.appointments:
             message.appointments.extend(appointments_to_proto(state, now_ms, group.name))
         message.delays.CopyFrom(delays_to_proto(state, group))
@@ -148,7 +148,10 @@ class Queries:
         # A dry run's group is not in the state, so the planner cannot explain it.
         if vacant and self._coordinator.leading and state.groups.get(group.name) is group:
             proposal = explain(self._coordinator.leader_view(), group.name).proposal
-        return group_warnings(state, group, message.members, now_ms, proposal, message.failsafe)
+        timeline = self._coordinator.cluster_clock.timeline
+        return group_warnings(
+            state, group, message.members, now_ms, proposal, message.failsafe, timeline
+        )
 
     async def _all_groups(self, staleness: types_pb2.Staleness | None) -> list[types_pb2.Group]:
         groups, items = [], 0

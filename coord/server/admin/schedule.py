@@ -9,15 +9,16 @@ from dataclasses import replace
 
 from coord.api.v1 import admin_pb2
 from coord.core.commands import DropAppointment, PutAppointment
+from coord.core.state import Outcome
 from coord.errors import NotFound
 from coord.node.port import Coordinator
-from coord.ports import Clock
 from coord.server.admin.drills import check_kind
 from coord.server.admin.queries import find_group
 from coord.server.admin.scheduler import Scheduler
 from coord.server.admin.submit import CommandSubmitter
 from coord.server.rpc.dispatch import Call
 from coord.server.rpc.headers import Headers
+from coord.wire.api import duration_from_proto
 from coord.wire.schedule import (
     appointment_from_proto,
     appointment_to_proto,
@@ -33,13 +34,11 @@ class Schedules:
         headers: Headers,
         submitter: CommandSubmitter,
         scheduler: Scheduler,
-        clock: Clock,
     ) -> None:
         self._coordinator = coordinator
         self._headers = headers
         self._submitter = submitter
         self._scheduler = scheduler
-        self._clock = clock
 
     async def Schedule(
         self, request: admin_pb2.ScheduleRequest, call: Call
@@ -48,15 +47,17 @@ class Schedules:
         find_group(self._coordinator.state, request.appointment.group)
         actor, now_ms = common.pop("actor"), common["at_ms"]
         requested = replace(appointment_from_proto(request.appointment, now_ms), actor=actor)
+        if request.HasField("delay"):
+            requested = replace(requested, due_ms=now_ms + duration_from_proto(request.delay))
         if requested.kind:
             check_kind(requested.kind)
         if common["request_id"] not in self._coordinator.state.requests:
             check_windows(requested, now_ms)
         command = PutAppointment(appointment=requested, **common)
         state = await self._submitter.submit(command, call, dry_run=request.dry_run)
-        # A retry creates nothing new, so return the newest equal entry.
-        equal = [a for a in state.appointments.values() if replace(a, id="") == requested]
-        created = equal[-1] if equal else requested
+        # The id is the log index of the first attempt. A retry creates nothing new.
+        outcome = state.requests.get(command.request_id, Outcome())
+        created = state.appointments.get(str(outcome.index), requested)
         return admin_pb2.ScheduleResponse(
             header=self._headers.now(), appointment=appointment_to_proto(created, now_ms)
         )
@@ -70,7 +71,10 @@ class Schedules:
         return admin_pb2.ListAppointmentsResponse(
             header=self._headers.now(),
             appointments=appointments_to_proto(
-                state, self._clock.wall_ms(), request.group, self._scheduler.waiting
+                state,
+                self._coordinator.cluster_clock.now_ms(),
+                request.group,
+                self._scheduler.waiting,
             ),
         )
 

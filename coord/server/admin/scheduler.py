@@ -11,11 +11,11 @@ from functools import partial
 from typing import Final
 
 from coord.core.commands import KeepAppointment
-from coord.core.ids import LogIndex, WallMs
+from coord.core.ids import LogIndex
 from coord.core.schedule import LATE_MS, Appointment, ScheduledAction, due_at_ms, next_due_ms
 from coord.errors import CoordError, OutcomeUnknown, Rejected, Unavailable
 from coord.node.port import Coordinator
-from coord.ports import Clock, RandomSource
+from coord.ports import RandomSource
 from coord.server.admin.drills import Drills, format_outcome
 from coord.server.admin.switchover import run_switchover
 
@@ -31,12 +31,9 @@ RECORD_ATTEMPTS: Final = 20
 
 
 class Scheduler:
-    def __init__(
-        self, coordinator: Coordinator, drills: Drills, clock: Clock, rng: RandomSource
-    ) -> None:
+    def __init__(self, coordinator: Coordinator, drills: Drills, rng: RandomSource) -> None:
         self._coordinator = coordinator
         self._drills = drills
-        self._clock = clock
         self._rng = rng
         self._running: dict[str, asyncio.Task[None]] = {}
         self._drill_running = False
@@ -64,7 +61,7 @@ class Scheduler:
             return
         for removed in self.waiting.keys() - appointments.keys():
             del self.waiting[removed]
-        now_ms = self._clock.wall_ms()
+        now_ms = self._coordinator.cluster_clock.now_ms()
         for operation in list(appointments.values()):
             if len(self._running) >= CONCURRENT_MAX:
                 return
@@ -79,12 +76,18 @@ class Scheduler:
             log.error("a scheduled operation failed", exc_info=error, extra={"id": id})
 
     def _is_due(self, operation: Appointment, now_ms: int) -> bool:
+        clock = self._coordinator.cluster_clock
         if operation.begun_ms:
             return (
                 operation.act is ScheduledAction.SWITCHOVER
-                or now_ms > operation.begun_ms + INTERRUPTED_MS
+                or clock.age_ms(operation.begun_ms) > INTERRUPTED_MS
             )
-        return operation.due_ms <= now_ms and due_at_ms(operation, now_ms, steps=1) is not None
+        if operation.due_ms > now_ms or due_at_ms(operation, now_ms, steps=1) is None:
+            self.waiting.pop(operation.id, None)
+            return False
+        if doubt := clock.why_doubtful(operation.due_ms):
+            self.waiting[operation.id] = f"waits: {doubt}"
+        return not doubt
 
     async def _execute(self, operation: Appointment, now_ms: int) -> None:
         try:
@@ -174,7 +177,7 @@ class Scheduler:
             request_id=f"begin/{self._rng.token(12).hex()}",
             id=operation.id,
             due_ms=operation.due_ms,
-            at_ms=WallMs(self._clock.wall_ms()),
+            at_ms=self._coordinator.cluster_clock.now_ms(),
         )
         try:
             await self._coordinator.submit(command)
@@ -183,7 +186,7 @@ class Scheduler:
         return True
 
     async def _record_outcome(self, operation: Appointment, outcome: str) -> None:
-        now_ms = WallMs(self._clock.wall_ms())
+        now_ms = self._coordinator.cluster_clock.now_ms()
         command = KeepAppointment(
             request_id=f"end/{self._rng.token(12).hex()}",
             id=operation.id,

@@ -8,11 +8,11 @@ from typing import Any, Protocol
 
 from coord.core.commands import Command, Configure, PutGroup
 from coord.core.fsm.machine import apply
-from coord.core.ids import LogIndex, WallMs
+from coord.core.ids import LogIndex
 from coord.core.state import FAILSAFE_LEVEL, State
 from coord.errors import Conflict, error_from_name
 from coord.node.port import Coordinator
-from coord.ports import Clock, RandomSource
+from coord.ports import RandomSource
 from coord.server.rpc.dispatch import Call
 from coord.wire.api import check_text
 
@@ -24,9 +24,8 @@ class MutatingRequest(Protocol):
 
 
 class CommandSubmitter:
-    def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
+    def __init__(self, coordinator: Coordinator, rng: RandomSource) -> None:
         self._coordinator = coordinator
-        self._clock = clock
         self._rng = rng
 
     def common_fields(self, action: str, request: MutatingRequest, call: Call) -> dict[str, Any]:
@@ -37,7 +36,7 @@ class CommandSubmitter:
         return {
             "request_id": request_id,
             "actor": call.actor,
-            "at_ms": WallMs(self._clock.wall_ms()),
+            "at_ms": self._coordinator.cluster_clock.now_ms(),
         }
 
     async def submit(self, command: Command, call: Call, *, dry_run: bool) -> State:

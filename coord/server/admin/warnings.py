@@ -5,11 +5,13 @@ and alerts all show these same messages, so the rules exist once.
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from coord.api.v1 import types_pb2
 from coord.core import failsafe
-from coord.core.ids import NO_SESSION
+from coord.core.cluster_time import TOLERANCE_MS, WITHOUT_STEPS, Timeline
+from coord.core.ids import NO_SESSION, WallMs
 from coord.core.planning.assignment import failover_command, recent_failovers
 from coord.core.planning.failsafe_status import Readiness, list_unregistered
 from coord.core.slo import last_failover
@@ -33,6 +35,7 @@ def group_warnings(
     wall_ms: int,
     proposal: str = "",
     failsafe_status: types_pb2.FailsafeStatus | None = None,
+    timeline: Timeline = WITHOUT_STEPS,
 ) -> list[str]:
     """Warnings for one group. `members` include the leader's facts. `proposal`: the planner's
     suggestion for a slot that it must not grant automatically."""
@@ -40,7 +43,8 @@ def group_warnings(
     waiting = [status.reason] if status.state == Readiness.WAITING else []
     if group.deleting:
         return waiting or ["being deleted: its owners were asked to release"]
-    vacancy = _vacancy_warnings(state, group, wall_ms, proposal)
+    recent = recent_failovers(state, group, partial(timeline.age_ms, now_ms=WallMs(wall_ms)))
+    vacancy = _vacancy_warnings(state, group, recent, proposal)
     if waiting and not state.quiet_ms and group.heirs != UNKNOWN_HEIRS:
         vacancy = []  # The old primary may still be running, and other remedies would be refused.
     warnings = [*waiting, *(text for text in vacancy if text not in waiting)]
@@ -56,8 +60,8 @@ def group_warnings(
     return warnings
 
 
-def _vacancy_warnings(state: State, group: Group, wall_ms: int, proposal: str) -> list[str]:
-    """Slots without an owner, and why they stay vacant."""
+def _vacancy_warnings(state: State, group: Group, recent: int, proposal: str) -> list[str]:
+    """Slots without an owner, and why they stay vacant. `recent` counts failovers."""
     vacant = [slot for slot in group.slots if slot.owner == NO_SESSION]
     warnings = []
     if vacant and state.quiet_ms:
@@ -87,13 +91,11 @@ def _vacancy_warnings(state: State, group: Group, wall_ms: int, proposal: str) -
             command = failover_command(group, group.slots.index(vacant[0]))
             warnings.append(f"failover is manual; choose with: {command}")
     limit, window_ms = group.spec.max_failovers, group.spec.flap_window_ms
-    if limit:
-        recent = recent_failovers(state, group, wall_ms)
-        if recent >= limit:
-            warnings.append(
-                f"{recent} failover{'s' * (recent > 1)} in {window_ms // 1000} s, the group's "
-                f"limit: the next one waits for an operator"
-            )
+    if recent >= limit > 0:
+        warnings.append(
+            f"{recent} failover{'s' * (recent > 1)} in {window_ms // 1000} s, the group's "
+            f"limit: the next one waits for an operator"
+        )
     return warnings
 
 
@@ -187,6 +189,12 @@ def cluster_warnings(
             since = f" for {silence_ms // 1000} s" if silence_ms else " yet"
             warnings.append(f"node {node.name} has not reported{since}")
             continue
+        if node.role == "abstaining":
+            warnings.append(
+                f"node {node.name} has lost acknowledged entries, and does not vote until a leader "
+                "has refilled its log. If the other voters can form no majority, run `coordctl "
+                "backup save --stale` and restore that backup"
+            )
         if node.lag > LAG_MAX:
             warnings.append(f"node {node.name} is {node.lag} entries behind")
         if 0 < node.free_bytes < FREE_BYTES_MIN:
@@ -195,6 +203,12 @@ def cluster_warnings(
             warnings.append(
                 f"node {node.name} stalled recently, for up to "
                 f"{duration_from_proto(node.worst_stall)} ms; is its machine overloaded or paused?"
+            )
+        if abs(offset_ms := duration_from_proto(node.clock_offset)) > TOLERANCE_MS:
+            warnings.append(
+                f"the wall clock of node {node.name} is {round(abs(offset_ms) / 1000)} s "
+                f"{'ahead of' if offset_ms > 0 else 'behind'} the cluster's time; check its "
+                f"time synchronization"
             )
     if len(nodes) % 2 == 0 and nodes:
         warnings.append(

@@ -82,7 +82,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._roles = RoleEncoder(coordinator)
         self._write_queue = WriteQueue()
         self._registry = StreamRegistry(coordinator)
-        self._sessions = SessionCommands(coordinator, clock, rng)
+        self._sessions = SessionCommands(coordinator, rng)
         self._unary = UnaryHandler(
             coordinator,
             headers,

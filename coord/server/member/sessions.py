@@ -28,7 +28,7 @@ from coord.errors import (
     rejected_at,
 )
 from coord.node.port import Coordinator
-from coord.ports import Clock, RandomSource
+from coord.ports import RandomSource
 from coord.server.member.failsafe import report_from_proto
 from coord.server.member.ownership import check_owner, owned_session, required_identity
 from coord.server.rpc.auth import current_caller
@@ -47,13 +47,12 @@ ignored; a longer list must fit the group."""
 class SessionCommands:
     """Checks each request, submits its command and waits for the result."""
 
-    def __init__(self, coordinator: Coordinator, clock: Clock, rng: RandomSource) -> None:
+    def __init__(self, coordinator: Coordinator, rng: RandomSource) -> None:
         self._coordinator = coordinator
-        self._clock = clock
         self._rng = rng
 
     def _now_ms(self) -> WallMs:
-        return WallMs(self._clock.wall_ms())
+        return self._coordinator.cluster_clock.now_ms()
 
     async def open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
         """Returns the session, or only its id if it is queued behind the member's previous one.

@@ -60,8 +60,8 @@ def _operator_requested(slot: Slot, to: Session) -> bool:
 
 
 def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -> Iterator[str]:
-    spec, pause = group.spec, group.pause
-    if pause and (not pause.until_ms or view.wall_ms < pause.until_ms):
+    spec = group.spec
+    if group.pause:
         yield "the pause"
     if first_owner:
         return
@@ -71,7 +71,7 @@ def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -
         item
         for item in view.state.history.get(group.name, ())
         if item.cause in FAILURES
-        and view.wall_ms - item.at_ms < spec.flap_window_ms
+        and view.age_ms(item.at_ms) < spec.flap_window_ms
         and any(move.new and move.new != move.old for move in item.moves)
     ]
     if len(recent) >= spec.max_failovers > 0:
