@@ -170,3 +170,16 @@ def test_a_crashed_primary_restarts_under_its_term(make_cluster):
     wait_for(lambda: status(cluster.a)["pid"] not in (None, pid) and cluster.a.writable())
     check_service(*hosts)
     assert status(cluster.a)["term"] == term
+
+
+@pytest.mark.databases(matrix=["postgres"])
+def test_settings_are_restored_more_than_once_during_an_outage(make_cluster):
+    cluster, hosts = start(make_cluster, 2, "strict")
+    a, show = hosts[0], "SHOW synchronous_standby_names"
+    names = a.value(show)
+    begin_outage(cluster, hosts)
+    for _ in range(2):
+        logged = len(a.log())
+        a.sql("ALTER SYSTEM SET synchronous_standby_names = ''", "SELECT pg_reload_conf()")
+        wait_for(lambda at=logged: "restoring the agent's setting" in a.log()[at:], timeout=20)
+        wait_for(lambda: a.value(show) == names)

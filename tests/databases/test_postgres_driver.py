@@ -60,6 +60,32 @@ def test_settings_changed_behind_the_agent_are_restored(make_cluster):
     assert b.value(STARTED) == started
 
 
+def test_a_setting_that_is_overridden_again_during_the_reload_stops_no_primary(make_cluster):
+    cluster = make_cluster(synchronous="strict")
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    started, names, marker = a.value(STARTED), a.value(NAMES), a.data / "override"
+    # While the marker exists, an override comes between each write of the agent and its reload.
+    a.sql(
+        "ALTER FUNCTION pg_catalog.pg_reload_conf RENAME TO real_reload",
+        f"""CREATE FUNCTION pg_catalog.pg_reload_conf() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+            IF (pg_stat_file('{marker}', true)).size IS NOT NULL THEN
+                COPY (SELECT 'synchronous_standby_names = ''''') TO '{a.data}/postgresql.auto.conf';
+            END IF;
+            RETURN real_reload();
+        END $$""",
+    )
+    marker.touch()
+    a.sql("SELECT pg_reload_conf()")
+    wait_for(lambda: a.log().count("restoring the agent's") >= 5 or "ignores" in a.log())
+    assert "ignores the agent's settings" not in a.log()
+    assert a.log().rpartition("(who may follow): ")[2].startswith("none")
+
+    marker.unlink()
+    wait_for(lambda: a.log().rpartition("(who may follow): ")[2].startswith(b.name))
+    assert (a.value(STARTED), a.value(NAMES)) == (started, names)
+
+
 def test_a_standby_promoted_during_an_outage_is_fenced_and_rewound(make_cluster):
     cluster = make_cluster(synchronous="off")
     a, b = cluster.a, cluster.b

@@ -117,6 +117,15 @@ class Configuration:
         """What this agent or the last one wrote."""
         return {one.name: one.value for one in read_assignments(self._data / MANAGED_CONF)}
 
+    def fingerprint(self) -> list[tuple[int, int, int]]:
+        """Changes whenever a file that can override the agent's settings is written."""
+        found = []
+        for file in (self._data / AUTO_CONF, self._data / MANAGED_CONF, self.require()):
+            with suppress(OSError):
+                status = file.stat()
+                found.append((status.st_ino, status.st_size, status.st_mtime_ns))
+        return found
+
     def auth_file(self, parameter: str, configured: Mapping[str, str]) -> Path:
         """The path for `hba_file` or `ident_file`."""
         local = self._data / AUTH_FILES[parameter]
@@ -227,7 +236,9 @@ class Configuration:
     def _reset_altered(self, names: Collection[str]) -> None:
         if not names:
             return
-        log.warning("removing %s from %s: set by the agent", ", ".join(sorted(names)), AUTO_CONF)
+        log.warning(
+            "%s sets %s; restoring the agent's setting", AUTO_CONF, ", ".join(sorted(names))
+        )
         lines = read_text(self._data / AUTO_CONF).split("\n")
         kept = (line for line in lines if (parse_line(line) or ("", ""))[0] not in names)
         write_file(self._settings, AUTO_CONF, "\n".join(kept), backup=True)

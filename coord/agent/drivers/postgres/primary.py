@@ -48,6 +48,7 @@ class Primary(Monitor):
         self._session = Session(context.server)
         self._sessions.append(self._session)
         self._settings = verify.ServerSettings(context.server, self._session)
+        self._accepts_writes = False
         self._members: list[str] = []
         self._warnings: dict[str, str] = {}
 
@@ -84,11 +85,14 @@ class Primary(Monitor):
         await self._context.write(write)
 
     async def apply_settings(self, awaited: tuple[str, ...] | None = None) -> None:
-        """Raises ConfigError unless the server then uses them."""
+        """Raises ConfigError if the server ignores them, and Unavailable if someone has changed
+        them again meanwhile."""
         awaited = self._sync.awaited if awaited is None else awaited
         await self.write_settings(awaited)
-        await self._server.reload()
-        mismatch = await self._settings.await_reload(awaited)
+        fingerprint = self._server.configuration.fingerprint()
+        # Writes nothing, unless a change came between the write and the fingerprint.
+        await self._write_and_reload(awaited)
+        mismatch = await self._settings.await_reload(awaited, fingerprint)
         self.problem = mismatch and (
             f"the server ignores the agent's settings: {mismatch}. Remove that setting, or fix "
             f"the errors in: SELECT * FROM pg_file_settings"
@@ -96,8 +100,21 @@ class Primary(Monitor):
         if mismatch:
             raise ConfigError(self.problem)
 
+    async def _write_and_reload(self, awaited: tuple[str, ...] | None = None) -> None:
+        await self.write_settings(awaited)
+        if self._accepts_writes:  # The reload ends an override that nobody may have seen yet.
+            await self._read_settings()
+        await self._server.reload()
+
+    async def _read_settings(self) -> verify.EffectiveSettings:
+        """Also notes the standbys that commits do not wait for."""
+        sync, settings = self._sync, await self._settings.read()
+        sync.bypassed([one for one in sync.awaited if slot_of(one) not in settings.awaited])
+        return settings
+
     async def start(self, *, promoted: bool = False) -> None:
         """Starts monitoring. Call it once the server accepts writes."""
+        self._accepts_writes = True
         self._warn("defaults", await verify.check_commit_defaults(self._server))
         self._report(await read_state(self._session))
         self._repeat("manage synchronous standbys", self._cycle)
@@ -141,16 +158,15 @@ class Primary(Monitor):
         await self._record(state, streaming)
 
     async def _verify(self) -> None:
-        sync, settings = self._sync, await self._settings.read()
-        sync.bypassed([one for one in sync.awaited if slot_of(one) not in settings.awaited])
+        sync, settings = self._sync, await self._read_settings()
         mismatch = settings.primary_mismatch(self._synchronous_mode, sync.awaited)
-        if sync.applied and (problem := mismatch or verify.pending_override(self._server)):
-            log.warning("%s; restoring the agent's setting", problem)
+        if problem := mismatch or verify.pending_override(self._server):
+            if sync.applied:
+                log.warning("%s; restoring the agent's setting", problem)
             sync.applied = False
             # At once, because the next step may have to wait for the coordinator.
             with suppress(CoordError, OSError):
-                await self.write_settings()
-                await self._server.reload()
+                await self._write_and_reload()
 
     async def _update_lists(self, position: int, streaming: dict[str, int]) -> None:
         sync, clock = self._sync, self._context.clock

@@ -14,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict
 from coord.agent.drivers.postgres.server import NO_STANDBY, Server, slot_of
 from coord.agent.drivers.postgres.session import Session
 from coord.agent.drivers.settings import SynchronousMode
-from coord.errors import CoordError
+from coord.errors import CoordError, Unavailable
 
 log = logging.getLogger("coord.agent")
 
@@ -126,8 +126,9 @@ class ServerSettings:
                 return current
         return settings
 
-    async def await_reload(self, members: tuple[str, ...]) -> str:
-        """Like `primary_mismatch`, but gives the server time to read its files."""
+    async def await_reload(self, members: tuple[str, ...], fingerprint: object) -> str:
+        """Like `primary_mismatch`, but gives the server time to read the files that had this
+        `fingerprint`. Raises Unavailable if they have changed: a mismatch then proves nothing."""
         for delay in RELOAD_DELAYS_S:
             await asyncio.sleep(delay)
             mismatch = (await self.read()).primary_mismatch(
@@ -135,6 +136,8 @@ class ServerSettings:
             )
             if not mismatch:
                 break
+            if self._server.configuration.fingerprint() != fingerprint:
+                raise Unavailable(f"the configuration was changed during a reload: {mismatch}")
         return mismatch
 
 
