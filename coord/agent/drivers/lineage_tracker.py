@@ -13,7 +13,7 @@ from coord.agent.drivers.lineage import Acks, Action, Candidate, Decision, Recor
 from coord.agent.drivers.settings import Database, SynchronousMode
 from coord.agent.drivers.sync_state import GroupState, SyncState
 from coord.errors import Conflict, CoordError
-from coord.ports import Clock
+from coord.ports import Clock, MemberMs
 
 log = logging.getLogger("coord.agent")
 
@@ -60,13 +60,13 @@ class LineageTracker:
         self._read_peer = read_peer
         self._target: History | None = None
         self._compared = False
-        self._answers: dict[str, tuple[History, int, int]] = {}
+        self._answers: dict[str, tuple[History, int, MemberMs]] = {}
         """Member -> its last answer, the recorded term then, and the time."""
         self._writing = asyncio.Lock()
         self._slot, self._data = 0, ""
         self._record = Record()
         self._written: Record | None = None
-        self._written_ms = 0
+        self._written_ms = MemberMs(0)
 
     async def creation_objection(self) -> str:
         """For an empty member of a group without a recorded database: why it must not create one.
@@ -176,11 +176,11 @@ class LineageTracker:
         required = me.synchronous_mode == SynchronousMode.STRICT and not me.forced
         # One that has just refused the role is restarting its server.
         expected = {m.member for m in members if m.progress and term and not group_state.data}
-        until_ms = self._clock.member_ms() + RESTART_MS
+        until_ms = self._clock.node_ms() + RESTART_MS
 
         async def poll_peer(member: str) -> None:
             while (history := await self._read_history(member, group_state)) is None:
-                if member not in expected or self._clock.member_ms() >= until_ms:
+                if member not in expected or self._clock.node_ms() >= until_ms:
                     return
                 await asyncio.sleep(OPTIONAL_PEER_S)
             peers[member] = history

@@ -69,14 +69,14 @@ def poll_until_compared(cluster: ClusterClient, wait_ms: int) -> "Verification":
     """Raises Unavailable if no node answers once `wait_ms` have passed."""
     verification = Verification()
     clock = SystemClock()
-    deadline_ms = clock.member_ms() + wait_ms
+    deadline_ms = clock.node_ms() + wait_ms
     request = admin_pb2.GetStatusRequest(compare_state=True)
     answers, announced = 0, False
     while True:
         try:
             verification.add_status(cluster.call(request, admin_pb2.GetStatusResponse))
         except Unavailable as error:
-            if clock.member_ms() >= deadline_ms:
+            if clock.node_ms() >= deadline_ms:
                 raise
             if not announced:
                 click.echo(wrap(f"Waiting: {printable(error.message)}", err=True), err=True)
@@ -86,7 +86,7 @@ def poll_until_compared(cluster: ClusterClient, wait_ms: int) -> "Verification":
             missing = verification.not_compared - (set() if wait_ms else verification.unreachable)
             if verification.violations or not (missing or verification.stale):
                 return verification
-            if answers >= MIN_POLLS and clock.member_ms() >= deadline_ms:
+            if answers >= MIN_POLLS and clock.node_ms() >= deadline_ms:
                 return verification
         cluster.run(asyncio.sleep(POLL_INTERVAL_S))
 

@@ -15,6 +15,7 @@ from coord.engine.storage.journal import Journal
 from coord.errors import CoordError, StorageError
 from coord.node.replica import Replica, SnapshotJob
 from coord.node.waiters import Waiters
+from coord.ports import NodeMs
 from coord.sim.cluster.checked_planner import CheckedPlanner
 from coord.sim.cluster.identity import ACTIVE, SPARE, SimIdentity
 from coord.sim.env.clock import MS, SECOND, MachineClock, World
@@ -316,7 +317,7 @@ class SimNode:
         if self._idle_since_ms >= 0:
             now_ms, tick_ms = self.clock.node_ms(), self.replica.leases.tick_ms()
             for at_ms in range(self._idle_since_ms + tick_ms, now_ms + 1, tick_ms):
-                self.replica.leases.read(at_ms)
+                self.replica.leases.read(NodeMs(at_ms))
             self._idle_since_ms = -1
 
     def _check_busy_loop(self) -> None:

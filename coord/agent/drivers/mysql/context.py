@@ -41,7 +41,7 @@ class Context:
         self.control = control
         self.server = control.server
         self.settings = control.server.settings
-        self.now = clock.member_ms
+        self.now = clock.node_ms
         self.restart = restart
         self.sync_state = SyncState(identity, clock, session)
         self.tracker = LineageTracker(

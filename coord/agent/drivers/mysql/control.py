@@ -169,9 +169,9 @@ class Control(ABC):
     async def fetch(self, endpoint: str, target: History) -> None:
         """Receive `target` from another standby. Discards the relay log."""
         await self.change_source(endpoint)
-        last, moved_ms = None, self._clock.member_ms()
+        last, moved_ms = None, self._clock.node_ms()
         while not ((state := await self.read()).history or state.applied).contains(target):
-            replica, now = state.replica, self._clock.member_ms()
+            replica, now = state.replica, self._clock.node_ms()
             if replica is None or not replica.running or now - moved_ms > NO_SOURCE_MS:
                 cause = replica and (replica.apply_error or replica.receive_error)
                 raise Unavailable(

@@ -15,6 +15,7 @@ from typing import Final
 from coord.agent.drivers.history import History
 from coord.agent.drivers.mysql.state import ServerState
 from coord.agent.drivers.settings import SynchronousMode
+from coord.ports import NodeMs
 
 STALL_MS: Final = 1000
 """With `on`, how long commits wait without any acknowledgement."""
@@ -29,7 +30,7 @@ def eligible(synchronous_mode: SynchronousMode, standby: ServerState) -> bool:
 
 class Promotable:
     def __init__(
-        self, synchronous_mode: SynchronousMode, address: str, listed: Iterable[str], now: int
+        self, synchronous_mode: SynchronousMode, address: str, listed: Iterable[str], now: NodeMs
     ) -> None:
         """`address`: the primary's."""
         self._synchronous_mode = synchronous_mode
@@ -44,7 +45,7 @@ class Promotable:
         return tuple(sorted(self._seen_ms))
 
     def update(
-        self, now: int, primary: ServerState, standbys: Mapping[str, ServerState | None]
+        self, now: NodeMs, primary: ServerState, standbys: Mapping[str, ServerState | None]
     ) -> tuple[str, ...]:
         """`standbys`: all other members; None for those without a new answer."""
         seen = {name: at for name, at in self._seen_ms.items() if name in standbys}

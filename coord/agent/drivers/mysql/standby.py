@@ -20,6 +20,7 @@ from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import StorageError, Unavailable
+from coord.ports import NodeMs
 
 log = logging.getLogger("coord.agent")
 
@@ -48,15 +49,15 @@ class Standby:
         """The term in which replication was last started."""
         self._listed = False
         self._lag: int | None = None
-        self._joining_until = 0
-        self._retry_at = 0
+        self._joining_until = NodeMs(0)
+        self._retry_at = NodeMs(0)
         self._retried = False
         """Replication has been restarted since it last worked."""
         self._recovered = False
         self._relay_log_error = ""
         self._waiting = ""
         """Why replication has not been started."""
-        self._answered_ms: int | None = None
+        self._answered_ms: NodeMs | None = None
         """When a node last answered."""
         self._changing = asyncio.Lock()
         """Held while replication is started or stopped."""
@@ -275,7 +276,7 @@ class Standby:
     def _started(self, source: Source) -> None:
         if not self.following.is_set():
             self._joining_until = self._context.now() + JOIN_MS
-        self._term, self._retried, self._retry_at = source.term, False, 0
+        self._term, self._retried, self._retry_at = source.term, False, NodeMs(0)
         self._relay_log_error, self.credentials_changed = "", False
         self._context.server.mark(BEHIND)
         self._context.server.mark(CLOSED, on=False)

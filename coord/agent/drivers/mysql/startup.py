@@ -10,6 +10,7 @@ from coord.agent.drivers.mysql.context import Context
 from coord.agent.drivers.mysql.semisync_server import DIVERGED, EMPTY
 from coord.agent.drivers.sync_state import GroupState
 from coord.errors import CoordError, OutcomeUnknown, StorageError, Unavailable
+from coord.ports import NodeMs
 
 log = logging.getLogger("coord.agent")
 
@@ -28,7 +29,7 @@ class Startup:
         """Not stored: after a failure or a crash the copy is compared with the primary again."""
         self._failure = ""
         self._backoff_ms = FIRST_BACKOFF_MS
-        self._retry_at = 0
+        self._retry_at = NodeMs(0)
 
     def request_clone(self, decision: Decision) -> None:
         context = self._context

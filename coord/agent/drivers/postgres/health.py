@@ -9,7 +9,7 @@ from typing import Final
 from coord.agent.drivers.postgres.server import PID_FILE, Server
 from coord.agent.drivers.postgres.session import Session
 from coord.errors import CoordError
-from coord.ports import Clock
+from coord.ports import Clock, NodeMs
 
 log = logging.getLogger("coord.agent")
 
@@ -40,7 +40,7 @@ class HealthCheck:
         """It has started but fails every login, so the role moves before the start timeout."""
         self._server = server
         self._clock = clock
-        self._refusing_since_ms: int | None = None
+        self._refusing_since_ms: NodeMs | None = None
         self._was_ready = was_ready
         self._recovery = RecoveryProgress(server.data)
 
@@ -73,7 +73,7 @@ class HealthCheck:
     def _note_startup_failure(self, error: str) -> None:
         if "FATAL" not in error or NOT_OPEN in error:
             return
-        now, since = self._clock.member_ms(), self._refusing_since_ms
+        now, since = self._clock.node_ms(), self._refusing_since_ms
         if since is None or now - since >= UNUSABLE_MS:
             self._refusing_since_ms = now
             recovers = self._recovery.advanced()  # NOT_OPEN may have been translated.

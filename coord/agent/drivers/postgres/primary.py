@@ -57,7 +57,7 @@ class Primary(Monitor):
     ) -> None:
         """Records this copy as the primary's. `runs`: it already accepts writes."""
         replaces = group_state.data if group_state.data != data else ""
-        now = self._context.clock.member_ms()
+        now = self._context.clock.node_ms()
         promotable = self._sync.inherit(now, () if replaces else group_state.promotable)
         await self._context.lineage.open(
             self._slot, self.term, data, own, promotable=promotable, replaces=replaces
@@ -170,7 +170,7 @@ class Primary(Monitor):
 
     async def _update_lists(self, position: int, streaming: dict[str, int]) -> None:
         sync, clock = self._sync, self._context.clock
-        now = clock.member_ms()
+        now = clock.node_ms()
         while step := sync.next(now, position, streaming):
             if isinstance(step, SetPromotable) and self._context.sync_state.failsafe.offline:
                 return  # The list is frozen, and commits keep waiting for all of it.
@@ -189,7 +189,7 @@ class Primary(Monitor):
                     await self.apply_settings(members)
                     sync.done(step)
                     log.info("synchronous standbys: %s", ", ".join(members) or "none")
-                    now = clock.member_ms()
+                    now = clock.node_ms()
 
     async def _record(self, state: ServerState, streaming: dict[str, int]) -> None:
         confirmed = min([state.applied_lsn, *(streaming.get(one, 0) for one in self._sync.awaited)])

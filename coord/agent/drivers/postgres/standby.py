@@ -18,6 +18,7 @@ from coord.agent.drivers.settings import SynchronousMode
 from coord.agent.drivers.sync_state import GroupState
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.errors import CoordError
+from coord.ports import NodeMs
 
 log = logging.getLogger("coord.agent")
 
@@ -52,7 +53,7 @@ class Upstream:
     state: ServerState
     synchronous: bool
     lag_ms: int | None
-    at_ms: int
+    at_ms: NodeMs
 
 
 class Standby(Monitor):
@@ -68,7 +69,7 @@ class Standby(Monitor):
         self._remote = Session(context.server)
         self._last_primary = Session(context.server)
         self._sessions = [self.session, self._remote, self._last_primary]
-        self._answered_ms: int | None = None
+        self._answered_ms: NodeMs | None = None
         """When a node last named the primary."""
         self._context = context
         self._server = context.server
@@ -82,10 +83,10 @@ class Standby(Monitor):
         """Why it cannot catch up, where only the operator can decide what to do."""
         self._starved_at: int | None = None
         self._applied: int | None = None
-        self._advanced_ms: int | None = None
-        self._slots_due_ms = 0
+        self._advanced_ms: NodeMs | None = None
+        self._slots_due_ms = NodeMs(0)
         self._recovery = RecoveryProgress(context.server.data)
-        self._recovered_ms = context.clock.member_ms()
+        self._recovered_ms = context.clock.node_ms()
         self._objection = ""
 
     def start(self) -> None:
@@ -154,7 +155,7 @@ class Standby(Monitor):
             self._context.restart(reason)
 
     def _check_recovery(self) -> None:
-        now = self._context.clock.member_ms()
+        now = self._context.clock.node_ms()
         if self._recovery.advanced() or not self._recovery.in_replay:
             self._recovered_ms = now
         self.stalled = now - self._recovered_ms > STALLED_MS
@@ -185,7 +186,7 @@ class Standby(Monitor):
             await self.follow(self._address)
 
     def _report(self, own: ServerState) -> None:
-        now, upstream = self._context.clock.member_ms(), self._upstream
+        now, upstream = self._context.clock.node_ms(), self._upstream
         if own.streaming or (own.waits_for_wal and not own.has_archive):
             self._advanced_ms = None
         elif self._applied is not None and own.applied_lsn > self._applied:
@@ -201,7 +202,7 @@ class Standby(Monitor):
             state=state, sync=sync, timeline=own.timeline, lag=lag, lag_ms=lag_ms, detail=detail
         )
 
-    def _classify(self, own: ServerState, now: int) -> tuple[ReplicationState, str]:
+    def _classify(self, own: ServerState, now: NodeMs) -> tuple[ReplicationState, str]:
         if own.paused:
             return ReplicationState.STOPPED, "replay is paused; run: SELECT pg_wal_replay_resume()"
         if self._mismatch or self._blocked:
@@ -220,7 +221,7 @@ class Standby(Monitor):
         """In failsafe mode the primary continues without nodes. This keeps lag and sync state
         known, and releases the WAL that this server retains for other members."""
         context, failsafe = self._context, self._context.sync_state.failsafe
-        now, primary = context.clock.member_ms(), failsafe.primary
+        now, primary = context.clock.node_ms(), failsafe.primary
         answered = self._answered_ms is not None and now - self._answered_ms < UNANSWERED_MS
         other = primary is not None and primary.member != context.identity.id
         if primary is None or not other or not failsafe.enabled or answered or self.candidate:
@@ -244,7 +245,7 @@ class Standby(Monitor):
             self._restart(reason)
             return None
         owner = await context.sync_state.client.primary(context.identity.group)
-        self._answered_ms = context.clock.member_ms()
+        self._answered_ms = context.clock.node_ms()
         if owner is not None and owner.member == context.identity.id:
             if self.stalled and self._server.marked(REWIND):
                 self._restart("it cannot open read-only")
@@ -292,7 +293,7 @@ class Standby(Monitor):
         if state.in_recovery:
             return None
         synchronous, lag_ms = sender[0] if sender else (False, None)
-        return Upstream(state, synchronous, lag_ms, self._context.clock.member_ms())
+        return Upstream(state, synchronous, lag_ms, self._context.clock.node_ms())
 
     async def _find_objection(self, group_state: GroupState) -> str:
         context = self._context
@@ -355,7 +356,7 @@ class Standby(Monitor):
 
     async def _maintain_slots(self, own: ServerState) -> None:
         server, context, address = self._server, self._context, self._remote.address
-        now = context.clock.member_ms()
+        now = context.clock.node_ms()
         if now < self._slots_due_ms:
             return
         self._slots_due_ms = now + SLOTS_CYCLE_MS

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from coord.agent.drivers.settings import SynchronousMode
+from coord.ports import NodeMs
 
 RECONNECT_MS: Final = 1000
 """How long a standby may be disconnected, for example to follow a new primary."""
@@ -64,13 +65,13 @@ class SyncStandbys:
     """A write with an unknown outcome."""
     _bypassed: set[str] = field(default_factory=set)
     """Promotable standbys that some commit may not have waited for."""
-    _seen_ms: dict[str, int] = field(default_factory=dict)
-    _advanced: dict[str, tuple[int, int]] = field(default_factory=dict)
+    _seen_ms: dict[str, NodeMs] = field(default_factory=dict)
+    _advanced: dict[str, tuple[int, NodeMs]] = field(default_factory=dict)
     """Connected standby -> its position, and when it last advanced or had everything."""
-    _targets: dict[str, tuple[int, int]] = field(default_factory=dict)
+    _targets: dict[str, tuple[NodeMs, int]] = field(default_factory=dict)
     """Joining standby -> since when commits wait for it, and what it must reach; -1: not set."""
 
-    def inherit(self, now: int, promotable: tuple[str, ...]) -> tuple[str, ...]:
+    def inherit(self, now: NodeMs, promotable: tuple[str, ...]) -> tuple[str, ...]:
         """Returns the new list, given the previous primary's. That primary is left out, because it
         will miss the new commits."""
         # If an operator chose a member outside the list, the others have to be rewound first.
@@ -103,7 +104,7 @@ class SyncStandbys:
         else:
             self.awaited, self.applied = step.members, True
 
-    def next(self, now: int, position: int, streaming: Mapping[str, int]) -> Step | None:
+    def next(self, now: NodeMs, position: int, streaming: Mapping[str, int]) -> Step | None:
         """`position` and `streaming`: the flush positions of the primary and of its standbys."""
         streaming = self._advancing(now, position, streaming)
         self._seen_ms.update(dict.fromkeys(streaming, now))
@@ -115,7 +116,9 @@ class SyncStandbys:
         self._bypassed.intersection_update(others)
         if self._bypassed or not self.promotable:
             return SetPromotable((self.me, *(one for one in others if one not in self._bypassed)))
-        present = tuple(one for one in others if now - self._seen_ms.get(one, 0) <= RECONNECT_MS)
+        present = tuple(
+            one for one in others if now - self._seen_ms.get(one, NodeMs(0)) <= RECONNECT_MS
+        )
         if present != others and (present or self.synchronous_mode == SynchronousMode.ON):
             return SetPromotable((self.me, *present))
         wanted = tuple(sorted({*others, *streaming}))
@@ -124,7 +127,9 @@ class SyncStandbys:
             return WaitFor(wanted)
         return self._admit(now, position, streaming)
 
-    def _advancing(self, now: int, position: int, streaming: Mapping[str, int]) -> dict[str, int]:
+    def _advancing(
+        self, now: NodeMs, position: int, streaming: Mapping[str, int]
+    ) -> dict[str, int]:
         last = self._advanced
         self._advanced = {
             one: last[one] if one in last and last[one][0] == at < position else (at, now)
@@ -132,14 +137,16 @@ class SyncStandbys:
         }
         return {one: at for one, (at, since) in self._advanced.items() if now - since <= STALLED_MS}
 
-    def _next_asynchronous(self, now: int) -> Step | None:
+    def _next_asynchronous(self, now: NodeMs) -> Step | None:
         recent = (one for one, at_ms in self._seen_ms.items() if now - at_ms <= LEFT_BEHIND_MS)
         promotable = (self.me, *sorted(recent))
         if set(promotable) != set(self.promotable):
             return SetPromotable(promotable)
         return WaitFor(()) if self.awaited or not self.applied else None
 
-    def _admit(self, now: int, position: int, streaming: Mapping[str, int]) -> SetPromotable | None:
+    def _admit(
+        self, now: NodeMs, position: int, streaming: Mapping[str, int]
+    ) -> SetPromotable | None:
         """A standby is promotable once it has all that was committed without waiting for it."""
         for one in self.awaited:
             if one in self.promotable:
