@@ -17,6 +17,8 @@ CPU_FILE = "/proc/cpuinfo"
 SECOND_NS = 1_000_000_000
 READ_EVERY_NS = 50_000_000
 """A reading leaves the guest, so it is too slow for every call of `is_primary`."""
+JUST_READ_NS = 500_000
+"""So that thousands of slots that are granted together share a few readings."""
 
 
 class HostClock:
@@ -75,25 +77,25 @@ class PauseMeter:
         self.clock = clock
         self.offset = clock.read()
         self._lost_ns = 0
-        self._due_ns = 0
+        self._read_at_ns = clock.boot_ns()
         self._lock = threading.RLock()  # A signal handler may interrupt a reading.
 
     def lost_ms(self) -> int:
-        if self.clock.boot_ns() >= self._due_ns:
-            with self._lock:
-                self._update()
+        if self.clock.boot_ns() - self._read_at_ns >= READ_EVERY_NS:
+            self.update()
         return self._lost_ns // 1_000_000
 
-    def _update(self) -> None:
-        """`offset` and `_due_ns` change last: whoever sees them also sees the loss."""
-        now_ns = self.clock.boot_ns()
-        if now_ns < self._due_ns:
-            return  # Another thread has just read it.
-        if reading := self.clock.read():
-            offset, lost_ns = (self.offset or reading).after(reading)
-            self._lost_ns += lost_ns
-            self.offset = offset
-        self._due_ns = now_ns + READ_EVERY_NS
+    def update(self) -> None:
+        """Reads the host clock, unless that has just been done."""
+        with self._lock:
+            now_ns = self.clock.boot_ns()
+            if now_ns - self._read_at_ns < JUST_READ_NS:
+                return
+            if reading := self.clock.read():
+                offset, lost_ns = (self.offset or reading).after(reading)
+                self._lost_ns += lost_ns
+                self.offset = offset  # After the loss, for threads that take no lock.
+            self._read_at_ns = now_ns
 
 
 class MemberClock(SystemClock):

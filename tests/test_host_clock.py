@@ -1,13 +1,16 @@
 """Measuring the pauses of a virtual machine, and choosing the clock that shows them."""
 
 import os
+from types import SimpleNamespace
 
 import pytest
 from mypy import api as mypy
 
 from coord import host_clock
+from coord.client.ownership import Ownership
 from coord.errors import InvalidArgument
 from coord.host_clock import HostClock, PauseMeter, member_clock
+from tests.client.trackers import primary
 
 MS = 1_000_000
 PHASES_MS = range(0, 1000, 70)
@@ -103,6 +106,16 @@ def test_frequent_callers_share_a_reading(failing):
     assert guest.readings == 20
 
 
+def test_a_grant_that_arrived_during_a_pause_is_not_started():
+    guest = Guest()
+    clock = SimpleNamespace(pauses=guest.meter, member_ms=guest.meter.lost_ms)
+    ownership = Ownership(primary(term=7), clock)
+    assert ownership.may_start(0, 7)
+    guest.boot_ns += MS
+    guest.pause(5000)
+    assert not ownership.may_start(0, 7)
+
+
 @pytest.fixture
 def machine(tmp_path, monkeypatch):
     """A guest with an RTC, in a directory."""
@@ -116,6 +129,7 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setattr(host_clock, "RTC_FILE", str(tmp_path / "rtc"))
     monkeypatch.setattr(host_clock, "CPU_FILE", str(tmp_path / "cpu"))
     monkeypatch.setattr(host_clock, "READ_EVERY_NS", 0)
+    monkeypatch.setattr(host_clock, "JUST_READ_NS", 0)
     monkeypatch.delenv("COORD_HOST_CLOCK", raising=False)
     forget()
     yield tmp_path

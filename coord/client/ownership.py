@@ -3,6 +3,7 @@
 import os
 
 from coord.client.session import LeaseTracker
+from coord.host_clock import PauseMeter
 from coord.ports import Clock
 
 
@@ -32,6 +33,14 @@ class Ownership:
         """Time until the lease ends if no further heartbeat is acknowledged; 0 once it has
         ended."""
         return max(0, self._tracker.authority.until_ms - self._clock.member_ms())
+
+    def may_start(self, slot: int, term: int) -> bool:
+        """As `term`, with a new reading of the host clock. A grant that arrived during a pause of
+        the machine is handled as soon as it resumes, before the next reading is due."""
+        pauses: PauseMeter | None = getattr(self._clock, "pauses", None)
+        if pauses is not None:
+            pauses.update()
+        return self.term(slot) == term
 
     def terms(self) -> dict[int, int]:
         """Slot -> term, for every slot that this process owns right now."""

@@ -17,6 +17,8 @@ from coord.system import steady_ns
 SET_TIMEOUT = 0xC0045706
 """WDIOC_SETTIMEOUT: takes seconds, and returns the timeout that the device has accepted."""
 TIMEOUT_S = 1
+SLOW_TIMER = 1.1
+"""`softdog` is a kernel timer, which runs up to a tenth slower while a time daemon slews it."""
 INTERVAL_MIN_MS = 10
 INTERVAL_MAX_MS = TIMEOUT_S * 1000 // 10
 """Leaves most of the timeout for a late write, however long the lease is."""
@@ -55,7 +57,7 @@ class Watchdog:
         left_ms = left_ns // 1_000_000 + margin_ms
         if self._file is None:
             self._open(left_ms)
-        if self._file is not None and left_ms >= self._timeout_ms:
+        if self._file is not None and left_ms >= self._timeout_ms * SLOW_TIMER:
             os.write(self._file, b"\0")
 
     def timeout_ms(self) -> list[int]:
@@ -74,9 +76,9 @@ class Watchdog:
             self._file = os.open(self._device, os.O_WRONLY | os.O_CLOEXEC)
             accepted = fcntl.ioctl(self._file, SET_TIMEOUT, struct.pack("i", TIMEOUT_S))
             self._timeout_ms = struct.unpack("i", accepted)[0] * 1000
-            if self._timeout_ms <= left_ms:
+            if self._timeout_ms * SLOW_TIMER <= left_ms:
                 return
-            reason = f"it takes {self._timeout_ms} ms to act, longer than the lease of {left_ms} ms"
+            reason = f"it takes {self._timeout_ms} ms to act, too long for a lease of {left_ms} ms"
         except OSError as error:
             reason = str(error)
         self.close()

@@ -34,7 +34,7 @@ def kill_at(lease_left_ms: int) -> tuple[int, int]:
 
 def test_it_is_fed_only_while_a_reset_would_precede_the_end_of_the_lease(device: Path) -> None:
     feeder = Watchdog(str(device))
-    for lease_left_ms in (3000, 1000, 999, 500):
+    for lease_left_ms in (3000, 1101, 1099, 1000, 500):
         feeder.feed(kill_at(lease_left_ms), MARGIN_MS, armed=True)
     assert device.read_bytes() == b"\0\0"
     assert feeder.timeout_ms() == [100]
