@@ -36,6 +36,7 @@ from coord.compat import NAMES as _ALIASES
 if TYPE_CHECKING:
     from coord import fencing, sync, testing
     from coord.client.aio import Client, Member
+    from coord.client.blocking_calls import run_blocking
     from coord.client.channel import Tls
     from coord.client.records import Change, Grant, MemberStatus, Primary
     from coord.client.shared_connection import SharedConnection
@@ -61,6 +62,7 @@ __all__ = [
     "Tenure",
     "Tls",
     "fencing",
+    "run_blocking",
     "slot_for",
     "sync",
     "testing",
@@ -78,6 +80,7 @@ _DEFINED_IN = {
     "SharedConnection": "coord.client.shared_connection",
     "SyncMode": "coord.core.replication",
     "Tls": "coord.client.channel",
+    "run_blocking": "coord.client.blocking_calls",
     "slot_for": "coord.core.keys",
 }
 _SUBMODULES = ("fencing", "sync", "testing")

@@ -57,9 +57,10 @@ class Member(MemberAliases):
       or raises, so keep it short. A running `on_promote` coroutine is cancelled first.
     - `on_at_risk`: the lease ends soon unless a heartbeat is acknowledged.
 
-    If a demotion takes more than 10 s (in a switchover, the group's `release_timeout`), the member
-    lets its lease run out, cancels the callback and rejoins. If the callback is still running 5 s
-    later, or blocks the event loop for 15 s beyond the lease, the process exits with status 70.
+    After a demotion, the member renews its lease while the work stops, up to the group's
+    `release_timeout`. Code that still runs then is cancelled again, and a second later the process
+    exits with status 70. That happens sooner if the lease would end first, or if the event loop is
+    blocked while the code runs. docs/sdk.md says which threads and processes count.
     """
 
     @accept_old_keywords
@@ -238,9 +239,10 @@ class Member(MemberAliases):
         or the member is closed. Both cancel the work and wait for it to end.
 
         The work starts after `on_promote` has returned. On demotion it is cancelled, and the slot
-        is released only after it has ended. It is also cancelled `stop_margin_ms` before the lease
-        ends (by default a quarter of the lease), and started again if the lease is renewed after
-        all. Cleanup that outlasts the lease is cancelled too.
+        is released only after it has ended, with the jobs, tasks, threads and processes that it has
+        started. It is also cancelled `stop_margin_ms` before the lease ends (by default a quarter
+        of the lease), and started again if the lease is renewed after all. Cleanup that outlasts
+        the lease is cancelled too. Pass blocking code to `coord.run_blocking`.
 
         If the work raises, the member logs that and steps down, as for `on_promote`. If it returns,
         the member stays primary. In both cases it starts again at the next promotion.

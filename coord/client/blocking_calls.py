@@ -1,26 +1,60 @@
 """Runs the application's blocking functions outside the event loop, on behalf of a coroutine.
 
 A thread cannot be cancelled. So the coroutine ends only when the function has returned, and the
-rules of `callbacks.py` for code that does not stop apply to the function too.
+rules of `overdue.py` for code that does not stop apply to the function too.
 """
 
 import asyncio
 import atexit
+import contextvars
 import inspect
-import os
 import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from functools import partial, wraps
 from queue import SimpleQueue
-from typing import NoReturn, TypeAlias
+from typing import NoReturn, TypeAlias, TypeVar, TypeVarTuple
 from weakref import WeakSet
 
 from coord.client.calls import check_callback, current_call
+from coord.client.watchdog import exit_with_children
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger, sdk_queue
 
 log = sdk_logger("coord.client.callbacks")
+
+Result = TypeVar("Result")
+Arguments = TypeVarTuple("Arguments")
+
+
+async def run_blocking(
+    function: Callable[[*Arguments, threading.Event], Result], /, *args: *Arguments
+) -> Result:
+    """Calls `function(*args, stop)` in a thread of the loop's default executor, and returns its
+    result.
+
+    If the caller is cancelled, `stop` is set, and the cancellation takes effect only when the
+    function has returned. So the caller's cleanup never runs beside the function.
+
+    >>> asyncio.run(coord.run_blocking(lambda a, b, stop: a + b, 1, 2))
+    3
+    """
+    check_blocking("the function", function, *["argument"] * len(args), "stop")
+    stop = threading.Event()
+    results: list[Result] = []
+    call = BlockingCall(lambda: results.append(function(*args, stop)))
+    execute = wraps(function)(lambda: call.execute(lambda _: None))
+
+    def cancel() -> None:
+        stop.set()
+        call.withdraw()
+
+    loop = asyncio.get_running_loop()
+    job = loop.run_in_executor(None, partial(contextvars.copy_context().run, execute))
+    job.add_done_callback(lambda _: call.withdraw())  # The executor may be shut down first.
+    await call.wait(cancel)
+    return results[0]
 
 
 def check_blocking(name: str, function: object, *parameters: str) -> None:
@@ -29,8 +63,8 @@ def check_blocking(name: str, function: object, *parameters: str) -> None:
         map(inspect.iscoroutinefunction, (function, type(function).__call__))
     ):
         raise InvalidArgument(
-            f"{name} is an `async def` function, but coord.sync has no event loop for it: pass a "
-            f"plain function, or use coord.Member"
+            f"{name} is an `async def` function, but it would run in a thread without an event "
+            f"loop: pass a plain function, or await it in the work of a coord.Member"
         )
     check_callback(name, function, *parameters)
 
@@ -150,4 +184,4 @@ def _exit_process(request: SystemExit) -> NoReturn:
         sdk_queue.flush()
     finally:
         code = request.code or 0
-        os._exit(code & 0xFF if isinstance(code, int) else 1)
+        exit_with_children(code & 0xFF if isinstance(code, int) else 1)

@@ -1,14 +1,16 @@
-"""Runs a member's callbacks and work in order for each slot, and ends those that do not stop."""
+"""Runs a member's callbacks and work in order for each slot, and waits until they have stopped."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeAlias
 
+from coord.client import tracking
+from coord.client.activity import Activity
 from coord.client.calls import Call, current_call
+from coord.client.overdue import OverdueCheck
 from coord.client.records import Grant
-from coord.client.watchdog import end_process, watchdog
+from coord.client.spawned import POLL_MS, Spawned
 from coord.logqueue import sdk_logger
 
 log = sdk_logger(__name__)
@@ -17,26 +19,12 @@ Callback: TypeAlias = Callable[[Grant], Awaitable[object] | object]
 
 SLOW_MS = 10_000
 """A callback that nothing has asked to stop is logged after this time, and keeps running."""
-CANCEL_TIMEOUT_MS = 5_000
-"""How long overdue code may take to end after its last cancellation. Then the process ends."""
-
-
-@dataclass(slots=True, eq=False)
-class _Activity:
-    """The application code that runs under one grant."""
-
-    grant: Grant
-    running: dict[Call, None] = field(default_factory=dict)
-    """The slot is not released before these calls have ended."""
-    ready: bool = False
-    """on_promote has returned."""
-    demoted: bool = False
-    on_demote_called: bool = False
-    timer: asyncio.TimerHandle | None = None
 
 
 class Callbacks:
-    """For each grant: on_promote, the work, cancellation of both, and last on_demote.
+    """For each grant: on_promote, the work, cancellation of both, on_demote, and last the wait
+    for what the first two have started. on_demote does not wait for that, because it may be what
+    stops it.
 
     Each step is started by the end of the previous one, not by a task, because applications may
     cancel all tasks.
@@ -48,15 +36,15 @@ class Callbacks:
         on_demote: Callback | None,
         on_at_risk: Callback | None,
         *,
-        lease_ms: Callable[[], int],
-        end_stuck: bool,
+        overdue: OverdueCheck,
+        track: bool,
         on_ready: Callable[[], None],
         on_failed: Callable[[Grant, str], None],
         on_stopped: Callable[[Grant], None],
     ) -> None:
         """`on_ready` is called when on_promote returns, `on_failed` when it or the work raises, and
-        `on_stopped` when on_demote returns or raises. Without `end_stuck`, code that does not stop
-        is only logged.
+        `on_stopped` when nothing runs under the grant any more. Without `track`, what the code
+        starts is not recorded.
 
         A call may be cancelled several times. One that stands for a thread must keep waiting for
         the thread, or the slot would be released while it works.
@@ -64,26 +52,33 @@ class Callbacks:
         self._on_promote = on_promote
         self._on_demote = on_demote
         self._on_at_risk = on_at_risk
-        self._lease_ms = lease_ms
-        self._end_stuck = end_stuck
+        self._overdue = overdue
+        self._track = track
         self._on_ready = on_ready
         self._on_failed = on_failed
         self._on_stopped = on_stopped
-        self._activities: dict[int, _Activity] = {}
+        self._activities: dict[int, Activity] = {}
         self._calls: dict[Call, asyncio.TimerHandle | None] = {}
         """All unfinished calls, some with the timer that logs them as slow."""
-        self._work: dict[Call, None] = {}
         self._at_risk: dict[int, Call] = {}
         self._notifying: dict[str, Callable[[], None] | None] = {}
         """The notifications that are running, each with the next one of its name."""
-        self._demotions_ended = 0
+        self._draining: dict[Activity, None] = {}
+        """Those whose calls have ended, but not everything that they started."""
         self._closed = False
 
     @property
     def caller(self) -> Call | None:
-        """The unfinished call of this member from which the current code was reached, if any."""
+        """The call of this member from which the current code was reached, if a release would wait
+        for that call or for something that it has started."""
         call = current_call.get()
-        return call if call in self._calls else None
+        if call is None or call in self._calls:
+            return call
+        if call.spawned is None or not call.spawned.running():
+            return None
+        return (
+            call if any(call.spawned in one.spawned for one in self._activities.values()) else None
+        )
 
     def is_starting(self, slot: int) -> bool:
         """Whether the current code belongs to the slot's on_promote or work."""
@@ -96,18 +91,16 @@ class Callbacks:
         return activity.grant if activity and activity.ready and not activity.demoted else None
 
     def promote(self, grant: Grant) -> None:
-        activity = self._activities[grant.slot] = _Activity(grant)
+        activity = self._activities[grant.slot] = Activity(grant)
         if self._on_promote is None:
             activity.ready = True
         else:
-            self._warn_if_slow(self._start(activity, "on_promote", self._on_promote))
+            spawned = Spawned(self._on_promote, is_work=False)
+            self._warn_if_slow(self._start(activity, "on_promote", self._on_promote, spawned))
 
-    def start_work(self, grant: Grant, work: Callback) -> Call:
+    def start_work(self, grant: Grant, work: Callback, spawned: Spawned) -> Call:
         """`grant` must be the slot's `ready_grant`."""
-        call = self._start(self._activities[grant.slot], "the work", work)
-        if not call.done:
-            self._work[call] = None
-        return call
+        return self._start(self._activities[grant.slot], "the work", work, spawned)
 
     def at_risk(self, grant: Grant) -> None:
         """Cancels the slot's previous on_at_risk, so that calls that hang do not accumulate."""
@@ -139,9 +132,9 @@ class Callbacks:
         call.start(callback, *args)
         self._warn_if_slow(call)
 
-    def demote(self, grant: Grant, timeout_ms: int) -> None:
+    def demote(self, grant: Grant) -> None:
         """Cancels on_promote and the work, and calls on_demote once they have ended. Skips
-        on_demote if the slot was never promoted. Heartbeats cease after `timeout_ms`."""
+        on_demote if the slot was never promoted."""
         activity = self._activities.get(grant.slot)
         if activity is None:
             self._on_stopped(grant)
@@ -149,35 +142,27 @@ class Callbacks:
         activity.grant, activity.demoted = grant, True
         for call in activity.running:
             call.cancel()
+        for spawned in activity.spawned:
+            spawned.prepare_stop()
+        self._overdue.demoted(activity)
         self._continue_demotion(activity)
-        if activity.running:
-            self._after(activity, timeout_ms, partial(self._report_overdue, activity, timeout_ms))
 
     def close(self) -> None:
-        """Cancels all calls. Work that outlasts the lease ends the process."""
+        """Cancels all calls. The watchdog goes on checking those that do not end."""
         self._closed = True
-        for activity in self._activities.values():
-            if activity.timer is not None:
-                activity.timer.cancel()
         for call in self._calls:
             call.cancel(again=True)
-        if self._work and self._end_stuck:
-            wait_s = (self._lease_ms() + CANCEL_TIMEOUT_MS) / 1000
-            asyncio.get_running_loop().call_later(wait_s, _exit_if_running, list(self._work))
+        self._overdue.close()
 
     def _new_call(self, name: str, on_done: Callable[[Call], None]) -> Call:
         def done(call: Call) -> None:
             if (timer := self._calls.pop(call)) is not None:
                 timer.cancel()
-            self._work.pop(call, None)
-            watchdog.forget(call)
             if not self._closed:
                 on_done(call)
 
         call = Call(name, done)
         self._calls[call] = None
-        if self._end_stuck:
-            watchdog.watch(call, self._lease_ms())
         return call
 
     def _warn_if_slow(self, call: Call) -> None:
@@ -186,13 +171,20 @@ class Callbacks:
                 SLOW_MS / 1000, log.warning, "%s is still running after %d ms", call.name, SLOW_MS
             )
 
-    def _start(self, activity: _Activity, name: str, callback: Callback) -> Call:
+    def _start(
+        self, activity: Activity, name: str, callback: Callback, spawned: Spawned | None = None
+    ) -> Call:
         call = self._new_call(f"{name} for {activity.grant}", partial(self._ended, activity, name))
+        if spawned is not None and self._track:
+            tracking.install(call.loop)
+            call.spawned = spawned
+            activity.add(spawned)
         activity.running[call] = None
+        self._overdue.started(activity)
         call.start(callback, activity.grant)
         return call
 
-    def _ended(self, activity: _Activity, name: str, call: Call) -> None:
+    def _ended(self, activity: Activity, name: str, call: Call) -> None:
         del activity.running[call]
         if activity.demoted:
             self._continue_demotion(activity)
@@ -202,50 +194,32 @@ class Callbacks:
             activity.ready = True
             self._on_ready()
 
-    def _continue_demotion(self, activity: _Activity) -> None:
+    def _continue_demotion(self, activity: Activity) -> None:
         if activity.running:
             return
         if self._on_demote is not None and not activity.on_demote_called:
             activity.on_demote_called = True
             self._start(activity, "on_demote", self._on_demote)
             return
-        if activity.timer is not None:
-            activity.timer.cancel()
+        for spawned in activity.spawned:
+            spawned.stop()
+        self._release_if_stopped(activity)
+
+    def _release_if_stopped(self, activity: Activity) -> None:
+        if any(spawned.running() for spawned in activity.spawned):
+            if not self._draining:
+                asyncio.get_running_loop().call_later(POLL_MS / 1000, self._poll)
+            self._draining[activity] = None
+            return
         del self._activities[activity.grant.slot]
-        self._demotions_ended += 1
+        self._overdue.stopped(activity)
         self._on_stopped(activity.grant)
 
-    # Code that does not stop. Each step starts the next timer, so a paused process skips none.
-
-    def _after(self, activity: _Activity, wait_ms: int, then: Callable[[], None]) -> None:
-        activity.timer = asyncio.get_running_loop().call_later(wait_ms / 1000, then)
-
-    def _report_overdue(self, activity: _Activity, timeout_ms: int) -> None:
-        log.error(
-            "%s has not ended %d ms after the demotion; the member lets its lease run out",
-            " and ".join(call.name for call in activity.running),
-            timeout_ms,
-        )
-        if self._end_stuck:
-            # An earlier cancellation would release the slot sooner than the lease does.
-            self._after(activity, self._lease_ms(), partial(self._cancel_overdue, activity, [], 0))
-
-    def _cancel_overdue(self, activity: _Activity, cancelled: list[Call], ended: int) -> None:
-        # While other demotions end, this one may only be waiting for the thread that they share.
-        if ended == self._demotions_ended:
-            _exit_if_running(cancelled)
-        calls = list(activity.running)
-        for call in calls:
-            log.error("%s is still running and is cancelled", call.name)
-            call.cancel(again=True)
-        check = partial(self._cancel_overdue, activity, calls, self._demotions_ended)
-        self._after(activity, CANCEL_TIMEOUT_MS, check)
-
-
-def _exit_if_running(calls: list[Call]) -> None:
-    for call in calls:
-        if not call.done:
-            end_process(f"{call.name} does not end although it was cancelled")
+    def _poll(self) -> None:
+        draining, self._draining = self._draining, {}
+        if not self._closed:
+            for activity in draining:
+                self._release_if_stopped(activity)
 
 
 def _ignore(call: Call) -> None:

@@ -6,6 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 
+from coord.client.spawned import Spawned
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 
@@ -47,6 +48,8 @@ class Call:
         self.failure = ""
         """The exception that ended the call, unless it was the requested cancellation."""
         self.cancel_requested = False
+        self.spawned: Spawned | None = None
+        """What the code has started, if that is recorded."""
         self._on_done = on_done
         self._calling = False
         self._task: asyncio.Task[BaseException | None] | None = None
@@ -78,6 +81,8 @@ class Call:
     def cancel(self, *, again: bool = False) -> None:
         """Cancels the task after its first step. Only `again` interrupts its cleanup."""
         if self._task is not None and not self.done and (again or not self.cancel_requested):
+            if self.spawned is not None:
+                self.spawned.prepare_stop()
             self.cancel_requested = True
             self.loop.call_soon(self._task.cancel)
 

@@ -8,6 +8,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import groupby
 from typing import assert_never
 
@@ -17,17 +18,18 @@ from coord.api.v1 import member_pb2
 from coord.client import drill
 from coord.client.backoff import PromotionBackoff
 from coord.client.callbacks import Callback, Callbacks
+from coord.client.calls import Call
 from coord.client.failsafe.addresses import Addresses
 from coord.client.failsafe.driver import FailsafeDriver
 from coord.client.failsafe.messages import report_to_proto, view_from_proto
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.handoff import HandoffTracker
+from coord.client.overdue import OverdueCheck
 from coord.client.ownership import Ownership
 from coord.client.predecessor import Predecessor, observe
 from coord.client.records import Grant, Primary, primary_from_proto
 from coord.client.registration import Registration
 from coord.client.session import (
-    STOP_TIMEOUT_MS,
     Action,
     Demote,
     LeaseTracker,
@@ -102,12 +104,15 @@ class SessionDriver:
         self.ownership = Ownership(self._tracker, pool.clock)
         self._under_agent = isinstance(tracker, HandoffTracker)
         """The agent repeats refused joins itself, and its guardian ends work that does not stop."""
+        self._end_stuck = end_stuck_callbacks and not self._under_agent
         self.callbacks = Callbacks(
             on_promote,
             on_demote,
             on_at_risk,
-            lease_ms=lambda: self._tracker.lease_ms,
-            end_stuck=end_stuck_callbacks and not self._under_agent,
+            overdue=OverdueCheck(
+                self.ownership, self._now, lambda: self.release_timeout_ms, enabled=self._end_stuck
+            ),
+            track=not self._under_agent,
             on_ready=self._notify_waiters,
             on_failed=self._work_failed,
             on_stopped=self._stopped,
@@ -152,6 +157,10 @@ class SessionDriver:
         self._first_open = True
         self._open_timeouts = 0
         """Consecutive nodes that did not open a session in time."""
+
+    @property
+    def release_timeout_ms(self) -> int:
+        return self._tracker.release_timeout_ms
 
     # Lifecycle.
 
@@ -216,8 +225,7 @@ class SessionDriver:
         self.leaving = True
         self._notify_waiters()
         self._run_actions(self._tracker.leave(self._now()))
-        # Heartbeats continue while the work stops.
-        if not await self.until(lambda: not self._tracker.stopping, STOP_TIMEOUT_MS):
+        if not await self._wait_until_stopped():
             log.error("work did not stop in time; its slots move when the lease ends")
             return
         confirmed = await self.until(lambda: self._pending_close is None, CLOSE_TIMEOUT_MS // 2)
@@ -226,6 +234,21 @@ class SessionDriver:
             confirmed = await self.until(lambda: self._pending_close is None, CLOSE_TIMEOUT_MS // 2)
         if confirmed and not self._first_open:
             self._registration.closed()
+
+    async def _wait_until_stopped(self) -> bool:
+        """Heartbeats continue meanwhile, up to the release timeout. Then this returns False, unless
+        the watchdog is going to end the process: the caller must not go on as if the work had
+        stopped."""
+        since = self._now()
+        while self._tracker.stopping:
+            left_ms = since + self.release_timeout_ms - self._now()
+            if left_ms <= 0 and not self._end_stuck:
+                return False
+            # At most a second at a time, because the group's timeout may change.
+            await self.until(
+                lambda: not self._tracker.stopping, None if self._end_stuck else min(left_ms, 1000)
+            )
+        return True
 
     async def close(self) -> None:
         if self.closed:
@@ -296,6 +319,17 @@ class SessionDriver:
             return condition()
         return True
 
+    async def wait_for_call(self, call: Call, timeout_ms: int) -> None:
+        """Like `Call.wait`, with the timeout on the member's clock."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as timeout:
+                at = self._now() + timeout_ms
+                timer = DeadlineTimer(self._pool.clock, at, lambda: timeout.reschedule(0))
+                try:
+                    await call.wait()
+                finally:
+                    timer.cancel()
+
     # Actions from the tracker.
 
     def _run_actions(self, actions: list[Action]) -> None:
@@ -346,9 +380,9 @@ class SessionDriver:
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     self.callbacks.promote(self._grant(slot, term))
                     self._notify_waiters()
-            case Demote(slot, term, why, timeout_ms):
+            case Demote(slot, term, why):
                 self._log(logging.INFO, "demoted: %s: %s", self._describe(slot, term), why)
-                self.callbacks.demote(self._grant(slot, term, why), timeout_ms)
+                self.callbacks.demote(self._grant(slot, term, why))
             case WarnAtRisk(left_ms):
                 why = f"no recent heartbeat was acknowledged; the lease ends in {left_ms} ms"
                 self._log(logging.WARNING, "at risk: %s: %s", self._name, why)
@@ -441,6 +475,8 @@ class SessionDriver:
                 self._notify_waiters()
             case "roles":
                 roles = response.roles
+                if roles.HasField("release_timeout") and roles.session_id == tracker.session:
+                    tracker.release_timeout_ms = _ms(roles.release_timeout)
                 owned = {entry.slot: entry.term for entry in roles.owned}
                 view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
                 actions = tracker.roles(now, roles.session_id, roles.index, owned, view)

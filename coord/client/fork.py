@@ -1,4 +1,4 @@
-"""Keeps a forked child away from its parent's gRPC state.
+"""Keeps a forked child away from its parent's gRPC state, event loop and signal handlers.
 
 gRPC's threads do not survive a fork, but its sockets and epoll instances do, and the parent still
 uses them. A call in the child would wait forever, and could consume the parent's events.
@@ -8,12 +8,15 @@ import asyncio
 import ctypes
 import gc
 import os
+import signal
 import sys
+import threading
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from coord.client.calls import current_call
 from coord.client.green_threads import require_native_threads
 from coord.errors import ConfigError
 from coord.system import monotonic_s, sleep
@@ -30,6 +33,13 @@ _users: WeakKeyDictionary[object, asyncio.AbstractEventLoop] = WeakKeyDictionary
 _may_stop = False
 _forking_loop: asyncio.AbstractEventLoop | None = None
 """The event loop of the thread that is forking, if members or clients run in it."""
+STOP_SIGNALS: dict[int, Any] = {
+    signal.SIGTERM: signal.SIG_DFL,
+    signal.SIGINT: signal.default_int_handler,
+}
+"""With the handlers that a new Python process has."""
+_forking = threading.local()
+"""`mask` is the signal mask to restore after the fork."""
 
 
 def is_inherited() -> bool:
@@ -69,6 +79,25 @@ def _before_fork() -> None:
     loop = asyncio._get_running_loop()
     _forking_loop = loop if loop is not None and loop in list(_users.values()) else None
     _check_grpc()
+    if (_users or current_call.get() is not None) and not is_inherited():
+        # A signal that is sent right after the fork has to wait until the child has its handlers.
+        _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+
+
+def _restore_signal_mask() -> None:
+    if (mask := vars(_forking).pop("mask", None)) is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _reset_signals() -> None:
+    """The parent's handlers would make `terminate()` do nothing in a child of the work. Handlers
+    that an event loop runs are of no use in any child, which would pass its signals to the parent's
+    loop through the wakeup descriptor."""
+    if signal.set_wakeup_fd(-1) != -1 or current_call.get() is not None:
+        for number, default in STOP_SIGNALS.items():
+            if callable(signal.getsignal(number)):
+                signal.signal(number, default)
 
 
 def _check_grpc() -> None:
@@ -102,6 +131,11 @@ def _after_fork_in_child() -> None:
         inherited += _disable(_forking_loop)
     if inherited:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))  # Never freed, even at exit.
+    if hasattr(_forking, "mask"):
+        try:
+            _reset_signals()
+        finally:
+            _restore_signal_mask()
 
 
 def _disable(loop: Any) -> set[asyncio.Task[Any]]:
@@ -121,4 +155,8 @@ def _discard(work: object) -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
+    os.register_at_fork(
+        before=_before_fork,
+        after_in_parent=_restore_signal_mask,
+        after_in_child=_after_fork_in_child,
+    )

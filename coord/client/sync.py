@@ -20,6 +20,7 @@ from coord.client.channel import Tls, Token
 from coord.client.loop_thread import LoopCalls
 from coord.client.records import Change, Grant, MemberStatus, Primary
 from coord.client.session import LeaseTracker
+from coord.client.spawned import package_of
 from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication
 from coord.errors import Unavailable
@@ -146,9 +147,10 @@ class Member(SyncMemberAliases):
         when the member is closed.
 
         `stop` is set where `coord.Member.run_while_primary` cancels: on demotion, and
-        `stop_margin_ms` before the lease ends. The work must then return, and a switchover waits
-        for that. If it raises, the member logs that and steps down. In the main thread, SystemExit
-        and KeyboardInterrupt reach the caller instead.
+        `stop_margin_ms` before the lease ends. The work must then return. A switchover or `close`
+        waits for that, and for the jobs, threads and processes that the work has started. If it
+        raises, the member logs that and steps down. In the main thread, SystemExit and
+        KeyboardInterrupt reach the caller instead.
         """
         check_blocking("work", work, "grant", "stop")
         queue: CallQueue = SimpleQueue()
@@ -167,6 +169,7 @@ class Member(SyncMemberAliases):
             finally:
                 stop.set()  # For threads that the work has started.
 
+        hand_to_caller.__module__ = package_of(work)  # It decides what counts as own code.
         running = self._started().submit(
             self._member.run_while_primary(hand_to_caller, slot, stop_margin_ms=stop_margin_ms)
         )

@@ -1,32 +1,41 @@
-"""Ends the process if application code blocks the event loop and does not return.
+"""Ends the process if application code would otherwise work beside the member's successor.
 
-A blocked loop runs no timers, so a thread checks the calls. It counts its own checks instead of
-reading a clock, so a pause of the whole process does not count.
+The code may block the event loop, so a thread does the checks. `overdue.py` has the rules.
 """
 
 import _thread
+import atexit
 import os
-import sys
 import threading
-import traceback
-from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import NoReturn
+from dataclasses import dataclass
+from typing import NoReturn, Protocol
 
-from coord.client.calls import Call
+from coord.client.processes import Process, descendants, kill_trees
 from coord.logqueue import sdk_logger, sdk_queue, stderr
+from coord.system import monotonic_s, sleep
 
 log = sdk_logger("coord.client.callbacks")
 
-CHECK_MS = 500
-BLOCKED_MAX_MS = 15_000
-"""How long a call may block the event loop beyond the lease."""
+CHECK_MS = 20
+"""The shortest time between two checks."""
+ELAPSED_MAX_MS = 100
+"""At most this much of the time between two checks is counted, so that a pause of the whole process
+does not use up the time that the code has to react."""
 EXIT_STATUS = 70
 """EX_SOFTWARE in sysexits.h."""
 
 
-def end_process(reason: str) -> NoReturn:
-    """Exits without cleanup, which would wait for the code that is stuck."""
+class Watched(Protocol):
+    def check(self, elapsed_ms: int) -> int | None:
+        """Called in the watchdog's thread. Returns the time until the next check, or None if there
+        is nothing to watch any more."""
+
+    def processes(self) -> list[Process]:
+        """The running processes that the work has started."""
+
+
+def end_process(reason: str, log_ms: int) -> NoReturn:
+    """Waits at most `log_ms` for the log."""
     try:
         log.critical(
             "%s; ending the process with status %d, because it may still be working as primary "
@@ -35,16 +44,25 @@ def end_process(reason: str) -> NoReturn:
             EXIT_STATUS,
         )
         for queue in (sdk_queue, stderr.queue):
-            queue.flush()
+            queue.flush(log_ms / 2000)
     finally:
-        os._exit(EXIT_STATUS)
+        exit_with_children(EXIT_STATUS)
+
+
+def exit_with_children(status: int) -> NoReturn:
+    """Exits without cleanup, which would wait for the code that is stuck. Any child process may be
+    working for that code, so all are killed."""
+    try:
+        kill_trees(descendants([os.getpid()]) + watchdog.processes())
+    finally:
+        os._exit(status)
 
 
 @dataclass(slots=True)
-class _Probe:
-    answered: threading.Event = field(default_factory=threading.Event)
-    waited_ms: int = 0
-    logged: bool = False
+class _Times:
+    checked_s: float
+    due_s: float = 0
+    requested: bool = False
 
 
 class Watchdog:
@@ -56,50 +74,53 @@ class Watchdog:
             os.register_at_fork(after_in_child=self._reset)
 
     def _reset(self) -> None:
-        self._lease_ms: dict[Call, int] = {}
+        self._watched: dict[Watched, _Times] = {}
+        self._changed = threading.Event()
         self._started = threading.Lock()
 
-    def watch(self, call: Call, lease_ms: int) -> None:
-        self._lease_ms[call] = lease_ms
+    def watch(self, watched: Watched) -> None:
+        """Checks it now, and from then on as it asks."""
+        self._watched.setdefault(watched, _Times(monotonic_s())).requested = True
+        self._changed.set()
         if self._started.acquire(blocking=False):
             try:
                 _thread.start_new_thread(self._run, ())  # Unlike Thread.start(), it never waits.
             except (RuntimeError, MemoryError):  # The next call tries again.
                 self._started.release()
 
-    def forget(self, call: Call) -> None:
-        self._lease_ms.pop(call, None)
+    def forget(self, watched: Watched) -> None:
+        self._watched.pop(watched, None)
+
+    def processes(self) -> list[Process]:
+        return [process for watched in self._watched.copy() for process in watched.processes()]
 
     def _run(self) -> None:
-        probes: dict[Call, _Probe] = {}
-        never_set = threading.Event()
-        while not never_set.wait(CHECK_MS / 1000):
-            probes = {
-                call: _check(call, lease_ms, probes.get(call))
-                for call, lease_ms in self._lease_ms.copy().items()
-                if call.executing
-            }
+        while True:
+            self._changed.clear()
+            due_s = self._check_all()
+            sleep(CHECK_MS / 1000)
+            self._changed.wait(None if due_s is None else due_s - monotonic_s())
 
-
-def _check(call: Call, lease_ms: int, probe: _Probe | None) -> _Probe:
-    if probe is None or probe.answered.is_set():
-        probe = _Probe()
-        with suppress(RuntimeError):  # The loop has just been closed.
-            call.loop.call_soon_threadsafe(probe.answered.set)
-        return probe
-    probe.waited_ms += CHECK_MS
-    blocked = f"{call.name} has blocked the event loop for {probe.waited_ms} ms"
-    if probe.waited_ms >= lease_ms + BLOCKED_MAX_MS:
-        end_process(blocked)
-    if probe.waited_ms >= lease_ms and not probe.logged:
-        probe.logged = True
-        frame = sys._current_frames().get(call.thread)
-        log.error(
-            "%s, so the lease has ended; move blocking code to a thread, or use coord.sync:\n%s",
-            blocked,
-            "".join(traceback.format_stack(frame, limit=8)).rstrip(),
-        )
-    return probe
+    def _check_all(self) -> float | None:
+        """Returns when the next check is due."""
+        now_s, all_watched = monotonic_s(), self._watched.copy()
+        for watched, times in all_watched.items():
+            if not times.requested and now_s < times.due_s:
+                continue
+            elapsed_ms = min(round((now_s - times.checked_s) * 1000), ELAPSED_MAX_MS)
+            times.requested, times.checked_s = False, now_s
+            try:
+                wait_ms = watched.check(elapsed_ms)
+            except Exception:  # The thread has to survive, for example a lack of memory.
+                log.exception("the check for code that does not stop failed")
+                wait_ms = ELAPSED_MAX_MS
+            if wait_ms is None:
+                self.forget(watched)
+            else:
+                times.due_s = now_s + wait_ms / 1000
+        return min((times.due_s for times in all_watched.values()), default=None)
 
 
 watchdog = Watchdog()
+# A program that exits without closing its members leaves nobody to stop these.
+atexit.register(lambda: kill_trees(watchdog.processes()))

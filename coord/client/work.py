@@ -9,7 +9,7 @@ from typing import TypeAlias
 from coord.client.calls import Call, check_callback
 from coord.client.driver import SessionDriver
 from coord.client.records import Grant
-from coord.client.session import STOP_TIMEOUT_MS
+from coord.client.spawned import POLL_MS, Spawned
 from coord.errors import InvalidArgument
 from coord.logqueue import sdk_logger
 
@@ -47,7 +47,9 @@ class WorkRunner:
             if driver.leaving:
                 return
             if (grant := self._startable_grant()) is not None:
-                await self._supervise(driver.callbacks.start_work(grant, self._call_work), grant)
+                spawned = Spawned(self._work, is_work=True)
+                call = driver.callbacks.start_work(grant, self._call_work, spawned)
+                await self._supervise(call, grant, spawned)
             if self._not_async:
                 raise InvalidArgument(
                     "work returned nothing to await: define it with `async def`, or use "
@@ -74,17 +76,21 @@ class WorkRunner:
         while inspect.isawaitable(result):
             result = await result
 
-    async def _supervise(self, call: Call, grant: Grant) -> None:
-        """Returns when the work has ended."""
+    async def _supervise(self, call: Call, grant: Grant, spawned: Spawned) -> None:
+        """Returns when the work has ended and may be started again."""
         try:
             while not call.done and (safe_ms := self._safe_ms()) > 0:
-                await call.wait(safe_ms)
+                await self._driver.wait_for_call(call, safe_ms)
             if not call.done and not call.cancel_requested:
                 log.warning("%s is cancelled, because the lease is about to end", call.name)
             await self._stop(call)
             await call.wait()
+            if call.cancel_requested:
+                await self._stop_spawned(grant, spawned)
         except asyncio.CancelledError:
             await self._stop(call)
+            if call.done and self._is_held(grant):
+                spawned.stop()
             raise
         if not call.cancel_requested:
             self._finished_term = grant.term
@@ -92,13 +98,13 @@ class WorkRunner:
                 log.info("%s has returned; it starts again at the next promotion", call.name)
 
     async def _stop(self, call: Call) -> None:
-        """Cancels the work and waits for it, at most for STOP_TIMEOUT_MS."""
+        """Cancels the work and waits for it, at most for the release timeout."""
         call.cancel()
         ownership = self._driver.ownership
         with suppress(TimeoutError):
-            async with asyncio.timeout(STOP_TIMEOUT_MS / 1000):
+            async with asyncio.timeout(self._driver.release_timeout_ms / 1000):
                 while not call.done and (left_ms := ownership.left_ms()) > 0:
-                    await call.wait(left_ms)
+                    await self._driver.wait_for_call(call, left_ms)
                 await call.wait(LATE_MS)
                 if not call.done:
                     # Libraries sometimes swallow a cancellation.
@@ -107,3 +113,18 @@ class WorkRunner:
                     await call.wait()
         if not call.done:  # The demotion ends it, or else the process.
             self._driver.fail_slot(self._slot, "the work did not stop")
+
+    async def _stop_spawned(self, grant: Grant, spawned: Spawned) -> None:
+        """Keeps the work from starting again beside what it has left running. After a demotion,
+        `Callbacks` does that."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._driver.release_timeout_ms / 1000):
+                while self._is_held(grant) and spawned.running():
+                    spawned.stop()
+                    await asyncio.sleep(POLL_MS / 1000)
+                return
+        if self._is_held(grant):
+            self._driver.fail_slot(self._slot, "the work did not stop")
+
+    def _is_held(self, grant: Grant) -> bool:
+        return self._driver.callbacks.ready_grant(self._slot) == grant

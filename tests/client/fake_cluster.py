@@ -64,6 +64,10 @@ class FakeCluster:
         self.lease_ms = lease_ms
         self.heartbeat_ms = heartbeat_ms
         self.slots = slots
+        self.release_timeout_ms: int | None = None
+        """None: not sent, as by the nodes of earlier releases."""
+        self.vacated_s: list[float] = []
+        """When slots became free for a successor, by `time.monotonic`."""
         self.index = 1
         self.terms = 0
         self.sessions: dict[bytes, Session] = {}
@@ -209,6 +213,7 @@ class FakeCluster:
     def vacate(self, slot: int) -> None:
         self.index += 1
         del self.owners[slot]
+        self.vacated_s.append(self._now())
 
     def grant(self, avoid: bytes = b"") -> None:
         live = list(self.sessions.values())
@@ -231,6 +236,8 @@ class FakeCluster:
             roles = member_pb2.Roles(
                 session_id=session.id, index=self.index, owned=owned, slots=self.slots_to_proto()
             )
+            if self.release_timeout_ms is not None:
+                roles.release_timeout.CopyFrom(duration(self.release_timeout_ms))
             self.streams[session.id].send(roles=roles)
 
     def redirect(self, node: "Node") -> None:

@@ -1,15 +1,13 @@
 """A member goes on, or its process ends, whatever its callbacks do."""
 
 import asyncio
-import contextlib
-import sys
 from functools import partial
 from itertools import pairwise
 
 import pytest
 
 import coord
-from coord.client import callbacks
+from coord.client import overdue
 from coord.client.records import HEALTH
 from coord.errors import InvalidArgument, Unavailable
 from tests.client.fake_cluster import TIMEOUT_S, FakeCluster
@@ -184,13 +182,12 @@ def test_a_callback_that_could_never_run_is_rejected(threaded_cluster, callback,
 
 @pytest.mark.parametrize("method", ["step_down", "close"])
 @pytest.mark.parametrize("callback", ["on_promote", "on_demote"])
-async def test_a_callback_may_step_down_or_close_its_own_member(callback, method, monkeypatch):
-    monkeypatch.setattr("coord.client.driver.STOP_TIMEOUT_MS", 2000 * TIMEOUT_S)
-
+async def test_a_callback_may_step_down_or_close_its_own_member(callback, method):
     async def call_own_member(grant):
         await asyncio.wait_for(getattr(member, method)(), 2 * TIMEOUT_S)
 
     async with FakeCluster(nodes=1) as cluster:
+        cluster.release_timeout_ms = 2000 * TIMEOUT_S
         member = member_of(cluster, **{callback: call_own_member})
         async with member:
             await cluster.until(lambda: cluster.terms)
@@ -219,80 +216,24 @@ async def test_other_callbacks_that_hang_are_logged_and_do_not_accumulate(caplog
         assert len(calls) == 2
 
 
-async def test_an_on_demote_that_hangs_is_cancelled_after_the_lease(caplog):
-    lease_left_ms = []
+async def test_an_on_demote_that_hangs_after_a_lost_lease_is_cancelled():
+    demotions = []
 
     async def hang_once(grant):
         try:
-            if not lease_left_ms:
+            if not demotions:
                 await asyncio.Event().wait()
         finally:
-            lease_left_ms.append(member.lease_left_ms())
+            demotions.append(grant.term)
 
-    async with (
-        FakeCluster(nodes=1, lease_ms=900) as cluster,
-        member_of(cluster, on_demote=hang_once) as member,
-    ):
-        first = await member.until_primary()
-        cluster.request_release(timeout_ms=100)
-        await cluster.until(lambda: (member.term() or 0) > first.term)
-        assert lease_left_ms == [0]
-        await cluster.until(lambda: "has not ended 100 ms after the demotion" in caplog.text)
-
-
-STUCK_PROGRAM = """
-import asyncio, contextlib, sys, time
-import coord
-from coord.client import callbacks, watchdog
-
-callbacks.CANCEL_TIMEOUT_MS = watchdog.BLOCKED_MAX_MS = watchdog.CHECK_MS = 100
-
-def blocks(grant):
-    time.sleep(600)
-
-async def blocks_later(grant):
-    await asyncio.sleep(0)
-    time.sleep(600)
-
-async def ignores_cancellation(grant):
-    while True:
-        with contextlib.suppress(asyncio.CancelledError):
-            await asyncio.sleep(600)
-
-async def main():
-    on_demote = globals()[sys.argv[1]]
-    async with coord.Member("payments", "a", endpoints=sys.argv[2:], on_demote=on_demote):
-        await asyncio.sleep(600)
-
-asyncio.run(main())
-"""
-
-
-@pytest.mark.parametrize(
-    ("callback", "reason"),
-    [
-        ("blocks", "has blocked the event loop"),
-        ("blocks_later", "has blocked the event loop"),
-        ("ignores_cancellation", "does not end although it was cancelled"),
-    ],
-)
-async def test_a_callback_that_cannot_be_ended_ends_the_process(callback, reason):
     async with FakeCluster(nodes=1, lease_ms=900) as cluster:
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", STUCK_PROGRAM, callback, *cluster.endpoints),
-            stderr=asyncio.subprocess.PIPE,
-        )
-        try:
-            await cluster.until(lambda: any(one.taken for one in cluster.sessions.values()))
-            cluster.request_release(timeout_ms=100)
-            _, log = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
-        finally:
-            if process.returncode is None:
-                process.kill()
-                await process.wait()
-        assert process.returncode == 70
-        assert reason in log.decode().splitlines()[-1]
-        assert not cluster.count("released")
+        cluster.release_timeout_ms = 100
+        async with member_of(cluster, on_demote=hang_once) as member:
+            first = await member.until_primary()
+            cluster.leaderless = True
+            await cluster.until(lambda: demotions)
+            cluster.leaderless = False
+            await cluster.until(lambda: (member.term() or 0) > first.term)
 
 
 # ---- start and close ----
@@ -343,35 +284,17 @@ async def test_a_client_can_be_started_and_closed():
 
 async def test_demotions_that_queue_behind_each_other_do_not_end_the_process(monkeypatch):
     """As in coord.sync, the callbacks run one at a time and cannot be cancelled."""
-    monkeypatch.setattr(callbacks, "CANCEL_TIMEOUT_MS", 200)
+    monkeypatch.setattr(overdue, "CANCEL_TIMEOUT_MS", 400)
     exits, stopped, turn = [], [], asyncio.Lock()
-    monkeypatch.setattr(callbacks, "end_process", exits.append)
-
-    async def stop_slowly():
-        async with turn:
-            await asyncio.sleep(0.02)
+    monkeypatch.setattr(overdue, "end_process", lambda reason, _: exits.append(reason))
 
     async def on_demote(grant):
-        stopping = asyncio.create_task(stop_slowly())
-        while not stopping.done():
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait([stopping])
+        async with turn:
+            await asyncio.sleep(0.02)
+            stopped.append(grant)
 
-    runner = callbacks.Callbacks(
-        None,
-        on_demote,
-        None,
-        lease_ms=lambda: 1,
-        end_stuck=True,
-        on_ready=lambda: None,
-        on_failed=lambda *_: None,
-        on_stopped=stopped.append,
-    )
-    grants = [coord.Grant(group="payments", slot=slot, term=1) for slot in range(30)]
-    for grant in grants:
-        runner.promote(grant)
-        runner.demote(grant, 1)
-    async with asyncio.timeout(TIMEOUT_S):
-        while len(stopped) < len(grants):  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
-    assert not exits
+    async with FakeCluster(nodes=1, slots=40) as cluster:
+        cluster.release_timeout_ms = 1
+        async with member_of(cluster, on_demote=on_demote) as member:
+            await member.until_primary(39)
+    assert (len(stopped), exits) == (40, [])

@@ -208,16 +208,12 @@ def test_a_coroutine_from_a_lambda_is_run(join):
     ids=["a callback exits", "a callback hangs", "the work exits"],
 )
 def test_the_process_ends(threaded_cluster, tmp_path, statement, status, message, released):
-    threaded_cluster.lease_ms = 1000 if status == 70 else 60_000
+    threaded_cluster.lease_ms = 60_000
+    threaded_cluster.release_timeout_ms = 100 if status == 70 else None
     source = f"""
         import sys, threading, time
-        from coord.client import callbacks
         from coord.sync import Member
 
-        if {status} == 70:
-            callbacks.CANCEL_TIMEOUT_MS = 100
-            demote = callbacks.Callbacks.demote
-            callbacks.Callbacks.demote = lambda self, grant, _: demote(self, grant, 100)
         with {statement} as member:
             if {status} == 70:
                 member.until_primary()
@@ -254,13 +250,12 @@ def test_the_release_waits_for_a_running_on_at_risk(threaded_cluster, join, thre
 
 
 def test_a_slow_on_demote_finishes_before_the_process_exits(threaded_cluster):
+    threaded_cluster.release_timeout_ms = 100
     source = """
 import sys, time
-from coord.client import driver
 from coord.sync import Member
 
-driver.STOP_TIMEOUT_MS = 100
-with Member("payments", "a", endpoints=sys.argv[1:],
+with Member("payments", "a", endpoints=sys.argv[1:], end_stuck_callbacks=False,
             on_demote=lambda _: (time.sleep(2), print("stopped"))) as member:
     member.until_primary()
 """

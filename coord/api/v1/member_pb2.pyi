@@ -168,20 +168,22 @@ class Ack(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class Roles(_message.Message):
-    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe")
+    __slots__ = ("session_id", "index", "owned", "slots", "mark", "failsafe", "release_timeout")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OWNED_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     MARK_FIELD_NUMBER: _ClassVar[int]
     FAILSAFE_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     index: int
     owned: _containers.RepeatedCompositeFieldContainer[SlotTerm]
     slots: _containers.RepeatedCompositeFieldContainer[_types_pb2.Slot]
     mark: int
     failsafe: _failsafe_pb2.FailsafeRoles
-    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ...) -> None: ...
+    release_timeout: _duration_pb2.Duration
+    def __init__(self, session_id: _Optional[bytes] = ..., index: _Optional[int] = ..., owned: _Optional[_Iterable[_Union[SlotTerm, _Mapping]]] = ..., slots: _Optional[_Iterable[_Union[_types_pb2.Slot, _Mapping]]] = ..., mark: _Optional[int] = ..., failsafe: _Optional[_Union[_failsafe_pb2.FailsafeRoles, _Mapping]] = ..., release_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ReleaseRequested(_message.Message):
     __slots__ = ("session_id", "slot_term", "timeout", "reason")

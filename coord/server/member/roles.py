@@ -44,6 +44,7 @@ class RoleEncoder:
             for number in slots.owned.get(session.handle, ()):
                 add(slot=number, term=group_slots[number].term)
             message.slots.extend(slots.public_slots)
+            message.release_timeout.CopyFrom(duration_to_proto(slots.group.spec.release_timeout_ms))
             if slots.group.failsafe is not None:
                 state = self._coordinator.state
                 message.failsafe.CopyFrom(failsafe.roles_to_proto(state, slots.group, session))

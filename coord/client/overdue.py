@@ -1,0 +1,194 @@
+"""Decides when application code has had its time to stop, and the process has to end.
+
+1. Code that still runs a release timeout after its demotion is cancelled again. If that does not
+   stop it within CANCEL_TIMEOUT_MS, the process ends.
+2. If the lease was valid at the demotion, the process ends at the latest when an eighth of the
+   lease is left, because the successor can start as soon as the lease has ended.
+3. The same bound applies while the event loop is blocked or closed and the code works, because then
+   nothing renews the lease, and nothing tells the code to stop.
+
+If the lease has run out for lack of acknowledgements, only rule 1 applies. Code that checks
+`is_primary`, or that on_demote stops, learns of the loss only at that moment. An earlier bound
+would end all such processes in every outage, when usually no successor can start. If the session
+turns out to have survived, rule 2 applies from then on.
+"""
+
+import asyncio
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import takewhile
+
+from coord.client.activity import Activity
+from coord.client.ownership import Ownership
+from coord.client.processes import Process
+from coord.client.watchdog import CHECK_MS, end_process, watchdog
+from coord.logqueue import sdk_logger
+from coord.ports import MemberMs
+
+log = sdk_logger("coord.client.callbacks")
+
+CANCEL_TIMEOUT_MS = 1_000
+REACTION_MS = 300
+"""The least time that rules 2 and 3 leave the code, also when the process resumes from a pause."""
+IDLE_MS = 500
+"""The longest time between two checks. The member's clock may jump."""
+LOG_MS = 200
+"""How long the exit waits for the log once the lease has ended."""
+NAMES_MAX = 5
+
+
+class OverdueCheck:
+    """One for each member. `check` and `processes` run in other threads, the rest in the loop."""
+
+    def __init__(
+        self,
+        ownership: Ownership,
+        now: Callable[[], MemberMs],
+        release_timeout_ms: Callable[[], int],
+        *,
+        enabled: bool,
+    ) -> None:
+        """`now` reads the member's clock."""
+        self._ownership = ownership
+        self._now = now
+        self._release_timeout_ms = release_timeout_ms
+        self._enabled = enabled
+        self._loop = asyncio.get_running_loop()
+        self._thread = threading.get_ident()
+        self._working: dict[Activity, None] = {}
+        self._stopping: dict[Activity, MemberMs] = {}
+        """With the time of the demotion, oldest first."""
+        self._cancelled: set[Activity] = set()
+        self._lease_lost = False
+        self._closed = False
+        self._overdue_ms = 0
+        """How long rule 1 has applied without any demotion ending."""
+        self._exposed_ms = 0
+        """How long rule 2 or 3 has applied in the second half of the lease."""
+        self._loop_answered = True
+
+    def started(self, activity: Activity) -> None:
+        if self._enabled and not activity.demoted:
+            self._working[activity] = None
+            watchdog.watch(self)
+
+    def demoted(self, activity: Activity) -> None:
+        if self._enabled:
+            self._lease_lost = self._ownership.left_ms() == 0
+            self._stopping[activity] = self._now()
+            self._working.pop(activity, None)
+            watchdog.watch(self)
+
+    def stopped(self, activity: Activity) -> None:
+        self._stopping.pop(activity, None)
+        self._cancelled.discard(activity)
+        self._overdue_ms = 0  # Others may only have been waiting for the thread that they share.
+        if not self._working and not self._stopping:
+            self._exposed_ms = 0
+            watchdog.forget(self)
+
+    def close(self) -> None:
+        self._closed = True
+
+    def processes(self) -> list[Process]:
+        activities = self._working | self._stopping
+        return [
+            process
+            for activity in activities
+            for spawned in activity.spawned
+            for process in spawned.processes()
+        ]
+
+    def check(self, elapsed_ms: int) -> int | None:
+        """See `watchdog.Watched`."""
+        if (self._closed or self._loop.is_closed()) and not self._describe(
+            self._working | self._stopping
+        ):
+            return None
+        stopping = self._stopping.copy()
+        self._check_release_timeout(stopping, elapsed_ms)
+        first_half_ms = self._ownership.left_ms() - self._ownership.lease_ms // 2
+        if first_half_ms > 0:
+            self._exposed_ms, self._lease_lost = 0, False
+        else:
+            self._check_lease(stopping, elapsed_ms)
+        return CHECK_MS if stopping else max(CHECK_MS, min(first_half_ms, IDLE_MS))
+
+    def _check_release_timeout(self, stopping: dict[Activity, MemberMs], elapsed_ms: int) -> None:
+        timeout_ms = self._release_timeout_ms()
+        due = self._now() - timeout_ms
+        overdue = list(takewhile(lambda activity: stopping[activity] <= due, stopping))
+        if not overdue:
+            self._overdue_ms = 0
+            return
+        self._cancel_again(overdue)
+        self._overdue_ms += elapsed_ms
+        if self._overdue_ms >= CANCEL_TIMEOUT_MS and (names := self._describe(overdue)):
+            self._end(f"{names} did not stop within the release timeout of {timeout_ms} ms")
+
+    def _check_lease(self, stopping: dict[Activity, MemberMs], elapsed_ms: int) -> None:
+        draining = bool(stopping) and not self._lease_lost
+        blocked = bool(self._working) and self._probe_loop()
+        if not draining and not blocked:
+            return
+        self._exposed_ms += elapsed_ms
+        left_ms, lease_ms = self._ownership.left_ms(), self._ownership.lease_ms
+        if draining and left_ms <= lease_ms // 4 and self._exposed_ms >= REACTION_MS // 2:
+            self._cancel_again(stopping)
+        if left_ms > lease_ms // 8 or self._exposed_ms < REACTION_MS:
+            return
+        if draining and (names := self._describe(stopping)):
+            self._end(f"{names} did not stop, and the lease is ending")
+        if blocked and (names := self._describe(self._working.copy(), active_only=True)):
+            frame = sys._current_frames().get(self._thread)
+            stack = "".join(traceback.format_stack(frame, limit=8)) if frame else ""
+            log.error("the event loop's thread is at:\n%s", stack.rstrip())
+            self._end(
+                f"the event loop is blocked or closed, so the lease is ending while {names} runs "
+                f"(move blocking code to coord.run_blocking, or use coord.sync)"
+            )
+
+    def _probe_loop(self) -> bool:
+        """Whether the event loop has not run since the previous call."""
+        if not self._loop_answered:
+            return True
+        self._loop_answered = False
+        self._call_in_loop(setattr, self, "_loop_answered", True)
+        return False
+
+    def _cancel_again(self, activities: Iterable[Activity]) -> None:
+        for activity in activities:
+            if activity not in self._cancelled and activity in self._stopping:
+                self._cancelled.add(activity)
+                self._call_in_loop(self._cancel, activity)
+
+    def _cancel(self, activity: Activity) -> None:
+        if names := self._describe([activity]):
+            log.error("%s has not stopped in time", names)
+        # A cancelled on_demote would end without having stopped the work. That is accepted only if
+        # the successor may have started anyway.
+        if self._lease_lost or not activity.on_demote_called:
+            for call in activity.running:
+                call.cancel(again=True)
+        for spawned in activity.spawned:
+            spawned.stop(again=True)
+
+    def _call_in_loop(self, function: Callable[..., object], *args: object) -> None:
+        with suppress(RuntimeError):  # The loop is closed.
+            self._loop.call_soon_threadsafe(function, *args)
+
+    def _describe(self, activities: Iterable[Activity], *, active_only: bool = False) -> str:
+        """Empty if nothing runs."""
+        active_only = active_only or not self._loop.is_running()
+        names: list[str] = []
+        for activity in activities:
+            names += activity.describe(active_only=active_only)
+            if len(names) > NAMES_MAX:
+                return f"{', '.join(names[:NAMES_MAX])} and more"
+        return " and ".join(names)
+
+    def _end(self, reason: str) -> None:
+        end_process(reason, self._ownership.left_ms() // 3 or LOG_MS)

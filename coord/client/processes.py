@@ -1,0 +1,73 @@
+"""Finds and kills child processes. It reads /proc, and finds none on systems without it."""
+
+import os
+import signal
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import NamedTuple
+
+
+class Process(NamedTuple):
+    pid: int
+    start_time: int
+    """Tells the process from a later one with the same PID."""
+
+    def is_running(self) -> bool:
+        return find(self.pid) == self
+
+
+def find(pid: int) -> Process | None:
+    """None if the process has exited, whether or not its parent has waited for it."""
+    status = _read_status(pid)
+    return None if status is None else status[0]
+
+
+def descendants(ancestors: Iterable[int]) -> list[Process]:
+    children: dict[int, list[Process]] = defaultdict(list)
+    with suppress(OSError):
+        for name in filter(str.isdecimal, os.listdir("/proc")):
+            if (status := _read_status(int(name))) is not None:
+                children[status[1]].append(status[0])
+    found: list[Process] = []
+    parents = list(ancestors)
+    while parents:
+        for child in children.pop(parents.pop(), ()):
+            found.append(child)
+            parents.append(child.pid)
+    return found
+
+
+def kill_trees(processes: Iterable[Process]) -> None:
+    """Kills the processes and their descendants. All are stopped first, because one that is killed
+    no longer shows which children it had."""
+    stopped: set[Process] = set()
+    found = {process for process in processes if process.is_running()}
+    while found:
+        stopped |= found
+        parents = [process.pid for process in found if _send(process, signal.SIGSTOP)]
+        found = set(descendants(parents)) - stopped
+    for process in stopped:
+        _send(process, signal.SIGKILL)
+
+
+def _send(process: Process, number: int) -> bool:
+    try:
+        os.kill(process.pid, number)
+    except OSError:  # It has exited, or belongs to another user.
+        return False
+    return True
+
+
+def _read_status(pid: int) -> tuple[Process, int] | None:
+    """A running process and its parent's PID. See proc_pid_stat(5)."""
+    try:
+        with open(f"/proc/{pid}/stat", "rb", buffering=0) as file:
+            fields = file.read().rpartition(b")")[2].split()
+        state, parent, threads, start_time = fields[0], fields[1], fields[17], fields[19]
+    except (OSError, IndexError):
+        return None
+    # The state is that of the first thread, which others may outlive.
+    if state in b"ZX" and int(threads) <= 1:
+        return None
+    return Process(pid, int(start_time)), int(parent)

@@ -1,0 +1,142 @@
+"""What one call of application code has started, and what may still be running after its end."""
+
+import asyncio
+import threading
+from concurrent.futures import Future
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeAlias
+
+from coord.client.processes import Process, descendants
+
+PRUNE_ABOVE = 64
+POLL_MS = 10
+"""How often to check whether everything has ended. Threads and processes do not report that."""
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A function that was passed to a pool of threads or processes."""
+
+    name: str
+    future: Future[Any]
+
+
+Item: TypeAlias = Job | asyncio.Task[Any] | threading.Thread | Process
+
+
+class Spawned:
+    """`tracking.py` adds to it. Any thread may add and read.
+
+    For the work, every item counts as running until it ends. on_promote may start things that are
+    meant to outlive the term, and on_demote decides which to stop. There, only jobs and cancelled
+    tasks count.
+    """
+
+    def __init__(self, function: object, *, is_work: bool) -> None:
+        self.package = package_of(function)
+        self.is_work = is_work
+        self._items: dict[Item, None] = {}
+        self._prune_above = PRUNE_ABOVE
+        self._shielded: set[Item] = set()
+        self._stopping = False
+
+    def add(self, item: Item) -> None:
+        self._items[item] = None
+        # At once where that is possible, because these hold their results.
+        if isinstance(item, Job):
+            item.future.add_done_callback(lambda _: self._items.pop(item, None))
+        elif isinstance(item, asyncio.Task):
+            item.add_done_callback(lambda _: self._items.pop(item, None))
+        elif len(self._items) > self._prune_above:
+            self._prune_above = PRUNE_ABOVE + 2 * len(self._prune())
+
+    def accepts_jobs(self) -> bool:
+        """After `stop`, a task that nothing waits for must not prolong the wait with new jobs."""
+        if not self._stopping or asyncio._get_running_loop() is None:
+            return True
+        task = asyncio.current_task()
+        return task is not None and task in self._items and self._counts(task)
+
+    def running(self) -> list[Item]:
+        return [item for item in self._prune() if self._counts(item)]
+
+    def active(self) -> list[Item]:
+        """What works at this instant, even if the event loop is blocked or closed."""
+        return [
+            item
+            for item in self._prune()
+            if not isinstance(item, asyncio.Task) or getattr(item.get_coro(), "cr_running", False)
+        ]
+
+    def processes(self) -> list[Process]:
+        return [item for item in self._prune() if isinstance(item, Process)]
+
+    def prepare_stop(self) -> None:
+        """Call it before the code is asked to stop. Its reaction hides which tasks were shielded,
+        and which children belonged to a shell that it terminates."""
+        self._shielded.update(filter(_is_shielded, self._prune()))
+        if parents := self.processes():
+            for process in descendants(parent.pid for parent in parents):
+                self.add(process)
+
+    def stop(self, *, again: bool = False) -> None:
+        """Cancels the work's tasks. Only `again` interrupts their cleanup, or a shielded one. Call
+        it in the event loop."""
+        if self._stopping and not again:
+            return
+        self._stopping = True
+        for item in self.running():
+            if isinstance(item, asyncio.Task) and (
+                again or not (item.cancelling() or item in self._shielded)
+            ):
+                item.cancel()
+
+    def _counts(self, item: Item) -> bool:
+        return self.is_work or not isinstance(item, asyncio.Task) or item.cancelling() > 0
+
+    def _prune(self) -> list[Item]:
+        for item in self._items.copy():
+            if _has_ended(item):
+                self._items.pop(item, None)
+        return list(self._items.copy())  # An item may have added another just before its end.
+
+
+def package_of(function: object) -> str:
+    """The top-level package that defines the function."""
+    while isinstance(function, partial):
+        function = function.func
+    return str(getattr(function, "__module__", "")).partition(".")[0]
+
+
+def describe(item: Item) -> str:
+    match item:
+        case Job():
+            return f"the job {item.name}"
+        case Process():
+            return f"process {item.pid}"
+        case threading.Thread():
+            return f"the thread {item.name}"
+        case _:
+            return f"the task {getattr(item.get_coro(), '__qualname__', item.get_name())}"
+
+
+def _has_ended(item: Item) -> bool:
+    match item:
+        case Job():
+            return item.future.done()
+        case Process():
+            return not item.is_running()
+        case threading.Thread():
+            return not item.is_alive()
+        case _:
+            return item.done()
+
+
+def _is_shielded(item: Item) -> bool:
+    """`asyncio.shield` leaves no mark on a task except its callback."""
+    callbacks = getattr(item, "_callbacks", None) if isinstance(item, asyncio.Task) else None
+    return any(
+        getattr(callback, "__qualname__", "").startswith("shield.")
+        for callback, _ in callbacks or ()
+    )

@@ -1,0 +1,175 @@
+"""Work that does not stop ends, with its process and children, before a successor can start."""
+
+import os
+import re
+import signal
+
+import pytest
+
+from coord.client import processes
+from tests.client.programs import Programs, wait_for
+
+PRELUDE = """
+import asyncio, contextlib, multiprocessing, os, signal, subprocess, sys, threading, time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+import coord, coord.sync
+
+def steps(*_):
+    while True:
+        os.write(1, f"step {os.getpid()} {time.monotonic()}\\n".encode())
+        time.sleep(0.02)
+
+def fork(target):
+    child = multiprocessing.get_context("fork").Process(target=target)
+    child.start()
+    return child
+
+def run(work=lambda _: asyncio.Event().wait(), **options):
+    async def main():
+        async with coord.Member("payments", "a", **options) as member:
+            loop = asyncio.get_running_loop()
+            loop.add_signal_handler(signal.SIGTERM, lambda: loop.create_task(member.close()))
+            await member.run_while_primary(work)
+    asyncio.run(main())
+
+def run_sync(work):
+    with coord.sync.Member("payments", "a") as member:
+        signal.signal(signal.SIGTERM, lambda *_: member.close())
+        member.run_while_primary(work)
+"""
+IN_THREAD = "run(lambda _: asyncio.to_thread(steps))"
+IN_PROCESS_POOL = "run(lambda _: asyncio.wrap_future(ProcessPoolExecutor(1).submit(steps)))"
+IN_CHILD = "run_sync(lambda grant, stop: fork(steps).join())"
+ON_DEMOTE_HANGS = """
+run(on_promote=lambda _: threading.Thread(target=steps).start(),
+    on_demote=lambda _: asyncio.Event().wait())
+"""
+BLOCKS_THE_LOOP = """
+async def blocking():
+    steps()
+run(lambda _: asyncio.gather(blocking()))
+"""
+LOOP_ENDS = """
+async def main():
+    member, pool = coord.Member("payments", "a"), ThreadPoolExecutor()
+    started = asyncio.Event()
+    async def work(grant):
+        started.set()
+        await asyncio.get_running_loop().run_in_executor(pool, steps)
+    await member.start()
+    running = asyncio.create_task(member.run_while_primary(work))
+    await started.wait()
+asyncio.run(main())
+"""
+
+
+@pytest.fixture
+def start(threaded_cluster, tmp_path):
+    with Programs(tmp_path, threaded_cluster.endpoints) as programs:
+        yield lambda source: programs.script(PRELUDE + source)
+
+
+def last_step_s(program):
+    """Once all processes that took steps have ended."""
+    pids = {int(pid) for pid in re.findall(r"^step (\d+)", program.output(), re.M)}
+    wait_for(lambda: not any(map(processes.find, pids)), program.output)
+    return max(map(float, re.findall(r"^step \d+ (\S+)", program.output(), re.M)))
+
+
+@pytest.mark.parametrize(
+    ("source", "named"),
+    [(IN_THREAD, "the job steps"), (IN_CHILD, "process"), (ON_DEMOTE_HANGS, "on_demote")],
+    ids=["thread", "child", "on_demote"],
+)
+def test_the_process_ends_after_the_release_timeout(threaded_cluster, start, source, named):
+    threaded_cluster.lease_ms, threaded_cluster.release_timeout_ms = 600_000, 100
+    program = start(source)
+    program.expect("step")
+    assert re.search(f"{named}.* release timeout of 100 ms", program.terminate(70))
+    assert last_step_s(program)
+    assert not threaded_cluster.vacated_s
+
+
+@pytest.mark.parametrize(
+    ("source", "reason"),
+    [
+        (IN_PROCESS_POOL, "did not stop, and the lease is ending"),
+        (BLOCKS_THE_LOOP, "the event loop is blocked or closed"),
+        (LOOP_ENDS, "the event loop is blocked or closed"),
+    ],
+    ids=["outage while draining", "blocked loop", "closed loop"],
+)
+def test_the_process_ends_before_the_lease(threaded_cluster, start, source, reason):
+    threaded_cluster.lease_ms = 2000
+    program = start(source)
+    program.expect("step")
+    if source is IN_PROCESS_POOL:
+        threaded_cluster.leaderless = True
+        program.process.terminate()
+    assert reason in program.finish(70)
+    threaded_cluster.leaderless = False
+    assert last_step_s(program) < wait_for(lambda: threaded_cluster.vacated_s)[0]
+
+
+def test_after_a_lost_lease_the_work_has_the_release_timeout_to_stop(threaded_cluster, start):
+    threaded_cluster.lease_ms = 900
+    program = start("""
+def work(grant, stop):
+    print("working")
+    stop.wait()
+    time.sleep(1)
+    print("stopped")
+run_sync(work)
+""")
+    program.expect("working")
+    threaded_cluster.leaderless = True
+    program.expect("stopped")
+    threaded_cluster.leaderless = False
+    program.expect("working", 2)
+
+
+def test_a_program_that_exits_without_closing_leaves_no_child_working(start):
+    program = start("""
+def work(grant, stop):
+    print(subprocess.Popen(["sleep", "600"]).pid)
+    sys.exit()
+member = coord.sync.Member("payments", "a")
+member.start()
+member.run_while_primary(work)
+""")
+    pid = int(program.finish().split()[0])
+    wait_for(lambda: processes.find(pid) is None)
+
+
+TERMINATES_AT_ONCE = """
+def terminate_children(*_):
+    for _ in range(10):
+        child = fork(lambda: time.sleep(600))
+        child.terminate()
+        child.join()
+        assert child.exitcode == -signal.SIGTERM
+    print("terminated")
+
+async def work(grant):
+    terminate_children()
+"""
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        "run_sync(terminate_children)",
+        "run(work)",
+        "import uvloop; asyncio.run = uvloop.run; run(work)",
+    ],
+    ids=["sync", "asyncio", "uvloop"],
+)
+def test_sigterm_ends_a_forked_child_and_does_not_reach_its_parent(threaded_cluster, start, run):
+    program = start(TERMINATES_AT_ONCE + run)
+    program.expect("terminated")
+    beats = threaded_cluster.count("beats")
+    wait_for(lambda: threaded_cluster.count("beats") > beats + 1 or threaded_cluster.vacated_s)
+    assert not threaded_cluster.vacated_s
+    os.kill(program.process.pid, signal.SIGTERM)
+    program.finish()
+    assert threaded_cluster.vacated_s
