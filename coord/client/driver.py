@@ -375,7 +375,7 @@ class SessionDriver:
                 self._send_heartbeat(action)
             case Promote(slot, term):
                 # The process may have been paused since the tracker decided this.
-                if self.ownership.term(slot) == term:
+                if self.ownership.may_start(slot, term):
                     self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     self.callbacks.promote(self._grant(slot, term))
