@@ -42,7 +42,8 @@ class Node(OneNode):
     def __init__(self):
         super().__init__()
         self.create("g")
-        self.commands = sessions.SessionCommands(self, self.clock, RandomSource())
+        self.rng = RandomSource()
+        self.commands = sessions.SessionCommands(self, self.clock, self.rng)
         self.submitted, self.timeouts_ms, self._current = [], [], None
 
     async def submit(self, command, *, timeout_ms=None):

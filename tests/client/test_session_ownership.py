@@ -1,0 +1,39 @@
+"""What a program sees when it asks whether it is primary."""
+
+import os
+from types import SimpleNamespace
+
+import pytest
+
+from coord.client.ownership import Ownership
+from tests.client.trackers import primary
+
+
+def ownership_at(now, tracker=None):
+    return Ownership(tracker or primary(), SimpleNamespace(member_ms=lambda: now))
+
+
+@pytest.mark.parametrize(("now", "left_ms"), [(0, 2970), (2969, 1), (2970, 0), (9000, 0)])
+def test_ownership_ends_with_the_lease_without_any_event(now, left_ms):
+    ownership = ownership_at(now)
+    assert (ownership.left_ms(), ownership.lease_ms, ownership.inherited) == (left_ms, 3000, False)
+    assert (ownership.terms(), ownership.term(0)) == (({0: 7}, 7) if left_ms else ({}, None))
+    assert ownership.term(1) is None
+
+
+def test_another_process_owns_nothing(monkeypatch):
+    ownership, child = ownership_at(0), os.getpid() + 1
+    monkeypatch.setattr(os, "getpid", lambda: child)
+    assert (ownership.terms(), ownership.term(0), ownership.inherited) == ({}, None, True)
+
+
+@pytest.mark.parametrize("read", [Ownership.terms, lambda ownership: {0: ownership.term(0)}])
+def test_a_renewal_during_the_reading_of_the_clock_is_not_taken_for_an_expiry(read):
+    tracker = primary()
+    heartbeat = tracker.tick(1000)[0]
+
+    def member_ms():
+        tracker.acked(1000, heartbeat.session, heartbeat.sequence)
+        return 3000
+
+    assert read(Ownership(tracker, SimpleNamespace(member_ms=member_ms))) == {0: 7}
