@@ -1,5 +1,8 @@
 """What a leader proposes in each phase, and when."""
 
+from dataclasses import replace
+from types import SimpleNamespace
+
 import pytest
 
 from coord.core import commands as c
@@ -13,6 +16,7 @@ from coord.core.state import FAILSAFE_LEVEL, Cause, Group, GroupSpec, State
 from coord.engine.port import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
 from coord.node import leader as module
+from coord.node.cluster_clock import ClusterClock
 from coord.node.leader import COLLECT_MS, LEVEL_WAIT_MS, RETRY_MS, Leader, Phase
 from coord.node.port import MemberFacts
 from coord.store.v1.peer_pb2 import Beats, Held
@@ -26,9 +30,10 @@ PLAIN, FAILSAFE = Group(name="p"), Group(name="f", spec=GroupSpec(failsafe_ms=90
 
 
 class Node(Log):
-    def __init__(self, groups=(), **spec):
+    def __init__(self, groups=(), uid="", **spec):
         self.engine, self.leases, self.now_ms = ScriptedEngine(), LeaseClock(0), 10_000
-        self.leader = Leader(self.engine, self.leases, SETTINGS, groups, lambda: WALL_MS)
+        clock = ClusterClock("n1", SimpleNamespace(engine_s=lambda: 0, wall_ms=lambda: WALL_MS))
+        self.leader = Leader(self.engine, self.leases, SETTINGS, groups, clock, uid)
         super().__init__(**spec)
 
     def observe(self, events):
@@ -255,6 +260,13 @@ def test_the_feature_level_is_raised_to_what_every_node_supports(present, peer, 
     assert [node.step(ms) for ms in (0, RETRY_MS - 1, 1)] == [expected, [], expected]
 
 
+def test_a_cluster_without_a_uid_gets_one_at_its_present_level():
+    node = Node(uid="new").reach(Phase.COLLECTING)
+    assert node.step() == [c.RaiseLevel(level=FEATURE_LEVEL, cluster_uid="new")]
+    node.state.settings = replace(SETTINGS, cluster_uid="old")
+    assert node.step(RETRY_MS) == [FIRST_BARRIER]
+
+
 # ---- heartbeats ----
 
 
@@ -447,6 +459,14 @@ def test_barriers_are_proposed_together_and_once():
     node.leader.add_barriers([6])
     assert node.due_in_ms == 0
     assert (node.step(), node.step()) == ([c.Barrier(tokens=(5, 6))], [])
+
+
+@pytest.mark.parametrize(("until_ms", "moved_ms"), [(0, 0), (800, WALL_MS + 300)])
+def test_a_pause_keeps_its_length_and_starts_at_the_leaders_time(until_ms, moved_ms):
+    node = active()
+    pause = c.SetPause(request_id="r", group="g", paused=True, at_ms=500, until_ms=until_ms)
+    node.request(pause)
+    assert node.step() == [replace(pause, at_ms=WALL_MS, until_ms=moved_ms)]
 
 
 def test_requests_that_cannot_be_proposed_are_declined(monkeypatch):

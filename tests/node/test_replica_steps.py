@@ -1,12 +1,14 @@
 """Single steps of one replica: where its input goes, and what applying an entry sets in motion."""
 
 from dataclasses import replace
+from unittest.mock import Mock, call
 
 import pytest
 
 from coord.core import commands as c
 from coord.core.events import Answered
-from coord.core.nodes import FEATURE_LEVEL
+from coord.core.nodes import FEATURE_LEVEL, initial_roster
+from coord.core.nodes import Node as Peer
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Cause, Opening, State
 from coord.engine.port import Entry, Ready, StateSnapshot
@@ -24,7 +26,7 @@ from coord.node.heartbeats import TAKEN_MAX
 from coord.node.leader import Phase
 from coord.node.pending import RESEND_MS
 from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, MIN_RESEND_MS, Replica
-from coord.store.v1.peer_pb2 import Envelope, Talk
+from coord.store.v1.peer_pb2 import Envelope, NodeReport, Talk
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 from tests.node.conftest import SharedClock
@@ -299,6 +301,28 @@ def test_the_next_step_is_due_for_the_engine_the_lease_clock_or_a_new_role(node)
         assert node.due_in_ms == due_in_ms
     node.engine.follow("n3")
     assert node.due_in_ms == 0
+
+
+@pytest.mark.parametrize(
+    ("role", "leads"), [("leader", False), ("leader", True), ("follower", False)]
+)
+def test_only_a_follower_takes_the_time_of_a_leader(node, role, leads):
+    clock = (node.lead() if leads else node).replica.cluster_clock = Mock()
+    node.receive(node_report={"role": role})
+    node.replica.disconnected("n2")
+    from_leader = role == "leader" and not leads
+    report = call.receive("n2", NodeReport(role=role), from_leader=from_leader)
+    assert clock.mock_calls == [report, call.disconnected("n2")]
+
+
+def test_the_time_is_compared_among_the_voters_and_only_with_a_leader(node):
+    clock = node.replica.cluster_clock = Mock(is_update_due=True)
+    node.step()
+    node.commit(c.SetNodes(request_id="", roster=initial_roster(["n2"]).with_node(Peer(name="n4"))))
+    node.step()
+    node.engine.follow("n2", lost_s=1)
+    node.step()
+    assert clock.mock_calls == [*[call.update({"n1", "n2", "n3"})] * 2, call.update({"n2"})]
 
 
 def test_an_outage_lasts_from_the_last_contact_until_the_next(node):

@@ -43,7 +43,7 @@ class Node(OneNode):
         super().__init__()
         self.create("g")
         self.rng = RandomSource()
-        self.commands = sessions.SessionCommands(self, self.clock, self.rng)
+        self.commands = sessions.SessionCommands(self, self.rng)
         self.submitted, self.timeouts_ms, self._current = [], [], None
 
     async def submit(self, command, *, timeout_ms=None):
