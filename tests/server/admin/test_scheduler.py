@@ -45,6 +45,41 @@ async def test_a_scheduled_switchover_runs_when_due_and_not_before(
         stop_members(members)
 
 
+async def test_a_due_operation_waits_while_the_wall_clocks_have_jumped(
+    serving: Any, eventually: Wait
+) -> None:
+    async with serving() as env:
+        node = env.node
+        node.create("payments", lease_ms=10_000)
+        members = await join(env, "payments", "gateway-1", "gateway-2")
+        await schedule(env, "switchover", 1000, to="gateway-2")
+        node.clock.wall_ms = lambda: 0
+        node.clock.ms += 1000
+        node.cluster_clock.update([node.name])
+        env.server.scheduler.start_due()
+        [waiting] = await listed(env)
+        assert waiting.outcome == "waits: the wall clocks of most nodes have just jumped"
+        del node.clock.wall_ms
+        node.cluster_clock.update([node.name])
+        await eventually(lambda: not node.state.appointments)
+        assert node.state.owner_of("payments").member == "gateway-2"
+        stop_members(members)
+
+
+async def test_a_retry_with_a_delay_returns_the_first_operation(serving: Any) -> None:
+    async with serving() as env:
+        env.node.create("payments")
+        request = admin_pb2.ScheduleRequest(
+            appointment={"group": "payments", "act": "switchover", "at": {"seconds": 1}},
+            delay={"seconds": 60},
+            request_id="once",
+        )
+        first = (await env.admin.Schedule(request)).appointment
+        assert first.at.ToMilliseconds() == env.node.clock.wall_ms() + 60_000
+        env.node.clock.ms += 1000
+        assert (await env.admin.Schedule(request)).appointment == first
+
+
 async def test_a_scheduled_operation_can_be_cancelled(serving: Any) -> None:
     async with serving() as env:
         env.node.create("payments")
