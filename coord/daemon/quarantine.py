@@ -1,29 +1,68 @@
-"""Keeps a node that diverged or was removed from starting again with the same data directory."""
+"""Keeps a node that made a fatal finding, or was removed, from starting with the same directory.
 
+A restart would forget the finding: a later leader knows nothing of a rollback, and would overwrite
+contradicted entries. All findings use one marker file, which earlier releases obey too.
+"""
+
+import asyncio
 import logging
 
-from coord.errors import ConfigError
+from coord.engine.port import Contradiction, RolledBack
+from coord.errors import ConfigError, CoordError
+from coord.node.coordinator import Coordinator
+from coord.node.state_check import StateDiverged
 from coord.ports import Disk
 
 log = logging.getLogger("coord.daemon")
 
 MARKER = "diverged"
 REMOVED_MARKER = "removed"
+FINDINGS = (StateDiverged, RolledBack, Contradiction)
+LOG_FINDING = "finding about the log: "
+"""Starts the marker's text if the node's state is correct for its log, and fit for a backup."""
+LAST_REPORT_S = 0.1
+"""How long the connections stay open for the report that tells the peers of the finding."""
 
 
-def quarantine(disk: Disk, reason: str, marker: str = MARKER) -> None:
+async def run_until_finding(coordinator: Coordinator, disk: Disk) -> None:
+    """Runs the coordinator. If a fatal finding stops it, stores that here and on its peers."""
+    coordinator.state_check.load_findings(disk)
+    try:
+        await coordinator.run()
+    except FINDINGS as error:
+        is_stored = store_finding(disk, error)
+        coordinator.state_check.announce(error)
+        await asyncio.sleep(LAST_REPORT_S)
+        if not is_stored:  # Only the exit code can prevent a restart now.
+            raise ConfigError(error.message) from error
+        raise
+
+
+def store_finding(disk: Disk, error: CoordError) -> bool:
+    prefix = "" if isinstance(error, StateDiverged) else LOG_FINDING
+    return quarantine(disk, prefix + error.message)
+
+
+def quarantine(disk: Disk, reason: str, marker: str = MARKER) -> bool:
+    """False: the marker may not be on disk."""
     try:
         disk.append(marker, reason.encode())
         disk.sync(marker)
         disk.sync_names()
     except OSError as error:
-        # If the node restarts, the next checkpoint or its first peer stops it again.
+        # If the node is started again, its peers stop it.
         log.error(f"the data directory could not be marked as {marker}", extra={"why": str(error)})
+        return False
+    return True
 
 
 def check_quarantine(disk: Disk) -> None:
     """Raises ConfigError, after which the systemd unit does not restart the node."""
     for marker in (MARKER, REMOVED_MARKER):
         if marker in disk.names():
-            reason = disk.read(marker).decode(errors="replace")
+            reason = disk.read(marker).decode(errors="replace") or "see the node's earlier log"
             raise ConfigError(f"the data directory has the marker file '{marker}': {reason}")
+
+
+def has_diverged_state(disk: Disk) -> bool:
+    return MARKER in disk.names() and not disk.read(MARKER).startswith(LOG_FINDING.encode())

@@ -17,6 +17,8 @@ async def report_status(manager: ServiceManager, coordinator: Coordinator, clust
         # Without the age, which would change the line every second.
         problem = replace(measure_freshness(coordinator), cut_off_ms=0).stale_reason
         role = "leader" if coordinator.leading else "follower"
+        if coordinator.status().abstaining:
+            problem = "lost acknowledged entries; abstains until a leader has refilled its log"
         line = f"node {coordinator.name} of cluster {cluster}: {problem or role}"
         if line != reported:
             manager.notify(STATUS=line)

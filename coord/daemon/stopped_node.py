@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from coord.core.state import State
-from coord.daemon.quarantine import MARKER
+from coord.daemon.quarantine import MARKER, has_diverged_state
 from coord.engine.storage import identity, segments, snapshot
 from coord.engine.stored_log import read_log
 from coord.errors import StorageError
@@ -31,7 +31,7 @@ def read_stopped_node(directory: Path) -> StoredState:
     try:
         _check_complete(directory)
         with _shared_lock(directory), closing(SystemDisk(directory)) as disk:
-            if MARKER in disk.names():
+            if has_diverged_state(disk):
                 raise StorageError(
                     f"the state in {directory} differs from that of the other nodes (see the file "
                     f"'{MARKER}'). {_REMEDY}. If there is none, use a copy without that file"

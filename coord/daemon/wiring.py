@@ -22,7 +22,7 @@ from coord.daemon.gc_tuning import gc_disabled
 from coord.daemon.join_guard import JoinGuard
 from coord.daemon.listen import Binding, choose_bindings
 from coord.daemon.peers import Peers
-from coord.daemon.quarantine import REMOVED_MARKER, check_quarantine, quarantine
+from coord.daemon.quarantine import REMOVED_MARKER, check_quarantine, quarantine, run_until_finding
 from coord.daemon.startup import retry_while_unavailable, wait_for_certificates
 from coord.daemon.telemetry import start_tracing
 from coord.engine.raft.syncobj import SyncObjEngine
@@ -33,7 +33,6 @@ from coord.errors import ConfigError, StorageError, Unavailable
 from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
-from coord.node.state_check import StateDiverged
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.grpcio_limits import warn_about_missing_limits
@@ -168,11 +167,7 @@ async def start_node(
             log.info(
                 "taking part in the cluster", extra={"node": name, "applied": replica.state.applied}
             )
-            try:
-                await coordinator.run()
-            except StateDiverged as error:
-                quarantine(disk, error.message)
-                raise
+            await run_until_finding(coordinator, disk)
 
         running = asyncio.get_running_loop().create_task(_run_until_removed(removed, run))
         stack.push_async_callback(_stop_coordinator, running, coordinator)

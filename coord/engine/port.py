@@ -18,7 +18,18 @@ from math import inf
 from typing import NamedTuple, Protocol
 
 from coord.core.ids import LogIndex, NodeName
+from coord.errors import BrokenInvariant, StorageError
 from coord.store.v1 import peer_pb2
+
+
+class RolledBack(StorageError):
+    """The leader has an acknowledgement from this node, up to the fact `acked`, that its disk
+    lacks."""
+
+
+class Contradiction(BrokenInvariant):
+    """A leader contradicts what this node knows to be decided. This node's data may be the only
+    correct copy."""
 
 
 class RaftRole(Enum):
@@ -122,7 +133,11 @@ class EngineStatus:
     """How much this node has lengthened its election timeouts because nodes are slow."""
     journal_bytes: int = 0
     sync_ms: float = 0.0
-    """How long the last fdatasync took."""
+    """How long the last sync of the journal took."""
+    abstaining: bool = False
+    """This node has lost acknowledged entries, and no leader has refilled its log yet."""
+    start_index: LogIndex = LogIndex(0)
+    """The last index when this engine started; 0 if it abstained then."""
 
 
 class Engine(Protocol):

@@ -5,6 +5,7 @@ from coord.engine.port import Entry, LogTail
 from coord.engine.raft.validation import reconcile
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import SnapshotStore
+from coord.errors import StorageError
 from coord.ports import Disk
 
 COMMAND = b"\x00"
@@ -31,6 +32,8 @@ def read_log(disk: Disk) -> tuple[bytes | None, LogTail]:
     after it. Writes nothing. Raises StorageError for damage, and OSError."""
     journal = Journal(disk)
     journal.load()
+    if journal.loss:
+        raise StorageError(journal.loss)
     snapshot = SnapshotStore(disk).load()
     reconcile(journal, snapshot)  # Only in memory, because the journal is never synced.
     if snapshot is None:

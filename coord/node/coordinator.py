@@ -124,7 +124,7 @@ class Coordinator:
         # Separate threads, so that a snapshot never delays a journal sync.
         self._journal_thread = start_thread_pool(1, "journal")
         self._snapshot_thread = start_thread_pool(1, "snapshot")
-        self._state_check = StateCheck(
+        self.state_check = StateCheck(
             self,
             self._snapshot_thread,
             add_checkpoint=self._add_checkpoint,
@@ -173,7 +173,7 @@ class Coordinator:
         loop = asyncio.get_running_loop()
         self._started, self.waiting_for = True, ()
         reporting = loop.create_task(self._report_periodically())
-        checking = loop.create_task(self._state_check.run())
+        checking = loop.create_task(self.state_check.run())
         checking.add_done_callback(lambda _: self._wake.set())
         try:
             while not checking.done():
@@ -219,7 +219,7 @@ class Coordinator:
             self._replica.leader.fitness_changed = False
             self._report_due.set()
         if effects.checkpoint is not None:
-            self._state_check.submit(effects.checkpoint)
+            self.state_check.submit(effects.checkpoint)
         if effects.snapshot_job is not None:
             task = asyncio.get_running_loop().create_task(self._save_snapshot(effects.snapshot_job))
             self._saving.add(task)
@@ -263,6 +263,8 @@ class Coordinator:
         self._waiting.pop(node, None)
         self._reports.add(node, report)
         self._clock_log.add(node, report)
+        if self._started:  # Earlier reports are queued, and arrive here a second time.
+            self.state_check.on_report(report)
 
     def _note_quorum(self) -> None:
         if self.status().quorum:
@@ -281,14 +283,14 @@ class Coordinator:
         report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
         report.node = self.name
         report.streams = len(self._waiters.streams)
-        self._state_check.add_to_report(report)
+        self.state_check.add_to_report(report)
         self.cluster_clock.add_to_report(report)
         if report.role == RaftRole.LEADER.value:
             self._fitness.publish(self.state, report)
         return report
 
     def compare_state(self) -> None:
-        self._state_check.request()
+        self.state_check.request()
 
     def _add_checkpoint(self) -> None:
         self._replica.read_barrier(CHECKPOINT_TOKEN)

@@ -3,6 +3,8 @@
 A checkpoint is a barrier entry with a reserved token. Every node hashes its whole state as of that
 entry, in a thread, and adds the digest to its node report. Older versions treat the entry as an
 ordinary barrier and report no digest.
+
+The check also stops a node about which another node has a fatal finding; see `findings`.
 """
 
 import asyncio
@@ -18,7 +20,10 @@ from typing import Protocol
 from coord.core.ids import NodeName
 from coord.core.nodes import Roster
 from coord.core.state import State
-from coord.errors import BrokenInvariant, StorageError
+from coord.engine.port import Contradiction, RolledBack
+from coord.errors import BrokenInvariant, CoordError, StorageError
+from coord.node.findings import Findings, find_rollback, is_fatal
+from coord.ports import Disk
 from coord.store.v1 import peer_pb2
 from coord.wire.states import state_digest
 
@@ -68,9 +73,40 @@ class StateCheck:
         self._send_report = send_report
         self._digests: deque[peer_pb2.Checkpoint] = deque(maxlen=CHECKPOINTS_KEPT)
         self._findings: dict[str, peer_pb2.Divergence] = {}
+        self._fatal = Findings()
+        self._last_reports: dict[str, peer_pb2.NodeReport] = {}
+        self._rollbacks: dict[str, peer_pb2.Divergence] = {}
+        """Found in reports since the last comparison."""
         self._pending: State | None = None
         self._wake = asyncio.Event()
         self._requested = False
+
+    def load_findings(self, disk: Disk) -> None:
+        """Reads the fatal findings from this disk, and stores later ones there."""
+        self._fatal = Findings(disk)
+        self._findings = dict(self._fatal.by_node)
+
+    def on_report(self, report: peer_pb2.NodeReport) -> None:
+        """Takes each node's reports once and in order, this node's included."""
+        before = self._last_reports.get(report.node) or peer_pb2.NodeReport()
+        self._last_reports[report.node] = report
+        if rollback := find_rollback(before, report):
+            self._rollbacks[report.node] = rollback
+        if rollback or list(report.divergences) != list(before.divergences):
+            self._wake.set()
+
+    def announce(self, error: CoordError) -> None:
+        """Tells the peers of the fatal finding that stops this node."""
+        name = self._cluster.name
+        if name in self._last_reports and not isinstance(error, StateDiverged):
+            self._findings[name] = peer_pb2.Divergence(
+                node=name,
+                incarnation=self._last_reports[name].incarnation,
+                index=int(error.facts.get("acked", 0)),
+                rolled_back=isinstance(error, RolledBack),
+                contradicted=isinstance(error, Contradiction),
+            )
+        self._send_report()
 
     def request(self) -> None:
         """Asks for a checkpoint as soon as the rate limit allows."""
@@ -87,7 +123,7 @@ class StateCheck:
         report.divergences.extend(self._findings.values())
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises StateDiverged if this node must stop."""
+        """Runs until cancelled. Raises the fatal finding if this node must stop."""
         loop = asyncio.get_running_loop()
         last_s, cost_s = loop.time(), 0.0
         while True:
@@ -117,13 +153,23 @@ class StateCheck:
         return elapsed_s >= max(INTERVAL_S, INTERVAL_FACTOR * cost_s) and self._cluster.leading
 
     def _compare(self) -> None:
-        previous = self._findings
-        self._findings = compare(self._cluster.nodes(), self._cluster.roster, previous.values())
+        previous, reports, roster = self._findings, self._cluster.nodes(), self._cluster.roster
+        undecided = [finding for finding in previous.values() if not is_fatal(finding)]
+        compared = compare(reports, roster, undecided)
+        rollbacks, self._rollbacks = self._rollbacks, {}
+        # Not `reports`: while a new node replays the log, its roster may not list it.
+        latest = list(self._last_reports.values())
+        self._fatal.update([*compared.values(), *rollbacks.values()], latest, roster)
+        self._findings = {name: one for name, one in compared.items() if not is_fatal(one)} | {
+            name: one for name, one in self._fatal.by_node.items() if roster.node(name)
+        }
+        if own := self._fatal.by_node.get(self._cluster.name):
+            raise _error_for(own)
         for name, finding in self._findings.items():
-            if name == self._cluster.name and finding.outvoted:
-                raise StateDiverged(explain(finding))
-            if name not in previous:
+            if finding != previous.get(name):
                 log.critical("replicated state differs", extra={"why": explain(finding)})
+        if self._findings != previous:
+            self._send_report()
 
 
 def compare(
@@ -167,11 +213,31 @@ def divergences(cluster: Cluster) -> list[peer_pb2.Divergence]:
         if report.node == cluster.name
         for finding in report.divergences
     ]
-    return list(compare(reports, cluster.roster, previous).values())
+    fatal = {finding.node: finding for finding in previous if is_fatal(finding)}
+    return list((compare(reports, cluster.roster, previous) | fatal).values())
+
+
+def _error_for(finding: peer_pb2.Divergence) -> CoordError:
+    if finding.rolled_back:
+        return RolledBack(explain(finding), acked=finding.index)
+    return (Contradiction if finding.contradicted else StateDiverged)(explain(finding))
 
 
 def explain(finding: peer_pb2.Divergence) -> str:
     name = finding.node
+    if finding.rolled_back:
+        return (
+            f"node {name} has lost entry {finding.index}, which it had acknowledged: the disk was "
+            f"rolled back. Give it its original disk, or run `coordctl node replace {name}` and "
+            f"start it with an empty data directory"
+        )
+    if finding.contradicted:
+        return (
+            f"a leader contradicts what node {name} knows to be committed, so the cluster may have "
+            f"lost acknowledged changes. Save that node's data with `coordctl backup save "
+            f"--data-dir`. Then restore the cluster, or accept the loss with `coordctl node "
+            f"replace {name}`"
+        )
     if finding.outvoted:
         return (
             f"the state of node {name} differs from the majority's at log index {finding.index}, "

@@ -47,6 +47,8 @@ def fill_report(
     report.role = status.role.value
     report.journal_bytes = status.journal_bytes
     report.sync_ms = status.sync_ms
+    report.abstaining = status.abstaining
+    report.start_index = status.start_index
     stalls_ms = leases.stalls_ms()
     report.stalls = len(stalls_ms)
     report.worst_stall_ms = max(stalls_ms, default=0)

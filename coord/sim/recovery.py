@@ -109,6 +109,8 @@ def find_unrecovered(sim: FaultContext) -> list[str]:
 def _lag(node: SimNode, leader: SimNode) -> list[str]:
     if not node.alive:
         return [f"{node.name} is down"]
+    if node.journal.abstaining:
+        return [f"{node.name} still abstains"]
     behind = leader.replica.state.applied - node.replica.state.applied
     return [f"{node.name} is {behind} entries behind"] if behind > BEHIND_MAX else []
 

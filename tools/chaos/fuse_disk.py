@@ -158,8 +158,9 @@ class FuseDisk:
         return self.memory.read(self._names[inode])[offset : offset + size]
 
     def _write(self, inode: int, data: bytes) -> bytes:
-        _, _, size = READ.unpack_from(data)
-        self.memory.append(self._names[inode], data[40 : 40 + size])
+        _, offset, size = READ.unpack_from(data)
+        write = self.memory.append if offset else self.memory.overwrite
+        write(self._names[inode], data[40 : 40 + size])
         return Struct("<I4x").pack(size)
 
     def _fsync(self, inode: int, data: bytes) -> bytes:

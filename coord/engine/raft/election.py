@@ -15,6 +15,9 @@ All followers then start within the same few milliseconds. If each granted the o
 the vote would split and the next attempt would cost a whole timeout. So the node with the newer
 log, or with equal logs the lower name, has priority: it briefly rejects the others, and they yield
 to it.
+
+A node whose journal has lost acknowledged entries abstains: it neither campaigns nor grants
+pre-votes or votes. Otherwise it could help to elect a leader that lacks a committed entry.
 """
 
 from collections.abc import Callable
@@ -155,12 +158,19 @@ class Elections:
 
     # ---- campaigning ----
 
+    @property
+    def may_campaign(self) -> bool:
+        return self._membership.is_voter and not self._abstains()
+
+    def _abstains(self) -> bool:
+        return self._journal.abstaining
+
     def before_tick(self) -> None:
         """Starts a pre-vote when the election timer expires. The library would raise its term at
         that point, so it sees an expired timer only after a successful pre-vote."""
         if self.core.is_leader():
             return
-        if not self._membership.is_voter:
+        if not self.may_campaign:
             self.core.reset_election_timer()
             return
         if self._rejected and not self._has_live_leader():
@@ -230,7 +240,7 @@ class Elections:
     # ---- voting ----
 
     def on_request(self, peer: NodeName, raft_term: int, request: peer_pb2.VoteRequest) -> None:
-        if raft_term < self.core.term() or request.pre:
+        if raft_term < self.core.term() or request.pre or self._abstains():
             self._reply_to_pre_vote(peer, raft_term, request)
         elif request.transfer or not self._has_live_leader():
             if raft_term > self.core.term():
@@ -240,10 +250,11 @@ class Elections:
     def _reply_to_pre_vote(
         self, peer: NodeName, raft_term: int, request: peer_pb2.VoteRequest
     ) -> None:
-        """Grants or rejects a pre-vote. A vote request of an old term is rejected here too."""
+        """Grants or rejects a pre-vote. Vote requests that cannot be granted, because their term
+        is old or this node abstains, are rejected here too."""
         _, last_index, last_term = self._journal[-1]
         own, candidate = (last_term, last_index), (request.last_term, request.last_index)
-        granted = raft_term > self.core.term() and candidate >= own
+        granted = raft_term > self.core.term() and candidate >= own and not self._abstains()
         if granted and self._has_live_leader():
             granted = False
             if not self.core.is_leader():

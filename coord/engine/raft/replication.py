@@ -11,7 +11,14 @@ from typing import Any
 
 from coord.core.ids import LogIndex, NodeName
 from coord.core.nodes import Roster
-from coord.engine.port import EngineStatus, PeerStatus, RaftRole, Ready, StateSnapshot
+from coord.engine.port import (
+    Contradiction,
+    EngineStatus,
+    PeerStatus,
+    RaftRole,
+    Ready,
+    StateSnapshot,
+)
 from coord.engine.raft import validation
 from coord.engine.raft.backoff import Backoff
 from coord.engine.raft.core import RaftCore
@@ -64,6 +71,7 @@ class Replicator:
         """Completes construction. The core is created second, because it refers to this object."""
         self.core = self.elections.core = core
         self._sync_members(Roster())
+        self._start_index = LogIndex(0 if self.journal.abstaining else self.journal[-1][1])
 
     # ---- a step ----
 
@@ -104,6 +112,14 @@ class Replicator:
                     self.backoff.expect(peer, self.progress[peer].last_contact_s)
 
     # ---- membership ----
+
+    @property
+    def since(self) -> int:
+        """Identifies this node in its replies. After a loss, the log may lack the configuration
+        that added this node, and a leader that ignored its replies could never refill it."""
+        if not self.journal.abstaining:
+            return self.membership.since
+        return max({self.membership.since, self.journal.since} - {UNKNOWN}, default=UNKNOWN)
 
     def _update_membership(self, entries: Sequence[validation.LogEntry]) -> None:
         """Applies the configurations among newly appended entries."""
@@ -193,7 +209,7 @@ class Replicator:
     def _send(self, peer: NodeName, raft_term: int = 0, **kind: Any) -> None:
         if self.core.is_connected(peer):
             message = peer_pb2.Raft(
-                raft_term=raft_term or self.core.term(), since=self.membership.since, **kind
+                raft_term=raft_term or self.core.term(), since=self.since, **kind
             )
             self.ready.outbox.append((peer, message))
 
@@ -240,13 +256,17 @@ class Replicator:
     def _term(self) -> int:
         return self.core.term()
 
+    def _known_committed(self) -> int:
+        """Includes what was committed before a restart, which the core has yet to learn again."""
+        return max(self.core.commit_index(), self.journal.committed)
+
     def _on_append(self, peer: NodeName, raft_term: int, append: peer_pb2.Append) -> None:
         if not validation.is_contiguous(append) or not self._is_leader(
             peer, raft_term, append.sequence
         ):
             return
         self._check_rollback(raft_term, append.acked_index)
-        result = validation.match_append(self.journal, self.core.commit_index(), append)
+        result = validation.match_append(self.journal, self._known_committed(), append)
         if isinstance(result, validation.LogMismatch):
             self._follow(peer, raft_term, None)
             reply = peer_pb2.AppendReply(
@@ -266,10 +286,10 @@ class Replicator:
             self._send(peer, append_reply=peer_pb2.AppendReply(sequence=sequence))
             return False
         if raft_term == self._term() and self.core.leader() not in (None, peer):
-            raise BrokenInvariant(
+            raise Contradiction(
                 f"{peer} and {self.core.leader()} are both leader in raft term {raft_term}: a "
-                "node has lost its vote from disk. Find it (its log reports this, or its disk "
-                "was restored), and run `coordctl node replace NAME`"
+                "node has lost its vote from disk, and the cluster may have lost acknowledged "
+                f"changes. {validation.CONTRADICTION_REMEDY}"
             )
         return True
 
@@ -351,8 +371,7 @@ class Replicator:
         reply = peer_pb2.AppendReply(
             success=True, next_index=append.previous_index + 1, sequence=append.sequence
         )
-        since = self.membership.since
-        return peer_pb2.Raft(raft_term=message.raft_term, since=since, append_reply=reply)
+        return peer_pb2.Raft(raft_term=message.raft_term, since=self.since, append_reply=reply)
 
     def _is_idle_reply(self, peer: NodeName, message: peer_pb2.Raft) -> bool:
         """A reply that acknowledges only committed entries, from a peer that lacks nothing."""
@@ -415,6 +434,7 @@ class Replicator:
         if not self._is_leader(peer, raft_term, chunk.sequence):
             return
         self._check_rollback(raft_term, chunk.acked_index)
+        validation.check_snapshot(self.journal, self._known_committed(), chunk)
         self._follow(peer, raft_term, None)
         reply = peer_pb2.AppendReply(sequence=chunk.sequence)
         if not validation.needs_snapshot(self.journal, self.core.commit_index(), chunk):
@@ -480,4 +500,6 @@ class Replicator:
             election_backoff_ms=round(self.backoff.extra_s * 1000),
             journal_bytes=self.journal.size_bytes,
             sync_ms=self.journal.last_sync_ms,
+            abstaining=self.journal.abstaining,
+            start_index=self._start_index,
         )

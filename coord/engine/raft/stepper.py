@@ -109,7 +109,7 @@ class Stepper(ABC):
             self._replicator.ready.appended = [
                 (LogIndex(index), term) for _, index, term in self._journal[:] if index >= first_new
             ]
-            if membership.is_voter and not membership.voters:
+            if self._replicator.elections.may_campaign and not membership.voters:
                 core.campaign()
         if snapshot is None:
             return None
@@ -234,6 +234,7 @@ class Stepper(ABC):
                 # The snapshot first: a journal that starts after a missing one is unusable.
                 self._save(installed)
                 self._replicator.installed = None
+            self._journal.since = self._replicator.since
             self._journal.sync()
             self._synced = (self._replicator.core.term(), self._journal[-1][1])
             self._must_sync = False

@@ -18,10 +18,10 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.port import Entry, RaftRole
+from coord.engine.port import Contradiction, Entry, RaftRole
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper, current
-from coord.engine.raft.validation import LogEntry, LogMatch
+from coord.engine.raft.validation import CONTRADICTION_REMEDY, LogEntry, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
@@ -351,9 +351,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
 
     def __deleteEntriesFrom(self, index: int) -> None:  # noqa: N802
         if index <= max(self.__raftCommitIndex, self.__raftLastApplied):
-            raise BrokenInvariant(
-                f"PySyncObj tried to truncate the log from entry {index}, but entry "
-                f"{self.__raftCommitIndex} is committed"
+            raise Contradiction(
+                f"PySyncObj tried to truncate the log from entry {index}, but the entries up to "
+                f"{self.__raftCommitIndex} are committed. {CONTRADICTION_REMEDY}"
             )
         super().__deleteEntriesFrom(index)
 

@@ -7,13 +7,20 @@ listed in docs/raft.md.
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
+from coord.engine.port import Contradiction, RolledBack
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import Snapshot
-from coord.errors import BrokenInvariant, StorageError
+from coord.errors import StorageError
 from coord.store.v1 import peer_pb2
 
 LogEntry = tuple[bytes, int, int]
 """(command, index, raft term), in the library's order."""
+
+CONTRADICTION_REMEDY = (
+    "This data directory may have the only copy of them: save it with `coordctl backup save "
+    "--data-dir`. Then restore the cluster from that backup or from one of the other nodes, which "
+    "makes terms unique again. To accept the loss instead, run `coordctl node replace NAME`"
+)
 
 
 class Log(Protocol):
@@ -76,7 +83,7 @@ def match_append(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMat
     """Matches the current leader's append against the local log (D5, D14).
 
     The library would truncate everything after `previous_index`, even identical entries, and
-    acknowledge its whole log. Raises BrokenInvariant if the leader contradicts a committed entry.
+    acknowledge its whole log. Raises Contradiction if the leader contradicts a committed entry.
     """
     first, last = log[0][1], log[-1][1]
     acked = append.previous_index + len(append.entries)
@@ -128,23 +135,31 @@ def needs_snapshot(log: Log, commit_index: int, chunk: peer_pb2.SnapshotChunk) -
     return chunk.last_index > commit_index and (local is None or local[2] != chunk.last_term)
 
 
+def check_snapshot(log: Log, commit_index: int, chunk: peer_pb2.SnapshotChunk) -> None:
+    """Raises Contradiction if the snapshot's last entry differs from a committed one."""
+    local = entry_at(log, chunk.last_index)
+    if local is not None and local[2] != chunk.last_term:
+        _check_not_committed(chunk.last_index, commit_index, log[-1][1])
+
+
 def _check_not_committed(index: int, commit_index: int, last_index: int) -> None:
     if index <= min(commit_index, last_index):
-        raise BrokenInvariant(
+        raise Contradiction(
             f"the leader's entry {index} differs from the one committed here (commit index "
-            f"{commit_index}): one of the two nodes lost part of its disk, or belongs to another "
-            "cluster"
+            f"{commit_index}): another node lost part of its disk, and the cluster has lost "
+            f"acknowledged changes. {CONTRADICTION_REMEDY}"
         )
 
 
 def check_rollback(last_index: int, raft_term: int, acked_index: int, sent_in: int) -> None:
-    """Raises StorageError if this node has less than it acknowledged in term `sent_in` (D12)."""
+    """Raises RolledBack if this node has less than it acknowledged in term `sent_in` (D12)."""
     if last_index < acked_index or (raft_term < sent_in and acked_index):
-        raise StorageError(
+        raise RolledBack(
             f"this node's disk is at entry {last_index} of raft term {raft_term}, but in term "
             f"{sent_in} it had acknowledged entry {acked_index}: the disk was rolled back. "
-            "Remove this node from the cluster, empty its data directory and add it again as a new "
-            "node"
+            "Give the node its original disk, or run `coordctl node replace NAME` and start it "
+            "with an empty data directory",
+            acked=acked_index,
         )
 
 

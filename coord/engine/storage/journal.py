@@ -2,9 +2,13 @@
 """The write-ahead journal: one node's Raft log, term and vote.
 
 All changes since the last `sync` are written as one atomic frame, and a frame is written only after
-the previous one is durable. So a bad frame at the very end is a write torn by a power loss, which
-was never acknowledged: it is dropped. A bad frame followed by a good one is damage to acknowledged
-data, and the node refuses to start. `segments.py` defines the frames and files.
+the previous one is durable. `segments.py` defines the frames and files. At a start, the sync record
+(`sync_record.py`) decides what a bad or missing end of the journal means:
+
+- After the recorded position it is a torn write, which was never acknowledged. It is dropped.
+- Before that position, acknowledged data is lost. The node keeps what precedes the damage and
+  abstains from elections until a leader has refilled its log; see `_abstain`.
+- If the record is lost too, or the damage is in an earlier segment, the node refuses to start.
 
 Every segment file starts with the state that the earlier ones led to. So compaction writes a small
 record and then removes whole files that hold no live entry; nothing is ever rewritten.
@@ -13,8 +17,10 @@ There is no mmap, because a full disk would raise a signal instead of an error a
 writes would be unknown. Term and vote have no file of their own, because two files can disagree.
 """
 
+import logging
 from typing import overload
 
+from coord.engine.storage import sync_record
 from coord.engine.storage.segments import (
     AT,
     ENTRY,
@@ -26,9 +32,9 @@ from coord.engine.storage.segments import (
     IS_START,
     IS_TRUNCATE,
     IS_VOTE,
-    MARK,
     NO_INDEX,
     PREFIX,
+    RECORDED,
     REMEDY,
     Contents,
     Frame,
@@ -38,6 +44,7 @@ from coord.engine.storage.segments import (
     damaged,
     encode_frame,
     frame_at,
+    is_followed,
     missing,
     read_start,
     read_vote,
@@ -46,8 +53,18 @@ from coord.engine.storage.segments import (
     unknown_format,
     vote_record,
 )
+from coord.engine.storage.sync_record import SyncRecord, read_record, write_record
 from coord.errors import BrokenInvariant, StorageError
 from coord.ports import Clock, Disk
+
+log = logging.getLogger("coord.engine")
+
+ABSTAINING = "abstaining"
+"""This file exists from the discovery of a loss until a leader has refilled the log."""
+ABSTENTION_REMEDY = (
+    "That needs a majority of the voters without this node, so start the others. If there can be "
+    "no such majority, run `coordctl backup save --stale`, and restore that backup"
+)
 
 SEGMENT_BYTES = 8 << 20
 """A new segment starts once the last one has this size. This keeps files few, and lets compaction
@@ -67,6 +84,14 @@ class Journal:
     def __init__(self, disk: Disk, *, fsync: bool = True, clock: Clock | None = None) -> None:
         self.last_sync_ms = 0.0
         """How long the last sync took (0 without a clock)."""
+        self.loss = ""
+        """Set by `load`: which acknowledged data is missing, if any."""
+        self.abstaining = False
+        """The log may lack acknowledged entries, so the node must not take part in elections."""
+        self.committed = 0
+        """The highest index that was known to be committed, also before a restart."""
+        self.since = 0
+        """Stored in the sync record, where it survives the loss of the entry that assigned it."""
         self._disk = disk
         self._fsync = fsync
         self._clock = clock
@@ -81,8 +106,13 @@ class Journal:
         self._segments: list[Segment] = []
         self._last_crc = 0
         self._roll = False
-        self._needs_mark = False
-        """No frame follows the last one yet, so damage to it would look like a torn write."""
+        self._record: SyncRecord | None = None
+        self._record_due = False
+        self._frame_ends = ((0, 0), (0, 0))
+        """During replay: the positions after the last two valid frames."""
+        self._expects_record = False
+        """During replay: the last valid frame was written by a node that keeps a sync record."""
+        self._refill_term = 0
         self._quiet = False
         self._failure: StorageError | None = None
 
@@ -143,16 +173,16 @@ class Journal:
         return self._vote
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Ignored: a stored commit index can be ahead of the log that a crash left."""
+        self.committed = max(self.committed, raftCommitIndex)
 
     def getRaftCommitIndex(self) -> int:
+        """Only a leader tells a node what to apply. `committed` serves to check that leader."""
         return 1
 
     def onOneSecondTimer(self) -> None:
-        """After a second without writes, marks the last one as durable (with the next sync).
-        Without the mark its later damage would look like a torn write."""
-        if self._quiet and self._needs_mark and not self._pending:
-            self._add_record(MARK)
+        """After a second without writes, records the last commit (with the next sync)."""
+        if self._quiet and self._record and self._record.committed < self.committed:
+            self._record_due = True
         self._quiet = True
 
     def _destroy(self) -> None:
@@ -168,28 +198,28 @@ class Journal:
     @property
     def dirty(self) -> bool:
         """There is something to sync."""
-        return bool(self._pending)
+        return bool(self._pending) or self._record_due
 
     @property
     def size_bytes(self) -> int:
         return sum(segment.size for segment in self._segments)
 
     def sync(self) -> None:
-        """Makes all changes durable with one write and one fdatasync. Once the disk has failed,
-        this and every later call raise StorageError."""
+        """Makes all changes durable with one write and one fdatasync, and then the sync record
+        with another. Once the disk has failed, this and every later call raise StorageError."""
         if self._failure is not None:
             raise self._failure
-        if not self._pending:
+        if not self.dirty:
             return
         started_s = self._clock.engine_s() if self._clock else 0.0
         try:
-            self._write(b"".join(self._pending))
+            if self._pending or self._roll:
+                self._write(b"".join(self._pending) + (RECORDED if self._fsync else b""))
+            self._write_record()
+            if self.abstaining and self._entries and self._entries[-1][2] >= self._refill_term:
+                self._end_abstention()
         except Exception as error:
-            self._failure = StorageError(
-                f"the journal cannot be written: {error}. This node stops, because the contents "
-                "of the disk are now unknown. Check the disk's health and free space, then start "
-                "the node again"
-            )
+            self._failure = _unwritable(error)
             raise self._failure from error
         if self._clock:
             self.last_sync_ms = (self._clock.engine_s() - started_s) * 1000.0
@@ -201,12 +231,18 @@ class Journal:
         else:
             self._last_crc = self._append(last, body)
             self._sync_file(last)
-        self._needs_mark = self._pending != [MARK]
-        self._quiet = False
         self._pending.clear()
         self._durable = self._state()
         self._segments[-1].last_index = self._next - 1 if self._next != NO_INDEX else NO_INDEX
         self._remove_segments()
+
+    def _write_record(self) -> None:
+        """Without fsync nothing is known to be durable, so there is no record."""
+        self._record_due = self._quiet = False
+        if self._fsync:
+            last = self._segments[-1]
+            self._record = SyncRecord(last.number, last.end, self._term, self.committed, self.since)
+            write_record(self._disk, self._record)
 
     def _begin_segment(self, last: Segment | None, body: bytes) -> None:
         """The start record and the first records share one frame, so they are written
@@ -243,19 +279,24 @@ class Journal:
     # ---- recovery ----
 
     def open(self) -> None:
-        """Replays the journal, or creates an empty one. Raises StorageError if data that may have
-        been acknowledged is missing or damaged."""
+        """Replays the journal, or creates an empty one. Raises StorageError if it is damaged in a
+        way that a leader cannot repair."""
         try:
             self._disk.lock()
-            self._repair(self.load())
+            obsolete = self.load()
         except OSError as error:
             raise StorageError(f"the journal cannot be read: {error}. {REMEDY}") from error
+        try:
+            self._repair(obsolete)
+        except OSError as error:
+            raise _unwritable(error) from error
 
     def load(self) -> list[Segment]:
         """Replays the journal without locking or writing, and returns the obsolete segments."""
         names = [name for name in self._disk.names() if name.startswith(PREFIX)]
         segments = [Segment(int(name.removeprefix(PREFIX))) for name in names]
         contents = {segment.number: self._disk.read(segment.name) for segment in segments}
+        record = self._record = read_record(self._disk)
         obsolete: list[Segment] = []
         if segments and frame_at(contents, segments[-1], 0) is None:
             # Torn during creation. If it had been acknowledged, its predecessor would record it.
@@ -275,17 +316,67 @@ class Journal:
         if self._first != NO_INDEX and self._next - self._first != len(self._entries):
             raise missing(segments[0].number - 1)
         self._durable = self._state()
+        if record:
+            self.since = record.since
+            if self._was_synced(self._frame_ends[-1]):
+                self.loss = (
+                    f"the journal is damaged: it was synced up to byte {record.end} of "
+                    f"{Segment(record.segment).name}, but its end is missing or unreadable"
+                )
+            else:
+                self.committed = record.committed
         return obsolete
 
+    def _was_synced(self, position: tuple[int, int]) -> bool:
+        """Whether the sync record proves that there was a frame at (segment, offset)."""
+        return self._record is not None and position < self._record.position
+
     def _repair(self, obsolete: list[Segment]) -> None:
+        if self.loss or ABSTAINING in self._disk.names():
+            self._abstain()
+        elif self._roll:
+            log.info("dropped the journal's last write, which was interrupted")
         for segment in obsolete:
             self._disk.remove(segment.name)
-        if not self._segments:
-            self._begin_segment(None, b"")
-        elif self._fsync:
+        if self._segments and self._fsync:
             # A killed process may have left its last write in the page cache only.
             self._disk.sync(self._segments[-1].name)
             self._disk.sync_names()
+        # Leave a bad end behind first: together with a torn record it would look like damage.
+        self._roll |= bool(self.loss) or not self._segments
+        self._record_due = True
+        self.sync()
+        if self._fsync:
+            self._disk.sync_names()
+        elif sync_record.NAME in self._disk.names():
+            self._disk.remove(sync_record.NAME)
+            self._record = None
+
+    def _abstain(self) -> None:
+        """Moves to a term in which this node has promised nothing, and waits for an entry of it.
+
+        The lost data may include a vote, and a leader of the old term still counts the lost
+        entries as this node's. The new term makes that leader step down, whatever its release. Its
+        successor is elected without this node, so it has every committed entry, and they all come
+        before the first entry of its term.
+        """
+        if self.loss and self._record:
+            self._disk.append(ABSTAINING, f"{self.loss}\n".encode())
+            self._disk.sync(ABSTAINING)
+            self._disk.sync_names()
+            self.setCurrentTerm(max(self._term, self._record.term) + 1, None)
+        self.abstaining, self._refill_term = True, self._term
+        log.error(
+            "this node has lost acknowledged entries, and abstains from elections until a leader "
+            "has refilled its log",
+            extra={"why": self.loss or "found at an earlier start", "remedy": ABSTENTION_REMEDY},
+        )
+
+    def _end_abstention(self) -> None:
+        self._disk.remove(ABSTAINING)
+        self._disk.sync_names()
+        self.abstaining = False
+        log.warning("a leader has refilled the log, and this node votes again; check its disk")
 
     def _replay(self, contents: Contents, segment: Segment, successor: Segment | None) -> None:
         size = len(contents[segment.number])
@@ -296,18 +387,37 @@ class Journal:
             if frame is None:
                 if successor:
                     raise damaged(segment, offset)
-                check_torn_tail(contents, segment, offset)
+                self._check_bad_end(contents, segment, offset)
                 self._roll = True
+                break
+            if frame.body == bytes([IS_CONTINUED]):
+                if successor or not self._was_synced((segment.number + 1, 0)):
+                    raise missing(segment.number + 1)
                 break
             self._apply(segment, offset, frame)
             offset = frame.end
+            self._frame_ends = (self._frame_ends[-1], (segment.number, offset))
         if successor and offset != stop:
             raise damaged(segment, offset)
         segment.size, segment.end = size, offset
         segment.last_index = self._next - 1 if self._next != NO_INDEX else NO_INDEX
 
+    def _check_bad_end(self, contents: Contents, segment: Segment, offset: int) -> None:
+        """Raises StorageError unless the bad frame is a torn write, or the sync record covers all
+        that was lost with it."""
+        record = self._record
+        if record and self._was_synced((segment.number, offset)):
+            if record.segment == segment.number:
+                check_torn_tail(contents, segment, record.end)
+            return
+        check_torn_tail(contents, segment, offset)
+        # A crash can leave the record one frame behind.
+        is_current = record is not None and record.position >= self._frame_ends[0]
+        if not is_current and (self._expects_record or is_followed(contents, segment, offset)):
+            raise damaged(segment, offset)
+
     def _apply(self, segment: Segment, offset: int, frame: Frame) -> None:
-        body, at = frame.body, 0
+        body, at, marks = frame.body, 0, 0
         while at < len(body):
             kind = body[at]
             if kind == IS_ENTRY:
@@ -330,13 +440,11 @@ class Journal:
                 self._apply_reset()
                 at += 1
             elif kind == IS_MARK:
-                at += 1
-            elif kind == IS_CONTINUED:
-                raise missing(segment.number + 1)
+                at, marks = at + 1, marks + 1
             else:
                 raise unknown_format(segment)
         self._last_crc = frame.crc
-        self._needs_mark = body != MARK
+        self._expects_record = marks == len(RECORDED)
 
     def _apply_start(self, segment: Segment, body: bytes) -> int:
         """The first segment's start record sets the state; later ones must match it."""
@@ -376,3 +484,10 @@ class Journal:
         self._first = self._next = NO_INDEX
         for segment in self._segments:
             segment.last_index = NO_INDEX
+
+
+def _unwritable(error: Exception) -> StorageError:
+    return StorageError(
+        f"the journal cannot be written: {error}. This node stops, because the contents of the "
+        "disk are now unknown. Check the disk's health and free space, then start the node again"
+    )

@@ -28,8 +28,9 @@ ENTRY = struct.Struct("<BQQI")
 """Index, raft term, length of the command, which follows."""
 AT = struct.Struct("<BQ")
 """Everything from this index on is dropped, or everything before it."""
-MARK = bytes([IS_MARK])
-"""A record without content, which proves that the frame before it is durable."""
+RECORDED = bytes([IS_MARK, IS_MARK])
+"""Ends each frame of a node that keeps a sync record, so that the loss of that file is noticed. A
+mark is a record without content. Earlier releases skip marks, and write at most one per frame."""
 
 _MAGIC = b"\x89cJ\n"
 _FRAME = struct.Struct("<4sIII")
@@ -114,6 +115,13 @@ def check_torn_tail(contents: Contents, segment: Segment, offset: int) -> None:
         if _header_at(data, segment.number, at) is not None:
             raise damaged(segment, offset)
         at = data.find(_MAGIC, at + 1)
+
+
+def is_followed(contents: Contents, segment: Segment, offset: int) -> bool:
+    """Whether the file continues after the frame at `offset`, which then was not the last write."""
+    data = contents[segment.number]
+    header = _header_at(data, segment.number, offset)
+    return header is not None and offset + _FRAME.size + header[0] < len(data)
 
 
 def _header_at(data: bytes, number: int, offset: int) -> tuple[int, int, int] | None:

@@ -9,15 +9,16 @@ from coord.core.events import Answered, Event, Passed
 from coord.core.ids import NodeName
 from coord.core.nodes import FEATURE_LEVEL, Roster
 from coord.core.state import Group, Outcome, Slot
-from coord.engine.port import Entry, Ready, StateSnapshot
+from coord.daemon import quarantine
+from coord.engine.port import Entry, Ready, RolledBack, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.storage.journal import Journal
-from coord.errors import CoordError, StorageError
+from coord.errors import ConfigError, CoordError, StorageError
 from coord.node.replica import Replica, SnapshotJob
 from coord.node.waiters import Waiters
 from coord.ports import NodeMs
 from coord.sim.cluster.checked_planner import CheckedPlanner
-from coord.sim.cluster.identity import ACTIVE, SPARE, SimIdentity
+from coord.sim.cluster.identity import ACTIVE, DAMAGED, SPARE, SimIdentity
 from coord.sim.env.clock import MS, SECOND, MachineClock, World
 from coord.sim.env.disk import MemoryDisk, PowerLoss
 from coord.sim.env.network import Network
@@ -108,6 +109,7 @@ class SimNode:
         self.name = name
         self.clock = clock
         self.disk = MemoryDisk(capacity_bytes=1 << 30)
+        self._rejected_disk: MemoryDisk | None = None
         self.alive = False
         self.frozen = False
         self.starts = 0
@@ -163,19 +165,24 @@ class SimNode:
         self.waiters = Waiters()
         try:
             self._load()
-        except StorageError:
+        except (StorageError, ConfigError):
             self.disk.close()
             return
         except PowerLoss:
             self.disk.crash(self._rng)
             return
         self.alive = True
+        if self.disk is self._rejected_disk:
+            self._watcher.fail(f"{self.name} runs again on a disk that it found to be rolled back")
+        if self.journal.loss and self.status != DAMAGED:
+            self._watcher.fail(f"{self.name} abstains although its disk is intact")
         self._watcher.started(self)
         self._network.links_changed()
         self.wake()
 
     def _load(self) -> None:
         options, rng = self._options, self._rng
+        quarantine.check_quarantine(self.disk)
         # Stream names are part of the seed. "papers" is the stream of the node's identity.
         self.identity.open(self.disk, rng.child(f"papers {self.starts}"))
         self.engine = SyncObjEngine(
@@ -256,6 +263,8 @@ class SimNode:
         elif isinstance(error, StorageError):
             self._watcher.stopped(self, error.message)
             self.crash(power=False)
+            if isinstance(error, RolledBack) and quarantine.store_finding(self.disk, error):
+                self._rejected_disk = self.disk
         else:
             self._watcher.fail(f"{self.name} stopped: {type(error).__name__}: {error}")
             self._die()

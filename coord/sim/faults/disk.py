@@ -1,7 +1,8 @@
-"""Disks that return with different contents: a flipped bit, empty, or rolled back.
+"""Disks that return with different contents: torn, damaged, empty, or rolled back.
 
-The node must detect this and stay out of the cluster; the operator then replaces it. If it took
-part, it could have forgotten a vote or an acknowledgement, and a majority could decide twice.
+A node must recover from a torn write by itself. It must detect everything else, and then abstain
+until a leader has refilled its log, or stay out until the operator replaces it. If it voted, it
+could have forgotten a vote or an acknowledgement, and a majority could decide twice.
 
 No Raft implementation can detect every case. If a disk is rolled back and the leader dies at the
 same moment, no node knows what that disk had acknowledged. So a rolled-back node is connected to
@@ -29,18 +30,21 @@ from coord.sim.faults.membership import (
 
 POLLS = 60
 """How many times to check whether a rolled-back node has reached the leader."""
+BLOCK_BYTES = 4096
+FRAME_MAGIC = b"\x89cJ\n"
 
 PersistentState = tuple[list[LogEntry], int, str | None, Snapshot | None]
 
 
 def read_persistent_state(disk: MemoryDisk) -> PersistentState:
     """The log, term, vote and snapshot that a node would load from this disk. Raises StorageError
-    if it would refuse to start."""
-    copy = disk.copy()
-    journal = Journal(copy)
-    journal.open()
+    if it would detect damage."""
+    journal = Journal(disk)
+    journal.load()
+    if journal.loss:
+        raise StorageError(journal.loss)
     vote = journal.getVotedForNodeId()
-    return journal[:], journal.getCurrentTerm(), vote, SnapshotStore(copy).load()
+    return journal[:], journal.getCurrentTerm(), vote, SnapshotStore(disk).load()
 
 
 def flip_disk_bit(sim: FaultContext) -> str:
@@ -50,7 +54,7 @@ def flip_disk_bit(sim: FaultContext) -> str:
     node.crash(power=False)
     before = read_persistent_state(node.disk)
     name = sim.rng.one_of([name for name in node.disk.names() if not name.endswith(".new")])
-    end = _detectable_bytes(node.disk, name)
+    end = node.disk.size(name)
     if not end:
         sim.later(0.1, 4, node.start)
         return ""
@@ -65,12 +69,63 @@ def flip_disk_bit(sim: FaultContext) -> str:
     return f"a bit of {node.name}'s {name} is flipped"
 
 
-def _detectable_bytes(disk: MemoryDisk, name: str) -> int:
-    """The length of the prefix in which corruption must be detected. For up to a second, damage to
-    the journal's last frame looks like a torn write, and bit rot affects older data."""
-    newest = max(name for name in disk.names() if name.startswith(PREFIX))
+def damage_last_frame(sim: FaultContext) -> str:
+    """A node restarts without the end of its journal. Often a minority has missed those entries and
+    the leader crashes too, so that this node's vote would elect a leader without them."""
+    node, leader = pick_expendable_node(sim), sim.ready_leader
+    if node is None or leader is None:
+        return ""
+    others = [other for other in sim.nodes if other.alive and other not in (node, leader)]
+    lagging = others[: len(sim.options.nodes) // 2] if sim.rng.happens(0.7) else []
+    for other in lagging:
+        sim.network.block(leader.name, other.name)
+
+    def damage() -> None:
+        for other in lagging:
+            sim.network.unblock(leader.name, other.name)
+        if not (node.running and is_fully_redundant(sim)):
+            return
+        node.crash(power=False)
+        _damage_journal(sim, node.disk)
+        if lagging and leader.running:
+            leader.crash(power=False)
+            sim.later(1, 8, leader.start)
+        node.status = DAMAGED
+        node.start()
+        if node.alive:
+            node.status = ACTIVE
+        else:
+            reconcile_until_done(sim)
+        if sim.rng.happens(0.5):
+            sim.later(0, 0.05, lambda: _restart(node, power=sim.rng.happens(0.5)))
+
+    sim.later(0.5, 3, damage)
+    return f"{node.name} will lose the end of its journal"
+
+
+def _damage_journal(sim: FaultContext, disk: MemoryDisk) -> None:
+    name = max(name for name in disk.names() if name.startswith(PREFIX))
     data = disk.read(name)
-    return data.rfind(b"\x89cJ\n") if name == newest else len(data)
+    last_frame = max(0, data.rfind(FRAME_MAGIC))
+    last_block = max(0, len(data) - 1) // BLOCK_BYTES * BLOCK_BYTES
+    kept = data[: sim.rng.one_of([last_frame, last_block, sim.rng.integer(0, len(data) - 1)])]
+    lost = len(data) - len(kept)
+    garbage = sim.rng.token(min(lost, BLOCK_BYTES))
+    disk.replace(name, kept + sim.rng.one_of([b"", bytes(lost), garbage]))
+
+
+def _restart(node: SimNode, *, power: bool) -> None:
+    if node.running:
+        node.crash(power=power)
+        node.start()
+
+
+def tear_writes_on_all_nodes(sim: FaultContext) -> str:
+    """Every node loses power within its next write, which no operator may have to repair."""
+    for node in sim.nodes:
+        node.disk.cut_power_after(sim.rng.integer(0, 3))
+        sim.later(1, 8, node.start)
+    return "all nodes will lose power during a write"
 
 
 def disk_is_emptied(sim: FaultContext) -> str:
@@ -162,9 +217,17 @@ def _restore(sim: FaultContext, node: SimNode, copy: MemoryDisk, leader: SimNode
             if lost_entries:
                 sim.checker.fail(f"{node.name} keeps running on a disk that was rolled back")
         else:
+            if not node.alive:
+                node.start()  # As systemd does.
             replace_node(sim, node)
 
     poll(POLLS)
 
 
-DISK_FAULTS: dict[Fault, float] = {flip_disk_bit: 1, disk_is_emptied: 1, disk_is_rolled_back: 1}
+DISK_FAULTS: dict[Fault, float] = {
+    flip_disk_bit: 1,
+    disk_is_emptied: 1,
+    disk_is_rolled_back: 1,
+    damage_last_frame: 1.5,
+    tear_writes_on_all_nodes: 0.3,
+}

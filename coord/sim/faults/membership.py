@@ -7,6 +7,7 @@ is then added again as a new node.
 from coord.core.commands import SetNodes
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
+from coord.engine.storage.journal import ABSTAINING
 from coord.sim.cluster.identity import ACTIVE, DAMAGED, REMOVING, ROLLED_BACK, SPARE
 from coord.sim.cluster.node import SimNode
 from coord.sim.faults.context import Fault, FaultContext
@@ -39,12 +40,15 @@ def _propose(sim: FaultContext, membership: Roster) -> None:
 
 
 def is_fully_redundant(sim: FaultContext) -> bool:
-    """Whether the cluster can lose a node: at least three voters, and no change in progress."""
+    """Whether the cluster can lose a node: at least three voters, no change in progress, and no
+    node that abstains."""
     membership = latest_membership(sim)
     learning = any(node.role is NodeRole.LEARNER for node in membership.nodes)
     if learning or len(membership.voters) < 3:
         return False
-    return all(node.status in (ACTIVE, SPARE) for node in sim.nodes)
+    return all(
+        node.status in (ACTIVE, SPARE) and ABSTAINING not in node.disk.names() for node in sim.nodes
+    )
 
 
 def pick_expendable_node(sim: FaultContext) -> SimNode | None:

@@ -11,6 +11,7 @@ from hashlib import sha256
 from typing import Any
 
 from coord.core.ids import NodeName
+from coord.daemon import quarantine
 from coord.daemon.join_guard import JoinGuard
 from coord.engine.raft import stepper, validation
 from coord.engine.raft.election import Elections, PreVote
@@ -62,6 +63,49 @@ def corruption_undetected(patches: Patches) -> None:
     patches.wrap(journal, "frame_at", frame_at)
     patches.wrap(segments, "frame_at", frame_at)
     patches.wrap(snapshot, "_decode", decode)
+
+
+def damage_taken_as_torn(patches: Patches) -> None:
+    """Without a sync record, as in earlier releases."""
+    patches.replace(journal, "read_record", lambda disk: None)
+    patches.replace(Journal, "_check_bad_end", lambda *_: None)
+
+
+def damaged_node_votes(patches: Patches) -> None:
+    patches.replace(Elections, "_abstains", lambda self: False)
+
+
+def abstention_forgotten(patches: Patches) -> None:
+    def open_journal(original: Callable[..., Any], self: Journal) -> None:
+        original(self)
+        if self.abstaining and not self.loss:
+            self._end_abstention()
+
+    patches.wrap(Journal, "open", open_journal)
+
+
+def lost_acks_count(patches: Patches) -> None:
+    """The damaged node stays in its term, whose leader still has its acknowledgements."""
+
+    def abstain(original: Callable[..., Any], self: Journal) -> None:
+        original(self)
+        if self.loss:
+            self.setCurrentTerm(self._term - 1, None)
+
+    patches.wrap(Journal, "_abstain", abstain)
+
+
+def record_ahead_of_sync(patches: Patches) -> None:
+    def sync_file(original: Callable[..., Any], self: Journal, segment: Any) -> None:
+        if self._segments:
+            self._write_record()
+        original(self, segment)
+
+    patches.wrap(Journal, "_sync_file", sync_file)
+
+
+def finding_forgotten(patches: Patches) -> None:
+    patches.replace(quarantine, "check_quarantine", lambda disk: None)
 
 
 def votes_forgotten(patches: Patches) -> None:
@@ -210,6 +254,42 @@ RAFT_MUTANTS = (
         safeguard="corrupt files are rejected (D1, D3)",
         change=corruption_undetected,
         faults=("flip_disk_bit",),
+    ),
+    Mutant(
+        name="damage-taken-as-torn",
+        safeguard="damage to the end of the journal is told from a torn write (D1)",
+        change=damage_taken_as_torn,
+        faults=("damage_last_frame",),
+    ),
+    Mutant(
+        name="damaged-node-votes",
+        safeguard="a node that lost acknowledged entries abstains until it is refilled (D12)",
+        change=damaged_node_votes,
+        faults=("damage_last_frame",),
+    ),
+    Mutant(
+        name="abstention-forgotten",
+        safeguard="a restart does not end an abstention (D12)",
+        change=abstention_forgotten,
+        faults=("damage_last_frame",),
+    ),
+    Mutant(
+        name="lost-acks-count",
+        safeguard="no leader keeps the acknowledgements of entries that a node has lost (D12)",
+        change=lost_acks_count,
+        faults=("damage_last_frame",),
+    ),
+    Mutant(
+        name="record-ahead-of-sync",
+        safeguard="the sync record claims only what is durable, so a power loss needs no operator",
+        change=record_ahead_of_sync,
+        faults=("tear_writes_on_all_nodes",),
+    ),
+    Mutant(
+        name="finding-forgotten",
+        safeguard="a node that found its disk rolled back does not start with it again (D12)",
+        change=finding_forgotten,
+        faults=("disk_is_rolled_back",),
     ),
     Mutant(
         name="votes-forgotten",

@@ -182,3 +182,14 @@ def test_an_expired_timer_starts_no_pre_vote_if_a_leader_has_already_written() -
     node.engine.expire_election_timer()
     ready = node.deliver("n3", 4, append=Append(previous_index=1))
     assert [message.WhichOneof("kind") for _, message in ready.outbox] == ["append_reply"]
+
+
+def test_a_vote_from_an_earlier_term_elects_no_leader() -> None:
+    node = SingleEngine()
+    earlier = node.campaign()
+    current = node.campaign()
+    assert current > earlier
+    node.deliver("n2", earlier, vote_reply=VoteReply(granted=True))
+    assert node.engine.status().role is RaftRole.CANDIDATE
+    node.deliver("n2", current, vote_reply=VoteReply(granted=True))
+    assert node.engine.status().role is RaftRole.LEADER

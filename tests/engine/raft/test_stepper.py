@@ -3,13 +3,14 @@
 import pytest
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.port import RaftRole, StateSnapshot
+from coord.engine.port import StateSnapshot
 from coord.engine.raft import stepper
-from coord.engine.raft.progress import IN_FLIGHT_BYTES
+from coord.engine.raft.progress import IN_FLIGHT_BYTES, Progress
 from coord.engine.settings import EngineSettings
 from coord.errors import BrokenInvariant, ConfigError, StorageError, TooMuch
 from coord.store.v1.peer_pb2 import AppendReply
 from tests.engine.cluster import Cluster
+from tests.engine.safeguards import needs
 from tests.engine.single_engine import SingleEngine
 
 N2 = NodeName("n2")
@@ -231,18 +232,19 @@ def test_a_node_whose_snapshot_is_damaged_does_not_start() -> None:
 # ---- a slow follower ----
 
 
+@needs(in_flight_limit=[(Progress, "full", False)])
 def test_a_follower_that_does_not_answer_is_not_flooded() -> None:
     node = SingleEngine()
     raft_term = node.become_leader()
-    sent = 0
-    for i in range(60):
+    sent = {"n2": 0, "n3": 0}
+    reply = AppendReply()
+    for _ in range(20):
         node.engine.propose(bytes(1 << 20))
-        node.deliver("n2", raft_term, append_reply=AppendReply(sequence=i))
-        sent += sum(
-            len(entry.command)
-            for to, message in node.step().outbox
-            if to == "n3"
-            for entry in message.append.entries
-        )
-    assert node.engine.status().role is RaftRole.LEADER
-    assert sent <= IN_FLIGHT_BYTES + 4 * (1 << 20)
+        for to, message in node.deliver("n2", raft_term, append_reply=reply).outbox:
+            append = message.append
+            sent[to] += sum(len(entry.command) for entry in append.entries)
+            if to == "n2":
+                next_index = append.previous_index + len(append.entries) + 1
+                reply = AppendReply(success=True, next_index=next_index, sequence=append.sequence)
+    assert sent["n2"] >= 20 << 20
+    assert IN_FLIGHT_BYTES <= sent["n3"] <= IN_FLIGHT_BYTES + (2 << 20)

@@ -6,6 +6,7 @@ import pytest
 
 from coord.engine.storage import journal as journal_module
 from coord.engine.storage.journal import Entry, Journal
+from coord.engine.storage.segments import PREFIX
 from coord.errors import BrokenInvariant, StorageError
 from coord.sim.env.disk import MemoryDisk, PowerLoss
 from tests.engine.storage.rng import SeededRandom
@@ -22,6 +23,10 @@ def opened(disk: MemoryDisk) -> Journal:
     journal = Journal(disk)
     journal.open()
     return journal
+
+
+def segments(disk: MemoryDisk) -> list[str]:
+    return [name for name in disk.names() if name.startswith(PREFIX)]
 
 
 def content(journal: Journal) -> Content:
@@ -83,13 +88,13 @@ def test_no_vote_and_an_empty_vote_are_distinct() -> None:
         assert opened(disk).getVotedForNodeId() == vote
 
 
-def test_the_commit_index_is_not_stored() -> None:
+def test_the_library_gets_no_stored_commit_index() -> None:
     journal = filled(MemoryDisk())
     journal.setRaftCommitIndex(5)
     assert journal.getRaftCommitIndex() == 1
 
 
-def test_one_sync_is_one_write_however_much_changed() -> None:
+def test_one_sync_writes_one_frame_and_then_the_record_however_much_changed() -> None:
     disk = MemoryDisk()
     journal = filled(disk)
     operations: list[str] = []
@@ -99,7 +104,7 @@ def test_one_sync_is_one_write_however_much_changed() -> None:
     journal.setCurrentTerm(4, None)
     journal.sync()
     journal.sync()
-    assert operations == ["append", "sync"]
+    assert operations == ["append", "sync", "overwrite", "sync"]
 
 
 def test_an_entry_out_of_order_is_a_broken_invariant() -> None:
@@ -118,7 +123,7 @@ def test_compaction_gives_back_space_without_rewriting() -> None:
     journal.deleteEntriesTo(55)
     journal.sync()
     assert journal.size_bytes < before / 3
-    assert journal.size_bytes == sum(disk.size(name) for name in disk.names())
+    assert journal.size_bytes == sum(disk.size(name) for name in segments(disk))
     assert [entry[1] for entry in opened(disk)[:]] == [56, 57, 58, 59, 60]
 
 
@@ -131,7 +136,7 @@ def test_entries_replaced_after_a_truncation_do_not_hold_back_old_segments() -> 
     journal.sync()
     journal.setCurrentTerm(5, None)
     journal.sync()
-    assert len(disk.names()) <= 2
+    assert len(segments(disk)) <= 2
 
 
 @pytest.mark.usefixtures("small_segments")
@@ -154,7 +159,12 @@ def test_power_loss_between_any_two_disk_operations_loses_nothing_synced() -> No
                 disk.crash(rng)
             else:
                 disk.close()  # The process was killed; its writes are in the page cache only.
+            disk.cut_power_after(int(rng.fraction() * 20))  # Sometimes during the recovery too.
+            with suppress(PowerLoss):
+                opened(disk)
+            disk.crash(rng)
             journal = opened(disk)
+            assert not journal.abstaining, f"seed {seed}"
             recovered = content(journal)
             assert recovered in (synced, attempted), f"seed {seed}"
             outcomes.add((recovered == synced, recovered == attempted))
@@ -177,58 +187,43 @@ def _change(journal: Journal, rng: SeededRandom) -> None:
         elif what < 0.9:
             journal.setCurrentTerm(journal.getCurrentTerm() + 1, "n1" if what < 0.85 else None)
         elif what < 0.95:
+            journal.setRaftCommitIndex(journal.committed + 1)
             journal.onOneSecondTimer()
         else:
             journal.clear()
             journal.add(b"reset", 1 + int(rng.fraction() * 50), journal.getCurrentTerm())
 
 
-def test_a_flipped_bit_anywhere_is_refused_or_hits_only_the_mark_at_the_end() -> None:
-    disk = MemoryDisk()
-    journal = filled(disk)
-    journal.deleteEntriesTo(1)
-    journal.sync()
-    expected = content(journal)
-    proven = journal.size_bytes
-    _go_idle(journal)
-    assert journal.size_bytes > proven
-    name = disk.names()[0]
-    for offset in range(disk.size(name)):
-        for bit in (1, 128):
-            disk.flip(name, offset, bit)
-            if offset < proven:
-                with pytest.raises(StorageError, match=rf"damaged: {name}.*node replace"):
-                    opened(disk)
-            else:
-                assert content(opened(disk)) == expected
-            disk.flip(name, offset, bit)
-
-
 @pytest.mark.usefixtures("small_segments")
-def test_a_flipped_bit_in_any_segment_is_never_replayed() -> None:
+def test_a_flipped_bit_in_any_file_is_noticed_or_harmless() -> None:
     disk = MemoryDisk()
-    journal = filled(disk, syncs=25)
-    _go_idle(journal)
-    expected = content(journal)
-    refused = 0
+    expected = content(filled(disk, syncs=15))
+    outcomes = set()
     for name in disk.names():
         for offset in range(disk.size(name)):
-            disk.flip(name, offset)
+            damaged = disk.copy()
+            damaged.flip(name, offset)
             try:
-                assert content(opened(disk)) == expected
+                journal = opened(damaged)
             except StorageError:
-                refused += 1
-            disk.flip(name, offset)
-    assert refused > 0.8 * journal.size_bytes
+                outcomes.add("refused")
+                continue
+            outcomes.add(journal.abstaining)
+            assert journal.abstaining or content(journal) == expected
+            assert journal[:] == expected[0][: len(journal)]
+    assert outcomes == {"refused", True, False}
 
 
-def test_going_idle_costs_exactly_one_more_sync() -> None:
-    journal = filled(MemoryDisk())
+def test_going_idle_records_the_last_commit_with_one_more_sync() -> None:
+    disk = MemoryDisk()
+    journal = filled(disk)
+    journal.setRaftCommitIndex(5)
+    operations: list[str] = []
+    disk.before = lambda operation, _name: operations.append(operation)
     _go_idle(journal)
-    assert not journal.dirty
-    size = journal.size_bytes
     _go_idle(journal)
-    assert journal.size_bytes == size
+    assert operations == ["overwrite", "sync"]
+    assert opened(disk).committed == 5
 
 
 def _go_idle(journal: Journal) -> None:
@@ -241,24 +236,27 @@ def _go_idle(journal: Journal) -> None:
 def test_a_torn_last_write_is_dropped_and_the_journal_continues() -> None:
     disk = MemoryDisk()
     journal = filled(disk, syncs=3)
-    [name] = disk.names()
+    [name] = segments(disk)
     whole = disk.size(name)
     journal.add(b"torn" * 20, 4, 3)
-    journal.sync()
+    disk.cut_power_after(1)
+    with pytest.raises(PowerLoss):
+        journal.sync()
+    disk.close()
     disk.truncate(name, whole + 30)
     again = opened(disk)
-    assert len(again) == 3
+    assert (len(again), again.abstaining) == (3, False)
     again.add(b"another", 4, 4)
     again.sync()
     assert opened(disk)[-1] == (b"another", 4, 4)
 
 
 @pytest.mark.usefixtures("small_segments")
-def test_any_missing_segment_is_refused_by_name() -> None:
-    for missing in range(6):
+def test_a_missing_earlier_segment_is_refused_by_name() -> None:
+    for missing in range(5):
         disk = MemoryDisk()
         filled(disk, syncs=30)
-        names = disk.names()
+        names = segments(disk)
         assert len(names) == 6
         disk.remove(names[missing])
         with pytest.raises(StorageError, match=f"{names[missing]} is missing"):
