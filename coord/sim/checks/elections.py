@@ -9,7 +9,8 @@ and their links were up throughout, no other node can have been elected, because
 overlap.
 
 There are two exceptions: the leader transferred leadership, or it learned of a newer term that has
-no leader. A candidate that was partitioned before it could win returns with such a term.
+no leader. A candidate that was partitioned before it could win returns with such a term, and so
+does a node that has lost entries.
 """
 
 from collections.abc import Callable
@@ -32,6 +33,12 @@ class ElectionChecker:
         """Raft term -> the leader that still had a quorum when it learned of that term."""
         self._since_s: dict[str, float] = {}
         """When each leader won, on its own clock. It treats all peers as having replied then."""
+        self._forced: set[int] = set()
+        """The terms that nodes entered in order to depose the leader, after they lost entries."""
+
+    def started(self, node: SimNode) -> None:
+        if node.journal.abstaining:
+            self._forced.add(node.journal.getCurrentTerm())
 
     def leads(self, node: SimNode, raft_term: int) -> None:
         self._leaders[raft_term] = node.name
@@ -40,7 +47,9 @@ class ElectionChecker:
 
     def deposed(self, node: SimNode, raft_term: int, now_us: int) -> None:
         """The leader has just learned of a newer term, or stepped down."""
-        if _had_quorum(node, now_us, self._since_s.get(node.name, 0)):
+        if raft_term not in self._forced and _had_quorum(
+            node, now_us, self._since_s.get(node.name, 0)
+        ):
             self._deposed[raft_term] = node.name
             self._compare(raft_term)
 

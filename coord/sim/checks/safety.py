@@ -117,6 +117,7 @@ class SafetyChecker:
         """A state loaded from disk or from a snapshot must match the log at its index (I7)."""
         if self.trace is not None and node.replica.state.applied:
             self.trace(f"{node.name} loaded the state at index {node.replica.state.applied}")
+        self._elections.started(node)
         self._compare(node, node.replica.state)
 
     def leads(self, node: SimNode, raft_term: int) -> None:
