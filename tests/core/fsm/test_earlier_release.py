@@ -1,9 +1,12 @@
 """Nodes of different releases apply one log, so they must compute the same events and states."""
 
+import contextlib
+import hashlib
 import inspect
 import pickle
 import subprocess
 import sys
+import unittest.mock
 
 import pytest
 
@@ -23,9 +26,28 @@ MIXES = {
     | {"put_appointment": 2, "keep_appointment": 4, "drop_appointment": 1, "delete_group": 1}
     | dict.fromkeys(["found", "raise_level", "set_pause", "set_drain", "note", "set_nodes"], 1),
 }
+SMALL_LIMITS = {
+    "coord.core.fsm.admin.GROUPS_MAX": 2,
+    "coord.core.fsm.admin.DRILLS_KEPT": 2,
+    "coord.core.fsm.configure.NAMES_AUDITED": 1,
+    "coord.core.fsm.machine.REQUESTS_KEPT": 5,
+    "coord.core.fsm.transaction.DEPARTED_KEPT": 1,
+    "coord.core.fsm.transaction.MOVES_RECORDED": 1,
+    "coord.core.fsm.transfers.SESSIONS_MAX": 3,
+    "coord.core.failsafe.SUCCESSORS_MAX": 2,
+    "coord.core.schedule.APPOINTMENTS_MAX": 2,
+}
 
 
-def outcomes(log):
+@contextlib.contextmanager
+def limited(limits):
+    with contextlib.ExitStack() as stack:
+        for name, value in limits.items():
+            stack.enter_context(unittest.mock.patch(name, value))
+        yield
+
+
+def outcomes(log, limits):
     """The events and the state after each entry. Runs in either release."""
     from coord.core.fsm.machine import apply, update_digest
     from coord.core.state import State
@@ -33,20 +55,25 @@ def outcomes(log):
     from coord.wire.states import encode_state
 
     state, results = State(), []
-    for index, entry in enumerate(log, 1):
-        events = apply(state, index, decode_command(entry))
-        update_digest(state, entry, events)
-        results.append((repr(events), encode_state(state) if index % 10 == 0 else b""))
+    with limited(limits):
+        for index, entry in enumerate(log, 1):
+            events = apply(state, index, decode_command(entry))
+            update_digest(state, entry, events)
+            stored = encode_state(state) if index % 20 == 0 else b""
+            results.append((repr(events), state.digest, hashlib.sha256(stored).hexdigest()))
     return results
 
 
-def outcomes_in(package, logs):
-    program = f"import coord, os, pickle, sys\n{inspect.getsource(outcomes)}\n"
-    program += "assert coord.__file__.startswith(os.getcwd())\n"
-    program += "pickle.dump([outcomes(log) for log in pickle.load(sys.stdin.buffer)], "
-    program += "sys.stdout.buffer)"
+def outcomes_in(package, runs):
+    program = f"""
+import contextlib, hashlib, os, pickle, sys, unittest.mock, coord
+assert coord.__file__.startswith(os.getcwd())
+{inspect.getsource(limited)}
+{inspect.getsource(outcomes)}
+pickle.dump([outcomes(*run) for run in pickle.load(sys.stdin.buffer)], sys.stdout.buffer)
+"""
     command = [sys.executable, "-c", program]
-    return pickle.loads(subprocess.check_output(command, input=pickle.dumps(logs), cwd=package))
+    return pickle.loads(subprocess.check_output(command, input=pickle.dumps(runs), cwd=package))
 
 
 @pytest.mark.parametrize("mix", MIXES)
@@ -54,15 +81,17 @@ def outcomes_in(package, logs):
     "release", [r for r in RELEASES if r.level >= FAILSAFE_LEVEL], ids=lambda r: r.commit
 )
 def test_random_logs_have_the_same_effect_in_an_earlier_release(release, mix, tmp_path):
-    logs = []
+    logs, runs = [], []
     for seed, level in enumerate([5] * 12 if mix == "failsafe" else [0, 3, 4, 5] * 3):
-        logs.append(RandomLog(seed, level, failsafe=mix == "failsafe"))
-        logs[-1].extend({"found": 1}, 1)
-        logs[-1].extend(START, 8)
-        logs[-1].extend(MIXES[mix], 151)
-    encoded = [[encode_command(command) for command in log.commands] for log in logs]
-    for log, entries, expected in zip(
-        logs, encoded, outcomes_in(release.unpack(tmp_path), encoded), strict=True
+        log, limits = RandomLog(seed, level, mix == "failsafe"), {} if seed % 3 else SMALL_LIMITS
+        with limited(limits):
+            log.extend({"found": 1}, 1)
+            log.extend(START, 8)
+            log.extend(MIXES[mix], 151)
+        logs.append(log.commands)
+        runs.append(([encode_command(command) for command in log.commands], limits))
+    for log, run, expected in zip(
+        logs, runs, outcomes_in(release.unpack(tmp_path), runs), strict=True
     ):
-        for command, ours, theirs in zip(log.commands, outcomes(entries), expected, strict=True):
+        for command, ours, theirs in zip(log, outcomes(*run), expected, strict=True):
             assert ours == theirs, command
