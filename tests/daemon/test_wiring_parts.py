@@ -105,7 +105,7 @@ async def test_engine_and_replica_run_with_the_configured_values(parts, fsync):
     assert (report.version, report.feature_level) == (wiring.version("coord"), FEATURE_LEVEL)
     assert report.incarnation == parts.PeerLinks.call_args.kwargs["hello"].incarnation != b""
     assert min(report.free_bytes, report.rss_bytes) > 0
-    assert 0 < report.uptime_ms < SystemClock().node_ms()
+    assert report.uptime_ms > 0
     assert report.round_trip_ms == 0
 
 

@@ -20,8 +20,8 @@ from tools.mutate.selection import choose, record
 @click.option(
     "--budget",
     type=click.FloatRange(0, min_open=True),
-    default=20,
-    help="Seconds of tests that a mutant must pass to survive.",
+    default=30,
+    help="A mutant survives after tests of this many CPU seconds.",
 )
 @click.option("--refresh", is_flag=True, help="Record again which lines each test runs.")
 def main(

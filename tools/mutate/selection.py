@@ -7,6 +7,7 @@ detection.
 
 import ast
 import functools
+import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +25,8 @@ from tools.mutate.runner import BrokenTests, child, require_pass, run_pytest
 class Record:
     test: str
     duration_s: float
+    cpu_s: float
+    """Including its processes. Unlike the duration, it hardly depends on the machine's load."""
     places: frozenset[str]
 
 
@@ -53,16 +56,22 @@ class _Recorder:
     def __init__(self, root: Path, sources: list[str]) -> None:
         include = [str(root / source) for source in sources]
         self.coverage = coverage.Coverage(data_file=None, config_file=False, include=include)
-        self.durations_s: dict[str, float] = {}
+        self.times_s: dict[str, tuple[float, float]] = {}
         self.failed: list[str] = []
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
-        if not self.durations_s:
+        if not self.times_s:
             self.coverage.start()
         self.coverage.switch_context(nodeid)
+        self._started = os.times()
+
+    def pytest_runtest_logfinish(self, nodeid: str) -> None:
+        *cpu_s, duration_s = (
+            now - then for now, then in zip(os.times(), self._started, strict=True)
+        )
+        self.times_s[nodeid] = (duration_s, sum(cpu_s))
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        self.durations_s[report.nodeid] = self.durations_s.get(report.nodeid, 0) + report.duration
         if report.failed:
             self.failed.append(report.nodeid)
 
@@ -76,13 +85,13 @@ def record(root: Path, file: str, sources: list[str], *, refresh: bool) -> list[
             return
         recorder.coverage.stop()
         data = recorder.coverage.get_data()
-        ran: dict[str, set[str]] = {test: set() for test in recorder.durations_s}
+        ran: dict[str, set[str]] = {test: set() for test in recorder.times_s}
         for measured in data.measured_files():
             for line, tests in data.contexts_by_lineno(measured).items():
                 places = _places(root, str(Path(measured).relative_to(root))).get(line, ())
                 for test in filter(None, tests):
                     ran[test].update(places)
-        send(([(t, recorder.durations_s[t], list(ran[t])) for t in ran], recorder.failed))
+        send(([(t, *recorder.times_s[t], list(ran[t])) for t in ran], recorder.failed))
 
     def measure() -> Any:
         with child(root, work) as messages:
@@ -94,13 +103,14 @@ def record(root: Path, file: str, sources: list[str], *, refresh: bool) -> list[
             require_pass(root, test)
         return rows
 
-    rows = cached(file + (root / file).read_text(), measure, refresh=refresh)
-    return [Record(test, duration_s, frozenset(places)) for test, duration_s, places in rows]
+    rows = cached(f"{file}\n{(root / file).read_text()}", measure, refresh=refresh)
+    return [Record(test, wall_s, cpu_s, frozenset(places)) for test, wall_s, cpu_s, places in rows]
 
 
 def choose(root: Path, mutant: Mutant, records: list[Record], budget_s: float) -> list[Record]:
     """The likeliest and fastest tests that run the mutant's statement, up to the budget.
 
+    A test is likelier if its path shares directories or the module's name with the mutant's.
     Without such a test, those that run its function or else its file take their place.
     """
     module = Path(mutant.path)
@@ -113,12 +123,12 @@ def choose(root: Path, mutant: Mutant, records: list[Record], budget_s: float) -
 
     def cost(record: Record) -> float:
         file = record.test.partition("::")[0]
-        likelihood = (4 if file.startswith(package) else 1) * (8 if module.stem in file else 1)
-        return (record.duration_s + 0.05) / likelihood
+        shared = set(Path(file).parent.parts) & set(module.parent.parts)
+        return (record.cpu_s + 0.05) / 4.0 ** len(shared) / (8 if module.stem in file else 1)
 
     chosen = []
     for record in sorted(covering, key=cost):
         if budget_s > 0:
             chosen.append(record)
-            budget_s -= record.duration_s
+            budget_s -= record.cpu_s
     return chosen

@@ -1,0 +1,85 @@
+"""scripts/mutate, on a project with one small module."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+SOURCE = """\
+def is_over(now: int, end: int, log=None):
+    if log:
+        log.info("checked", 1)
+        raise ValueError(*["two words"])
+    return now >= end
+
+
+def drain(count):
+    while not count:
+        pass
+
+
+def untested():
+    return True
+"""
+TESTS = """\
+import os
+from coord.core import leases
+
+def test_after_the_end():
+    assert leases.is_over(2, 1)
+    leases.drain(1)
+
+def test_that_fails_once_with_a_mutant():
+    if not leases.is_over(1, 1) and not os.path.exists("failed"):
+        open("failed", "w")
+        assert False
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    files = {"coord/__init__.py": "", "coord/core/leases.py": SOURCE, "tests/core/test_a.py": TESTS}
+    for name, text in files.items():
+        (tmp_path / "project" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "project" / name).write_text(text)
+    subprocess.run(["git", "init", "-q"], cwd=tmp_path / "project", check=True)
+    return tmp_path / "project"
+
+
+def mutate(project, *arguments):
+    program = "import tools.mutate.campaign as c; c.SLACK_S = 1; import tools.mutate.__main__"
+    variables = {
+        "PYTHONPATH": str(Path(__file__).parents[2]),
+        "XDG_CACHE_HOME": str(project.parent),
+    }
+    return subprocess.run(
+        [sys.executable, "-c", program, *arguments],
+        cwd=project,
+        env=os.environ | variables,
+        capture_output=True,
+        text=True,
+    )
+
+
+def test_an_endless_loop_is_a_detection_and_a_flaky_failure_is_none(project):
+    before = {path: path.stat().st_mtime_ns for path in project.rglob("*")}
+    output = mutate(project, "--seed", "5").stdout
+    assert sorted(re.findall(r"^(\w+) coord/core/leases.py:(\w+):1", output, re.M)) == [
+        ("SURVIVED", "is_over"),
+        ("SURVIVED", "untested"),
+        ("detected", "drain"),
+    ]
+    assert "-    return now >= end\n+    return now > end\n" in output
+    assert output.endswith("seed 5: 2 of 3 mutants survived\n")
+    assert {path: path.stat().st_mtime_ns for path in project.rglob("*")} == before
+
+
+def test_a_test_that_fails_without_a_mutant_is_an_error(project):
+    assert "1 of 1 mutants survived" in mutate(project, "coord/core/leases.py:untested:1").stdout
+    (project / "coord/core/leases.py").write_text(SOURCE.replace(">=", "<"))
+    result = mutate(project, "coord/core/leases.py:untested")
+    assert result.returncode == 1
+    assert "test_after_the_end fails without a mutant" in result.stderr
