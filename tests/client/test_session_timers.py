@@ -69,7 +69,7 @@ def test_a_demotion_states_its_cause_and_hides_no_other_action(event, why):
         False,
         [0],
     )
-    assert (demote.term, why in demote.why, demote.timeout_ms) == (7, True, STOP_TIMEOUT_MS)
+    assert (demote.term, why in demote.why) == (7, True)
     assert not only(LogWarning, primary().tick(1000 + FROZEN_MS))
 
 

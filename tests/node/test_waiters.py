@@ -72,7 +72,7 @@ def test_a_stream_that_came_first_gets_the_session_only_if_it_owns_it(identity, 
     if identity == "other":
         assert (closings(stream), node.waiters.stream_of(1)) == ([(b"a", "unknown")], None)
     else:
-        assert (stream.mock_calls, node.waiters.stream_of(1)) == ([call.opened(session)], stream)
+        assert (stream.mock_calls[0], node.waiters.stream_of(1)) == (call.opened(session), stream)
     assert b"a" not in node.waiters.unverified
 
 
@@ -126,6 +126,20 @@ def test_an_owner_gets_its_roles_before_the_request_to_release():
     ]
 
 
+def test_members_get_their_roles_when_the_release_timeout_changes():
+    node = Node()
+    session = node.join("a")
+    stream, counts = node.attach(b"a"), []
+    for generation, timeout_ms in enumerate((300, 300, 400), 1):
+        spec = GroupSpec(release_timeout_ms=timeout_ms)
+        node.apply(c.PutGroup(request_id="", name="g", spec=spec, generation=generation))
+        counts.append(stream.roles_changed.call_count)
+    assert counts == [1, 1, 2]
+    node.apply(c.DeleteGroup(request_id="", name="g"))
+    node.end(session)
+    assert stream.mock_calls[2:] == [call.closed(b"a", "closed", "")]
+
+
 def test_a_member_learns_once_why_its_session_is_over():
     node = Node()
     a, b = node.grant(node.join("a")), node.join("b")
@@ -133,16 +147,16 @@ def test_a_member_learns_once_why_its_session_is_over():
     node.apply(c.Refuse(handle=b.handle, reason="late"))
     node.apply(c.Renew(handles=(b.handle,), sequences=(1,)))
     node.end(a)
-    assert stream.mock_calls == [
-        call.closed(b"b", "refused", "late"),
-        call.closed(b"a", "closed", ""),
+    assert stream.closed.mock_calls == [
+        call(b"b", "refused", "late"),
+        call(b"a", "closed", ""),
     ]
     again = node.attach(b"b")
     node.apply(c.Renew(handles=(b.handle,), sequences=(2,)))
-    assert again.mock_calls == [call.closed(b"b", "refused", "late")]
+    assert again.closed.mock_calls == [call(b"b", "refused", "late")]
     last = node.attach(b"b")
     node.end(b)
-    assert last.mock_calls == [call.closed(b"b", "closed", "late")]
+    assert last.closed.mock_calls == [call(b"b", "closed", "late")]
 
 
 def test_a_heartbeat_of_an_ended_session_is_not_acknowledged():

@@ -64,7 +64,7 @@ def mutate(project, *arguments):
     )
 
 
-def test_an_endless_loop_is_a_detection_and_a_flaky_failure_is_none(project):
+def test_a_hang_is_a_detection_a_flaky_failure_is_none_and_a_broken_test_is_an_error(project):
     before = {path: path.stat().st_mtime_ns for path in project.rglob("*")}
     output = mutate(project, "--seed", "5").stdout
     assert sorted(re.findall(r"^(\w+) coord/core/leases.py:(\w+):1", output, re.M)) == [
@@ -72,13 +72,11 @@ def test_an_endless_loop_is_a_detection_and_a_flaky_failure_is_none(project):
         ("SURVIVED", "untested"),
         ("detected", "drain"),
     ]
-    assert "-    return now >= end\n+    return now > end\n" in output
+    assert "-    return True\n+    return False\n" in output
     assert output.endswith("seed 5: 2 of 3 mutants survived\n")
     assert {path: path.stat().st_mtime_ns for path in project.rglob("*")} == before
 
-
-def test_a_test_that_fails_without_a_mutant_is_an_error(project):
-    assert "1 of 1 mutants survived" in mutate(project, "coord/core/leases.py:untested:1").stdout
+    # The records of the first run are still used.
     (project / "coord/core/leases.py").write_text(SOURCE.replace(">=", "<"))
     result = mutate(project, "coord/core/leases.py:untested")
     assert result.returncode == 1

@@ -159,6 +159,7 @@ async def test_roles_list_the_own_slots_and_those_of_a_small_group(node, slots):
     assert [(entry.slot, entry.term) for entry in message.owned] == terms
     listed = [(entry.index, entry.term, entry.owner) for entry in message.slots]
     assert listed == [(*pair, "a") for pair in terms if slots <= LISTED_SLOTS_MAX]
+    assert message.release_timeout.ToMilliseconds() == 10_000
     assert roles.is_current(owner, message.mark)
     assert not roles.is_current(owner, 0)
     assert not roles.is_current(standby, message.mark)
