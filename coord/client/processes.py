@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+CHILDREN = "/proc/thread-self/children"
+
 
 class Process(NamedTuple):
     pid: int
@@ -24,18 +26,17 @@ def find(pid: int) -> Process | None:
 
 
 def descendants(ancestors: Iterable[int]) -> list[Process]:
-    children: dict[int, list[Process]] = defaultdict(list)
-    with suppress(OSError):
-        for name in filter(str.isdecimal, os.listdir("/proc")):
-            if (status := _read_status(int(name))) is not None:
-                children[status[1]].append(status[0])
-    found: list[Process] = []
+    # Not every kernel lists children. Reading all processes instead is slow on a large host.
+    by_parent = None if os.path.exists(CHILDREN) else _group_by_parent()
+    found: dict[Process, None] = {}
     parents = list(ancestors)
     while parents:
-        for child in children.pop(parents.pop(), ()):
-            found.append(child)
-            parents.append(child.pid)
-    return found
+        parent = parents.pop()
+        for child in _children(parent) if by_parent is None else by_parent[parent]:
+            if child not in found:
+                found[child] = None
+                parents.append(child.pid)
+    return list(found)
 
 
 def kill_trees(processes: Iterable[Process]) -> None:
@@ -57,6 +58,24 @@ def _send(process: Process, number: int) -> bool:
     except OSError:  # It has exited, or belongs to another user.
         return False
     return True
+
+
+def _children(parent: int) -> list[Process]:
+    pids: list[bytes] = []
+    with suppress(OSError):  # The process has ended.
+        for thread in os.listdir(f"/proc/{parent}/task"):
+            with suppress(OSError), open(f"/proc/{parent}/task/{thread}/children", "rb") as file:
+                pids += file.read().split()
+    return [child for pid in pids if (child := find(int(pid)))]
+
+
+def _group_by_parent() -> dict[int, list[Process]]:
+    children: dict[int, list[Process]] = defaultdict(list)
+    with suppress(OSError):
+        for name in filter(str.isdecimal, os.listdir("/proc")):
+            if (status := _read_status(int(name))) is not None:
+                children[status[1]].append(status[0])
+    return children
 
 
 def _read_status(pid: int) -> tuple[Process, int] | None:

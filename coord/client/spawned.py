@@ -1,6 +1,7 @@
 """What one call of application code has started, and what may still be running after its end."""
 
 import asyncio
+import sys
 import threading
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -106,7 +107,13 @@ def package_of(function: object) -> str:
     """The top-level package that defines the function."""
     while isinstance(function, partial):
         function = function.func
-    return str(getattr(function, "__module__", "")).partition(".")[0]
+    return top_level_package(str(getattr(function, "__module__", "")))
+
+
+def top_level_package(module: str) -> str:
+    if module == "__main__":  # As in `python -m package`.
+        module = getattr(sys.modules.get(module), "__package__", None) or module
+    return module.partition(".")[0]
 
 
 def describe(item: Item) -> str:

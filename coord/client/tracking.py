@@ -14,6 +14,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
+from concurrent import futures
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial, wraps
@@ -24,7 +25,7 @@ from typing import Any
 
 from coord.client import processes
 from coord.client.calls import Call, current_call
-from coord.client.spawned import Job, Spawned
+from coord.client.spawned import Job, Spawned, top_level_package
 
 INTERMEDIARIES = {
     __name__,
@@ -37,6 +38,8 @@ INTERMEDIARIES = {
     "subprocess",
 }
 """Modules that start something on behalf of their caller."""
+PICKLING_POOLS = (ProcessPoolExecutor, getattr(futures, "InterpreterPoolExecutor", ()))
+"""The second is a kind of ThreadPoolExecutor, from Python 3.14."""
 
 _wrapped: set[tuple[object, str]] = set()
 _wrapping = threading.Lock()
@@ -88,7 +91,8 @@ def _submit(
     # The loop's name lookups do no work, and they hang just when the network fails.
     if job is socket.getaddrinfo or job is socket.getnameinfo or not spawned.accepts_jobs():
         return submit(pool, job, *args, **keywords)
-    function = partial(_run_as, call, job) if isinstance(pool, ThreadPoolExecutor) else job
+    pickles = isinstance(pool, PICKLING_POOLS)
+    function = job if pickles else partial(_run_as, call, job)
     future = submit(pool, function, *args, **keywords)
     spawned.add(Job(_name(job), future))
     return future
@@ -158,7 +162,7 @@ def _is_own_code(spawned: Spawned) -> bool:
         frame = frame.f_back
     if frame is None:
         return False
-    package = str(frame.f_globals.get("__name__")).partition(".")[0]
+    package = top_level_package(str(frame.f_globals.get("__name__")))
     if package == "coord" or package in sys.stdlib_module_names:
         return False
     path = frame.f_code.co_filename

@@ -83,12 +83,13 @@ class WorkRunner:
                 await self._driver.wait_for_call(call, safe_ms)
             if not call.done and not call.cancel_requested:
                 log.warning("%s is cancelled, because the lease is about to end", call.name)
-            await self._stop(call)
+            timeout_ms = self._driver.ownership.left_ms() + self._driver.release_timeout_ms
+            await self._stop(call, timeout_ms)
             await call.wait()
             if call.cancel_requested:
-                await self._stop_spawned(grant, spawned)
+                await self._stop_spawned(grant, spawned, timeout_ms)
         except asyncio.CancelledError:
-            await self._stop(call)
+            await self._stop(call, self._driver.release_timeout_ms)
             if call.done and self._is_held(grant):
                 spawned.stop()
             raise
@@ -97,12 +98,12 @@ class WorkRunner:
             if not call.failure:
                 log.info("%s has returned; it starts again at the next promotion", call.name)
 
-    async def _stop(self, call: Call) -> None:
-        """Cancels the work and waits for it, at most for the release timeout."""
+    async def _stop(self, call: Call, timeout_ms: int) -> None:
+        """Cancels the work and waits for it, at most for the timeout."""
         call.cancel()
         ownership = self._driver.ownership
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._driver.release_timeout_ms / 1000):
+            async with asyncio.timeout(timeout_ms / 1000):
                 while not call.done and (left_ms := ownership.left_ms()) > 0:
                     await self._driver.wait_for_call(call, left_ms)
                 await call.wait(LATE_MS)
@@ -114,11 +115,11 @@ class WorkRunner:
         if not call.done:  # The demotion ends it, or else the process.
             self._driver.fail_slot(self._slot, "the work did not stop")
 
-    async def _stop_spawned(self, grant: Grant, spawned: Spawned) -> None:
+    async def _stop_spawned(self, grant: Grant, spawned: Spawned, timeout_ms: int) -> None:
         """Keeps the work from starting again beside what it has left running. After a demotion,
         `Callbacks` does that."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._driver.release_timeout_ms / 1000):
+            async with asyncio.timeout(timeout_ms / 1000):
                 while self._is_held(grant) and spawned.running():
                     spawned.stop()
                     await asyncio.sleep(POLL_MS / 1000)

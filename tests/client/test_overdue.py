@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import subprocess
 
 import pytest
 
@@ -173,3 +174,16 @@ def test_sigterm_ends_a_forked_child_and_does_not_reach_its_parent(threaded_clus
     os.kill(program.process.pid, signal.SIGTERM)
     program.finish()
     assert threaded_cluster.vacated_s
+
+
+@pytest.mark.parametrize("children_file", [processes.CHILDREN, "/missing"], ids=["listed", "not"])
+def test_a_tree_of_processes_is_found_and_killed(monkeypatch, children_file):
+    monkeypatch.setattr(processes, "CHILDREN", children_file)
+    with subprocess.Popen(["sh", "-c", "sh -c 'setsid sleep 600; :'; :"]) as shell:
+        try:
+            wait_for(lambda: len(processes.descendants([shell.pid])) == 2)
+            tree = processes.descendants([shell.pid])
+            processes.kill_trees([processes.find(shell.pid)])
+            wait_for(lambda: not any(process.is_running() for process in tree))
+        finally:
+            shell.kill()
