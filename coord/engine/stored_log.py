@@ -1,12 +1,15 @@
 """Reads a node's log without running Raft, and so without knowing what is committed."""
 
+import logging
+
 from coord.core.ids import LogIndex
 from coord.engine.port import Entry, LogTail
 from coord.engine.raft.validation import reconcile
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import SnapshotStore
-from coord.errors import StorageError
 from coord.ports import Disk
+
+log = logging.getLogger("coord.engine")
 
 COMMAND = b"\x00"
 """The library's type byte at the start of an entry that holds a command."""
@@ -29,11 +32,13 @@ def tail_of(journal: Journal, after: int) -> LogTail:
 
 def read_log(disk: Disk) -> tuple[bytes | None, LogTail]:
     """The snapshot's payload, if there is one, and the entries that a starting node would find
-    after it. Writes nothing. Raises StorageError for damage, and OSError."""
+    after it. Writes nothing. Raises OSError, and StorageError for damage other than a lost end:
+    that leaves an earlier state, which may be the best that there is."""
     journal = Journal(disk)
     journal.load()
     if journal.loss:
-        raise StorageError(journal.loss)
+        journal.check_only_end_is_lost()
+        log.warning(f"{journal.loss}. Acknowledged changes are missing: prefer another node's data")
     snapshot = SnapshotStore(disk).load()
     reconcile(journal, snapshot)  # Only in memory, because the journal is never synced.
     if snapshot is None:

@@ -167,7 +167,10 @@ class StateCheck:
             raise _error_for(own)
         for name, finding in self._findings.items():
             if finding != previous.get(name):
-                log.critical("replicated state differs", extra={"why": explain(finding)})
+                log.critical(
+                    "a node's state or log differs from the others'",
+                    extra={"why": explain(finding)},
+                )
         if self._findings != previous:
             self._send_report()
 

@@ -59,7 +59,7 @@ async def exit_code(cluster, name):
 
 async def test_a_node_with_a_zeroed_block_abstains_until_it_is_refilled(tmp_path):
     async with asyncio.timeout(90), LocalCluster(tmp_path) as cluster:
-        await cluster.stop("n2")
+        await cluster.kill("n2")
         await create_group(cluster, "kept")
         await asyncio.gather(cluster.kill("n1"), cluster.kill("n3"))
         zero_last_block(cluster, "n3")
@@ -82,7 +82,6 @@ async def test_a_leader_of_the_last_release_refills_a_node_that_can_then_be_down
     old = run_from(release.unpack(tmp_path / "previous"))
     cluster = LocalCluster(tmp_path / "cluster", places=[old, old, Place()])
     async with asyncio.timeout(90), cluster:
-        await restart_node(cluster, "n3", Place())
         await create_group(cluster, "kept")
         await status_with(cluster, "n3", has_group("kept"))
         await cluster.kill("n3")
@@ -97,7 +96,7 @@ async def test_a_leader_of_the_last_release_refills_a_node_that_can_then_be_down
 
 async def test_a_rollback_is_found_after_an_election_and_ends_with_the_original_disk(tmp_path):
     async with asyncio.timeout(90), LocalCluster(tmp_path / "cluster") as cluster:
-        await cluster.stop("n3")
+        await cluster.kill("n3")
         old = shutil.copytree(data(cluster, "n3"), tmp_path / "old")
         await create_group(cluster, "kept")
         await cluster.start("n3")
@@ -128,7 +127,7 @@ async def test_a_rollback_is_found_after_an_election_and_ends_with_the_original_
 
 async def test_a_contradicted_node_keeps_the_last_copy_for_a_backup(tmp_path):
     async with asyncio.timeout(90), LocalCluster(tmp_path / "cluster") as cluster:
-        await asyncio.gather(cluster.stop("n2"), cluster.stop("n3"))
+        await asyncio.gather(cluster.kill("n2"), cluster.kill("n3"))
         old = shutil.copytree(data(cluster, "n3"), tmp_path / "old")
         await cluster.start("n3")
         for group in ("precious", "next"):  # The second write records the first as committed.

@@ -2,7 +2,8 @@
 
 It can lose unsynced writes, be slow, be full or fail. This module implements the kernel protocol in
 include/uapi/linux/fuse.h directly. It supports only what a node or an agent needs: one flat
-directory without links or permissions, whose files are appended to, truncated, renamed and removed.
+directory without links or permissions, whose files are appended to, overwritten from their start,
+truncated, renamed and removed.
 """
 
 import errno

@@ -327,6 +327,11 @@ class Journal:
                 self.committed = record.committed
         return obsolete
 
+    def check_only_end_is_lost(self) -> None:
+        """After `load`: raises StorageError if it dropped intact frames that follow the damage."""
+        for last in self._segments[-1:]:
+            check_torn_tail({last.number: self._disk.read(last.name)}, last, last.end)
+
     def _was_synced(self, position: tuple[int, int]) -> bool:
         """Whether the sync record proves that there was a frame at (segment, offset)."""
         return self._record is not None and position < self._record.position

@@ -147,11 +147,12 @@ def test_without_fsync_nothing_is_claimed():
     assert sync_record.read_record(disk) is None
 
 
-def test_a_backup_takes_a_damaged_log_only_after_its_node_has_reported_it():
+def test_a_backup_reports_a_lost_end_and_refuses_other_damage(caplog):
     disk = MemoryDisk()
     filled(disk)
     lose_end(disk, 5)
+    assert len(read_log(disk)[1].entries) == 4
+    assert "Acknowledged changes are missing" in caplog.text
+    disk.flip(segments(disk)[-1], 100)
     with pytest.raises(StorageError, match="damaged"):
         read_log(disk)
-    opened(disk)
-    assert len(read_log(disk)[1].entries) == 4
