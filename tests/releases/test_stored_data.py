@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 
 import grpc.aio
 import pytest
@@ -69,7 +70,7 @@ async def test_the_previous_release_refuses_data_of_a_higher_level(
         node.place = run_from(previous_release)
         await cluster.start("n1")
         assert await asyncio.wait_for(node.process.wait(), 20) != 0
-        assert "a newer" in (cluster.folder / "n1.log").read_text()
+        assert re.search("a newer|upgrade this node", (cluster.folder / "n1.log").read_text())
 
         node.place = Place()
         await cluster.start("n1")
