@@ -197,15 +197,3 @@ def former_stopped(record: Failsafe) -> Failsafe:
         former_wait_ms=0,
         former_promise_ms=0,
     )
-
-
-def restored(record: Failsafe, state: State, first_term: Term, drift_ppm: int) -> Failsafe:
-    """The backup's successor set may be stale, so no member can prove that the old cluster's last
-    primary has stopped. Only the limit or an operator ends the wait."""
-    return Failsafe(
-        version=state.applied,
-        limit_ms=record.limit_ms,
-        former_term=first_term,
-        former_wait_ms=max(record.former_wait_ms, expiry_wait_ms(record.limit_ms, drift_ppm)),
-        former_promise_ms=state.quiet_ms,
-    )

@@ -432,6 +432,9 @@ class State:
     quiet_ms: int = 0
     """The quiet period after a restore, or 0. No slot is granted until a leader has waited this
     long, because primaries of the old cluster may hold valid leases until then."""
+    awaited: dict[GroupName, Group] = field(default_factory=dict)
+    """Groups that do not exist, but whose primary from before a restore may still be running in
+    failsafe mode. A new group of that name takes over the wait in `failsafe`. From level 6."""
     roster: Roster = field(default_factory=Roster)
     """The cluster configuration. Empty until the first membership change."""
     feature_level: int = 0
@@ -479,6 +482,7 @@ class State:
             drills=self.drills.copy(),
             appointments=self.appointments.copy(),
             quiet_ms=self.quiet_ms,
+            awaited=self.awaited.copy(),
             roster=self.roster,
             feature_level=self.feature_level,
         )

@@ -20,8 +20,8 @@ INCOMPLETE = f"{REPLACED_PREFIX}incomplete"
 """Collects the old files, so that an interrupted move continues in the same place."""
 
 
-def check_target(directory: Path, initial: State, *, move_aside: bool) -> State | None:
-    """Raises StorageError or ConfigError unless `initial` may be restored into the directory.
+def check_target(directory: Path, cluster_id: str, *, move_aside: bool) -> State | None:
+    """Raises StorageError or ConfigError unless that cluster may be restored into the directory.
     Returns the state that it would replace, if that is readable."""
     try:
         if not directory.exists():
@@ -41,17 +41,13 @@ def check_target(directory: Path, initial: State, *, move_aside: bool) -> State 
                 return None  # Damage is a reason to restore.
     except OSError as error:
         raise _unwritable(directory, error) from error
-    settings, new = old.state.settings, initial.settings
-    if settings.cluster_id == new.cluster_id:
-        if old.last_raft_term > FIRST_TERM or not settings.epoch:
-            raise ConfigError(
-                f"{directory} shows that cluster '{new.cluster_id}' has already run. To restore "
-                "again, stop all its nodes and choose a new [cluster] id and a higher --epoch"
-            )
-    elif settings.epoch >= new.epoch:
+    settings = old.state.settings
+    if settings.cluster_id == cluster_id and (
+        old.last_raft_term > FIRST_TERM or not settings.epoch
+    ):
         raise ConfigError(
-            f"{directory} belongs to cluster '{settings.cluster_id}', whose epoch is "
-            f"{settings.epoch}. Terms must grow: use --epoch {settings.epoch + 1} or higher"
+            f"{directory} shows that cluster '{cluster_id}' has already run. To restore again, "
+            "stop all its nodes and choose a new [cluster] id and a higher --epoch"
         )
     return old.state
 

@@ -83,6 +83,7 @@ def _encode_chunks(state: State) -> Iterator[bytes]:
         yield from _encode_records("drills", Audit, drills)
     yield _encode_fields(quiet_ms=state.quiet_ms, roster=codec(Roster).to_fields(state.roster))
     yield _encode_fields(feature_level=state.feature_level)
+    yield from _encode_records("awaited", Group, state.awaited.values())
 
 
 def decode_state(data: bytes) -> State:
@@ -139,6 +140,7 @@ def _state_from_proto(message: record_pb2.State) -> State:
         feature_level=message.feature_level,
         last_handle=message.last_handle,
         groups={record.name: record for record in map(codec(Group).from_proto, message.groups)},
+        awaited={record.name: record for record in map(codec(Group).from_proto, message.awaited)},
         members={
             GroupName(part.group): {record.id: record for record in map(member, part.members)}
             for part in message.members

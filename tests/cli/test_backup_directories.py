@@ -27,13 +27,13 @@ FILE = Path("one.backup")
 OWNER = (4321, 8765)
 
 
-def create_groups(*names, raft_term=2):
+def create_groups(*names, raft_term=2, spec=GroupSpec()):
     """Appends to the journal, with one write per group."""
     with closing(SystemDisk(DATA)) as disk:
         journal = Journal(disk)
         journal.open()
         for name in names:
-            command = encode_command(PutGroup(request_id=name, name=name, spec=GroupSpec()))
+            command = encode_command(PutGroup(request_id=name, name=name, spec=spec))
             journal.add(COMMAND + command, journal[-1][1] + 1, raft_term)
             journal.sync()
 
@@ -195,3 +195,29 @@ def test_root_restores_for_the_owner_of_the_storage_directory(restore):
             assert (status.st_uid, status.st_gid) == OWNER, path
             assert stat.S_IMODE(status.st_mode) == (0o700 if path.is_dir() else 0o600), path
     assert Path("data/n2/lost+found").stat().st_uid == 0
+
+
+def test_a_wait_that_only_one_machine_can_see_has_to_be_shared(restore, save):
+    create_groups("late", spec=GroupSpec(failsafe_ms=3_600_000))
+    refused = restore("--move-aside", "--node", "n1")
+    assert refused.exit_code == 2
+    assert "--old-data old.backup" in " ".join(refused.stderr.split())
+
+    save(file="old.backup")
+    options = ("--move-aside", "--epoch", "9", "--old-data", "old.backup", "-o", "json")
+    for node in ("n1", "n1", "n2"):  # An attempt may be repeated.
+        summary = json.loads(restore(*options, "--node", node).stdout)
+        assert summary["failsafe_wait_ms"] == {"late": 3_636_000}
+        assert "--old-data old.backup" in summary["next"][0]
+    assert contents()["snapshot"] == contents(Path("data/n2"))["snapshot"]
+
+
+def test_a_restore_of_all_nodes_uses_their_old_data(restore):
+    create_groups("late", spec=GroupSpec(failsafe_ms=3_600_000))
+    assert "late, once it is created, waits 1 h" in restore("--move-aside").stdout
+
+
+def test_the_default_epoch_is_above_an_earlier_restore_whatever_the_clock_says(restore):
+    assert restore("--move-aside", "--epoch", "8000000").exit_code == 0
+    again = restore("--move-aside", "-o", "json", cluster_id="shop-3")
+    assert json.loads(again.stdout)["epoch"] == 8_000_001

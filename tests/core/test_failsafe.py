@@ -15,6 +15,7 @@ from coord.core.commands import (
     ReportFailsafe,
     Transfer,
 )
+from coord.core.fsm.old_authority import judge
 from coord.core.fsm.restore import restore_state
 from coord.core.planning import requests
 from coord.core.state import Cause
@@ -205,7 +206,9 @@ def test_a_shorter_lease_or_less_drift_does_not_shorten_the_waits_for_a_former_p
     owner = replace(group.session("b"), ttl_ms=500, drift_ppm=1)
     after = failsafe.owner_expired(before, owner, 2)
     assert (after.former_term, after.former_wait_ms, after.former_promise_ms) == (2, 10_100, 1010)
-    assert failsafe.restored(before, group.state, 3, drift_ppm=1).former_wait_ms == 10_100
+    group.state.settings = replace(group.state.settings, drift_ppm=1)
+    group.state.sessions.clear()
+    assert judge(group.state).failsafe_ms == {group.group: 10_100}
 
 
 def test_hold_counts_from_when_the_former_primary_has_stopped(group):

@@ -16,15 +16,10 @@ from coord.cli.backup_sources import from_any_node, from_data_directory, from_ma
 from coord.cli.options import CommandGroup, Settings
 from coord.cli.output.prompts import confirm_or_exit
 from coord.cli.output.render import WARN, colorize, format_ms, format_size, printable, wrap
+from coord.cli.restore_plan import build_initial_state, check_new_id
 from coord.cli.rpc.endpoints import connect
-from coord.config import Config, load
-from coord.config.document import ratio_text
-from coord.config.durations import format_duration
-from coord.core.fsm.restore import epoch_at, lease_limits, restore_state
-from coord.core.leases import expiry_wait_ms
+from coord.config import load
 from coord.core.state import State
-from coord.errors import ConfigError
-from coord.system import SystemClock
 from coord.wire.states import encode_state
 
 BACKUP_FILE = click.Path(path_type=Path, dir_okay=False, exists=True, readable=False)
@@ -136,6 +131,8 @@ def summarize_backup(header: dict[str, Any], state: State) -> dict[str, Any]:
         "last_change_at": format_time(max(newest)) if newest else "",
         "cluster_name": state.settings.cluster_name,
         "cluster_id": state.settings.cluster_id,
+        "cluster_uid": state.settings.cluster_uid,
+        "ancestors": list(state.settings.ancestors),
         "applied_index": state.applied,
         "restore_epoch": state.settings.epoch,
         "highest_term": state.highest_term,
@@ -168,6 +165,14 @@ def summarize_backup(header: dict[str, Any], state: State) -> dict[str, Any]:
     is_flag=True,
     help="If a data directory is not empty, move its contents into its subdirectory replaced-N.",
 )
+@click.option(
+    "--old-data",
+    multiple=True,
+    type=BACKUP_FILE,
+    metavar="FILE",
+    help="A later backup, such as one of a node's old data directory. Nothing is restored from it, "
+    "but the new cluster also waits for what it shows; repeatable.",
+)
 @click.option("--yes", is_flag=True, help="Confirm that the old cluster is permanently stopped.")
 @click.pass_obj
 def restore(
@@ -176,13 +181,15 @@ def restore(
     names: tuple[str, ...],
     epoch: int | None,
     move_aside: bool,
+    old_data: tuple[Path, ...],
     yes: bool,
 ) -> None:
     """Create a NEW cluster from a backup after the old one has lost its quorum.
 
     --config is the new cluster's file, which needs a different [cluster] id. The new nodes must be
-    stopped. After they start, no primary is granted until the old cluster's longest lease has
-    expired. Run as root, it gives the files to the owner of the storage directory.
+    stopped. After they start, no primary is granted until every old one must have stopped, as
+    judged from the backup, that file and the old data. Run as root, it gives the files to the owner
+    of the storage directory.
 
     \b
     Examples:
@@ -198,17 +205,21 @@ def restore(
     header, state = read_backup(file)
     selected = dict.fromkeys(names or [node.name for node in config.nodes])
     nodes = [config.node(name).name for name in selected]
-    initial = build_initial_state(config, state, epoch)
+    remaining = [node.name for node in config.nodes if node.name not in nodes]
+    check_new_id(config, state)
     warn_if_stale(header)
+    found: dict[Path, State] = {}
     for node in nodes:
-        old = check_target(config.data_dir(node), initial, move_aside=move_aside)
-        same_cluster = old and old.settings.cluster_id == state.settings.cluster_id
-        if old and same_cluster and old.applied > state.applied:
-            check_quiet_period(initial, old, node)
-            warn(
-                f"the old data of node {node} goes further (log index {old.applied}) than the "
-                f"backup ({state.applied}). `coordctl backup save --data-dir` can read it."
-            )
+        directory = config.data_dir(node)
+        if old := check_target(directory, config.cluster.id, move_aside=move_aside):
+            found[directory] = old
+            if old.settings.cluster_id == state.settings.cluster_id and old.applied > state.applied:
+                warn(
+                    f"the old data of node {node} goes further (log index {old.applied}) than the "
+                    f"backup ({state.applied}). `coordctl backup save --data-dir` can read it."
+                )
+    given = [read_backup(path)[1] for path in old_data]
+    initial = build_initial_state(config, state, epoch, given, found, all_nodes=not remaining)
     if not yes:
         confirm_restore(state)
     stored = encode_state(initial)
@@ -218,13 +229,13 @@ def restore(
             config.data_dir(node), node, initial, stored, move_aside=move_aside
         ):
             moved[node] = str(path)
-    remaining = [node.name for node in config.nodes if node.name not in nodes]
     command = ["coordctl", "backup", "restore", str(file), "--config", str(settings.config)]
     command += ["--epoch", str(initial.settings.epoch), *(["--move-aside"] if move_aside else [])]
+    command += [word for path in old_data for word in ("--old-data", str(path))]
     next_commands = [shlex.join([*command, "--node", name]) for name in remaining]
     waits_ms = {
         name: max(group.failsafe.former_wait_ms, initial.quiet_ms)
-        for name, group in sorted(initial.groups.items())
+        for name, group in sorted((initial.groups | initial.awaited).items())
         if group.failsafe is not None
     }
     if settings.as_json:
@@ -252,44 +263,11 @@ def restore(
         f"when the old cluster's leases have expired."
     )
     for name, wait_ms in waits_ms.items():
+        subject = name if name in initial.groups else f"{name}, once it is created,"
         click.echo(
-            f"{name} waits {format_ms(wait_ms)}, because its old primary may continue in failsafe "
-            f"mode. Once that has certainly stopped: coordctl failover {name} --to MEMBER --now"
-        )
-
-
-def build_initial_state(config: Config, state: State, epoch: int | None) -> State:
-    """Return the new cluster's initial state. Raises ConfigError if `config` is incompatible."""
-    old = state.settings
-    if config.cluster.id == old.cluster_id:
-        raise ConfigError(
-            f"the new file still has the id of the lost cluster, '{old.cluster_id}'. Give it "
-            f'another, so that no old node can join: [cluster] id = "{old.cluster_id}-2"'
-        )
-    try:
-        epoch = epoch or epoch_at(SystemClock().wall_ms(), old.epoch)
-        return restore_state(
-            state,
-            config.cluster.id,
-            epoch,
-            cluster_name=config.cluster.name,
-            configured=config.settings,
-        )
-    except ValueError as error:
-        raise ConfigError(f"cannot restore this backup: {error}") from None
-
-
-def check_quiet_period(initial: State, old: State, node: str) -> None:
-    """Raises ConfigError if leases were lengthened after the backup, according to the node's old
-    data, and the new cluster could grant a slot while one of them is still valid."""
-    lease_ms, drift_ppm = lease_limits(old)
-    if (needed_ms := expiry_wait_ms(lease_ms, drift_ppm)) > initial.quiet_ms:
-        raise ConfigError(
-            f"the old data of node {node} shows that an old primary may keep its lease for "
-            f"{format_ms(needed_ms)}, but the new cluster would wait only "
-            f"{format_ms(initial.quiet_ms)}. In [timing] of the new file, set lease_max = "
-            f'"{format_duration(lease_ms)}" and max_clock_drift = "{ratio_text(drift_ppm)}", then '
-            "restore every node with that file"
+            f"{subject} waits {format_ms(wait_ms)}, because its old primary may continue in "
+            f"failsafe mode. Once that has certainly stopped: "
+            f"coordctl failover {name} --to MEMBER --now"
         )
 
 

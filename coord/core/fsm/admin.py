@@ -34,6 +34,7 @@ from coord.core.state import (
     Pause,
     Settings,
     Slot,
+    State,
 )
 
 GROUPS_MAX = 10_000
@@ -47,7 +48,12 @@ def bootstrap(txn: Transaction, command: Found) -> Outcome:
         if group.name in state.seeded:
             continue
         state.seeded = (*state.seeded, group.name)
-        if group.name not in state.groups and not validate_spec(group.spec, state.settings):
+        invalid = validate_spec(group.spec, state.settings)
+        if not (
+            group.name in state.groups
+            or invalid
+            or why_not_creatable(state, group.name, group.spec)
+        ):
             create_group(txn, group.name, group.spec, group.spec)
     return Outcome()
 
@@ -110,6 +116,8 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
             )
         if len(state.groups) >= GROUPS_MAX:
             return rejected("TooMuch", f"the cluster holds {GROUPS_MAX} groups, its limit")
+        if problem := why_not_creatable(state, name, command.spec):
+            return rejected("Conflict", problem)
         create_group(txn, name, command.spec, GroupSpec())
         txn.audit(command.actor, "group create", name)
         return Outcome(generation=1)
@@ -126,6 +134,16 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
     update_group(txn, group, command.spec, spec_from_file(group, state.seeded))
     txn.audit(command.actor, "group set", name)
     return Outcome(generation=group.generation + 1)
+
+
+def why_not_creatable(state: State, name: GroupName, spec: GroupSpec) -> str:
+    """Why no group of this name can have this valid spec yet. Empty if it can."""
+    if name in state.awaited and spec.slots > 1:
+        return (
+            f"a primary of group '{name}' from before the restore may still be running in failsafe "
+            f"mode; until its limit has passed, the group can be created only with one slot"
+        )
+    return ""
 
 
 def why_not_updatable(group: Group, spec: GroupSpec) -> str:
@@ -170,11 +188,13 @@ def _change_failsafe_limit(txn: Transaction, name: GroupName) -> None:
 
 
 def create_group(txn: Transaction, name: GroupName, spec: GroupSpec, from_file: GroupSpec) -> None:
+    awaited = txn.state.awaited.pop(name, None)
     txn.state.groups[name] = Group(
         name=name,
         spec=spec,
         slots=(Slot(),) * spec.slots,
         created_at_ms=txn.at_ms,
+        failsafe=awaited.failsafe if awaited else None,
         from_file=from_file if txn.state.feature_level >= CONFIGURE_LEVEL else None,
     )
     txn.state.members[name] = {}

@@ -82,6 +82,8 @@ def _check_valid(state: State, command: Configure, new: Settings) -> Outcome | N
             )
     for wanted in command.groups:
         group = state.groups.get(wanted.name)
+        if problem := admin.why_not_creatable(state, wanted.name, wanted.spec):
+            return rejected("Conflict", problem)
         if group and (problem := admin.why_not_updatable(group, wanted.spec)):
             return rejected("Conflict", problem)
     longest = longest_lease(state)

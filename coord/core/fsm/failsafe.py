@@ -57,6 +57,8 @@ def _register(
 
 
 def end_wait(txn: Transaction, command: EndFailsafeWait) -> Outcome:
+    if txn.state.awaited.pop(command.group, None):
+        txn.group_changed(command.group)
     group = txn.state.groups.get(command.group)
     if group is not None and group.failsafe and group.failsafe.former_term == command.term:
         txn.put_failsafe(group.name, failsafe.former_stopped(group.failsafe))

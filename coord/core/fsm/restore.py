@@ -8,7 +8,10 @@ from the old one:
   every old one.
 - The quiet period (`State.quiet_ms`) prevents grants until every lease that the old cluster could
   have acknowledged has expired. It starts when the new cluster has a leader, and starts again with
-  each new leader, because waiting too long is safe.
+  each new leader, because waiting too long is safe. A group whose old primary may be in failsafe
+  mode waits longer, even if it is created only later (`State.awaited`).
+
+`old_authority` judges how high the epoch and how long the waits have to be.
 
 The backup's information about the members' data is stale too: see
 `planning.assignment.why_blocked_by_restore`.
@@ -16,19 +19,27 @@ The backup's information about the members' data is stale too: see
 The old cluster must be stopped, or it would go on granting slots.
 """
 
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from coord.core import failsafe
 from coord.core.commands import EndQuiet
+from coord.core.fsm.old_authority import judge
 from coord.core.fsm.transaction import Transaction
-from coord.core.ids import TERM_COUNTER_BITS, LogIndex, Term, WallMs
-from coord.core.leases import expiry_wait_ms
+from coord.core.identity import EPOCH_MS, EPOCH_START_MS
+from coord.core.ids import TERM_COUNTER_BITS, GroupName, LogIndex, Term, WallMs
 from coord.core.nodes import Roster
-from coord.core.state import UNKNOWN_HEIRS, Cause, Group, Outcome, Settings, State
+from coord.core.state import (
+    IDENTITY_LEVEL,
+    UNKNOWN_HEIRS,
+    Cause,
+    Failsafe,
+    Group,
+    GroupSpec,
+    Outcome,
+    Settings,
+    State,
+)
 
-EPOCH_START_MS = 1_735_689_600_000
-"""2025-01-01, UTC."""
-EPOCH_MS = 60_000
 EPOCH_MAX = (1 << (63 - TERM_COUNTER_BITS)) - 1
 """Terms are signed 64-bit numbers. In minutes, the epochs last until 2040."""
 
@@ -46,15 +57,6 @@ def epoch_at(wall_ms: int, former: int) -> int:
     return epoch
 
 
-def lease_limits(state: State, configured: Settings | None = None) -> tuple[int, int]:
-    """The longest lease in milliseconds and the largest drift in ppm that a session may have."""
-    known, sessions = (state.settings, configured or state.settings), state.sessions.values()
-    return (
-        max([*(s.lease_max_ms for s in known), *(s.ttl_ms for s in sessions)]),
-        max([*(s.drift_ppm for s in known), *(s.drift_ppm for s in sessions)]),
-    )
-
-
 def restore_state(
     state: State,
     cluster_id: str,
@@ -62,27 +64,36 @@ def restore_state(
     *,
     cluster_name: str = "",
     configured: Settings | None = None,
+    groups: Iterable[tuple[GroupName, GroupSpec]] = (),
+    old_data: Sequence[State] = (),
 ) -> State:
     """The new cluster's initial state: all groups, members, pauses and history, but no sessions.
 
     It is deterministic, because each new node computes it separately. Raises ValueError unless the
-    cluster ID is new and the epoch is higher than the backup's.
-
-    `configured` has the settings of the new cluster's file. They lengthen the quiet period if they
-    allow longer leases, because they may have been applied after the backup was taken.
+    cluster ID is new and the epoch is higher than that of every source. The last three arguments
+    are the further sources of `old_authority.judge`.
     """
     former = state.settings
+    old = judge(state, configured, groups, old_data)
     if cluster_id == former.cluster_id:
         raise ValueError(
             f"'{cluster_id}' is the id of the cluster that was backed up; choose another"
         )
-    if not former.epoch < epoch <= EPOCH_MAX:
-        raise ValueError(f"the epoch must be {former.epoch + 1} to {EPOCH_MAX}, not {epoch}")
+    if not old.epoch < epoch <= EPOCH_MAX:
+        raise ValueError(f"the epoch must be {old.epoch + 1} to {EPOCH_MAX}, not {epoch}")
     new = state.copy()
-    lease_ms, drift_ppm = lease_limits(state, configured)
-    new.quiet_ms = expiry_wait_ms(lease_ms, drift_ppm)
+    new.quiet_ms, new.awaited = old.quiet_ms, {}
     name = cluster_name or former.cluster_name
-    new.settings = replace(former, cluster_id=cluster_id, cluster_name=name, epoch=epoch)
+    new.settings = replace(
+        former,
+        cluster_id=cluster_id,
+        cluster_name=name,
+        epoch=epoch,
+        cluster_uid="",
+        ancestors=old.ancestors,
+    )
+    # An older node would drop the ancestors, so it must refuse this state.
+    new.feature_level = max(state.feature_level, IDENTITY_LEVEL)
     new.applied = LogIndex(state.applied + 1)
     new.roster = Roster()  # The new cluster consists of the nodes that restore this backup.
     # The timestamp is derived from the epoch, so that all nodes write the same one.
@@ -94,11 +105,8 @@ def restore_state(
             members[member.id] = replace(member, queued=None)
     for session in list(new.sessions.values()):
         txn.end(session, Cause.RESTORED)
-    for before in state.groups.values():
-        if before.failsafe is not None:
-            first_term = Term(epoch << TERM_COUNTER_BITS)
-            record = failsafe.restored(before.failsafe, new, first_term, drift_ppm)
-            txn.put_failsafe(before.name, record)
+    for awaited, wait_ms in old.failsafe_ms.items():
+        _await_old_primary(txn, awaited, wait_ms)
     txn.audit("", "restore", cluster_id, f"from a backup of '{former.cluster_id}'")
     txn.finish()
     new.groups = {group.name: _drop_stale_data(group) for group in new.groups.values()}
@@ -109,11 +117,30 @@ def restore_state(
     return new
 
 
+def _await_old_primary(txn: Transaction, name: GroupName, wait_ms: int) -> None:
+    """The backup's successor set may be stale, so no member can prove that the old cluster's last
+    primary has stopped. Only the limit or an operator ends the wait."""
+    state, group = txn.state, txn.state.groups.get(name)
+    record = Failsafe(
+        version=state.applied,
+        limit_ms=group.failsafe.limit_ms if group and group.failsafe else 0,
+        former_term=Term(state.settings.epoch << TERM_COUNTER_BITS),
+        former_wait_ms=wait_ms,
+        former_promise_ms=state.quiet_ms,
+    )
+    if group is None:
+        state.awaited[name] = Group(name=name, failsafe=record)
+    else:
+        txn.put_failsafe(name, record)
+
+
 def _drop_stale_data(group: Group) -> Group:
     """Drops what may have changed since the backup: any slot may have had another owner, and any
     standby may have fallen behind."""
     slots = tuple(
-        replace(slot, vacant_cause=Cause.RESTORED, vacant_request=None) if slot.term else slot
+        replace(slot, vacant_cause=Cause.RESTORED, vacant_request=None)
+        if slot.term or group.spec.hold_ms
+        else slot
         for slot in group.slots
     )
     heirs = UNKNOWN_HEIRS if group.heirs or group.data else ()

@@ -152,7 +152,7 @@ class Planner:
         """Resets the planner when this node becomes leader: all groups are checked, and all waits
         restart."""
         self.__init__()  # type: ignore[misc]
-        self._dirty = dict.fromkeys(view.state.groups)
+        self._dirty = dict.fromkeys((*view.state.groups, *view.state.awaited))
         for group in view.state.groups.values():
             self._update_slot_timers(view, group, range(len(group.slots)))
 
@@ -222,7 +222,7 @@ class Planner:
         )
         for name in list(islice(self._dirty, GROUPS_PER_PASS)):
             del self._dirty[name]
-            group = view.state.groups.get(name)
+            group = view.state.groups.get(name) or view.state.awaited.get(name)
             if group is None:
                 self._decided_ms.pop(name, None)
                 self._timers.pop(name, None)
@@ -233,7 +233,8 @@ class Planner:
                     self._wake_at(MonoMs(decided_ms + RETRY_MS), name)
                     continue
                 del self._decided_ms[name]
-            planned = self._plan_group(view, group)
+            plan = self._plan_group if name in view.state.groups else self._plan_end_failsafe_wait
+            planned = plan(view, group)
             if planned:
                 self._mark_decided(name, now_ms)
                 decisions += planned

@@ -416,7 +416,7 @@ class Audit(_message.Message):
     def __init__(self, index: _Optional[int] = ..., at_ms: _Optional[int] = ..., actor: _Optional[str] = ..., action: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., previous: _Optional[bytes] = ...) -> None: ...
 
 class State(_message.Message):
-    __slots__ = ("settings", "applied", "digest", "highest_term", "last_handle", "groups", "members", "sessions", "renewed_index", "renewed_sequence", "closed_places", "history", "audit", "requests", "seeded", "history_groups", "appointments", "drills", "quiet_ms", "roster", "feature_level")
+    __slots__ = ("settings", "applied", "digest", "highest_term", "last_handle", "groups", "members", "sessions", "renewed_index", "renewed_sequence", "closed_places", "history", "audit", "requests", "seeded", "history_groups", "appointments", "drills", "quiet_ms", "roster", "feature_level", "awaited")
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -438,6 +438,7 @@ class State(_message.Message):
     QUIET_MS_FIELD_NUMBER: _ClassVar[int]
     ROSTER_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    AWAITED_FIELD_NUMBER: _ClassVar[int]
     settings: Settings
     applied: int
     digest: bytes
@@ -459,7 +460,8 @@ class State(_message.Message):
     quiet_ms: int
     roster: Roster
     feature_level: int
-    def __init__(self, settings: _Optional[_Union[Settings, _Mapping]] = ..., applied: _Optional[int] = ..., digest: _Optional[bytes] = ..., highest_term: _Optional[int] = ..., last_handle: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., renewed_index: _Optional[_Iterable[int]] = ..., renewed_sequence: _Optional[_Iterable[int]] = ..., closed_places: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Transition, _Mapping]]] = ..., audit: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ..., seeded: _Optional[_Iterable[str]] = ..., history_groups: _Optional[_Iterable[str]] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., drills: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., quiet_ms: _Optional[int] = ..., roster: _Optional[_Union[Roster, _Mapping]] = ..., feature_level: _Optional[int] = ...) -> None: ...
+    awaited: _containers.RepeatedCompositeFieldContainer[Group]
+    def __init__(self, settings: _Optional[_Union[Settings, _Mapping]] = ..., applied: _Optional[int] = ..., digest: _Optional[bytes] = ..., highest_term: _Optional[int] = ..., last_handle: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., renewed_index: _Optional[_Iterable[int]] = ..., renewed_sequence: _Optional[_Iterable[int]] = ..., closed_places: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Transition, _Mapping]]] = ..., audit: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ..., seeded: _Optional[_Iterable[str]] = ..., history_groups: _Optional[_Iterable[str]] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., drills: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., quiet_ms: _Optional[int] = ..., roster: _Optional[_Union[Roster, _Mapping]] = ..., feature_level: _Optional[int] = ..., awaited: _Optional[_Iterable[_Union[Group, _Mapping]]] = ...) -> None: ...
 
 class StateLevel(_message.Message):
     __slots__ = ("feature_level",)
