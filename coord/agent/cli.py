@@ -272,6 +272,9 @@ def reinit(
             files.remove(database.data / REINIT)
             echo(f"{identity.id} has no pending reinit request now")
             return
+        from coord.agent import known_nodes  # gRPC is slow to load.
+
+        known_nodes.restore(agent_config.state, agent_config.discover)
         primary = asyncio.run(_find_clone_source(identity))
         if not yes:
             action = "DELETE" if discard else "Set aside"

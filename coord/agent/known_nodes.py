@@ -1,5 +1,5 @@
-"""Stores the nodes that the agent has learned, so that it finds the cluster after a reload or a
-restart even if its configured endpoints are gone."""
+"""Stores the agent's cluster and the nodes that it has learned. After a reload or a restart it
+stays with that cluster, and finds it even if its configured endpoints are gone."""
 
 import asyncio
 import json
@@ -7,6 +7,7 @@ import logging
 from pathlib import Path
 
 from coord.client.directory import NodeDirectory
+from coord.client.registration import replace_file
 
 log = logging.getLogger("coord.agent")
 
@@ -31,12 +32,6 @@ async def keep_saved(state: Path, directory: NodeDirectory) -> None:
         await changed.wait()
         changed.clear()
         try:
-            await asyncio.to_thread(_write, state, json.dumps(directory.snapshot()))
+            await asyncio.to_thread(replace_file, state / FILE, json.dumps(directory.snapshot()))
         except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
             log.warning("cannot write %s: %s", state / FILE, error)
-
-
-def _write(state: Path, text: str) -> None:
-    temporary = state / f"{FILE}.new"
-    temporary.write_text(text)
-    temporary.replace(state / FILE)

@@ -21,6 +21,7 @@ from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor import Rules, Supervisor
 from coord.client import aio, records
 from coord.client.channel import ENDPOINTS_VARIABLE, Tls, Token
+from coord.client.directory import NodeDirectory
 from coord.client.timers import DeadlineTimer
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
 from coord.host_clock import member_clock
@@ -51,7 +52,7 @@ class LockRequest:
     endpoints: Sequence[str]
     tls: Tls | None
     token: Token | None
-    discover: bool
+    discover: bool | NodeDirectory
 
 
 @dataclass(frozen=True, slots=True)

@@ -102,6 +102,7 @@ class AgentRuntime:
         top: dict[str, object] = members[0] if len(members) == 1 else {}
         agent_fields = {
             "members": members,
+            "cluster": str(self._config.discover.cluster.identity),
             "watched": len(self._witness),
             "agent": os.getpid(),
             "host_clock": self._clock.host_clock,

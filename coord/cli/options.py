@@ -57,6 +57,7 @@ class Settings:
     """Values of the global options, from the command line and the environment."""
 
     endpoints: tuple[str, ...] = ()
+    cluster: str = ""
     config: Path | None = None
     output: str = "table"
     timeout: int | None = None
@@ -163,6 +164,13 @@ def global_options(*, inner: bool) -> list[click.Option]:
             " Default: from --config, else from ./cluster.toml, else 127.0.0.1:7101-7103.",
         ),
         option(
+            "--cluster",
+            env="COORD_CLUSTER",
+            metavar="ID[/UID]",
+            help="Use only nodes of this cluster, or of one that was restored from it."
+            " `coordctl status` shows the identity.",
+        ),
+        option(
             "--config",
             env="COORD_CONFIG",
             type=file,
@@ -197,6 +205,7 @@ HELP_MARGIN = 2
 """click keeps its text this much narrower than the terminal."""
 SHORT_HELP = {
     "endpoints": "API addresses of the nodes.",
+    "cluster": "Use only nodes of this cluster.",
     "config": "Read node addresses from this cluster.toml.",
     "output": "Output format.",
     "timeout": "Give up after this long.",

@@ -95,9 +95,13 @@ class Member(MemberAliases):
         failsafe_address: str = "",
         failsafe_listen: str = "",
         host_clock: str = "",
+        cluster: str = "",
     ) -> None:
         """`endpoints` defaults to the environment variable COORD_ENDPOINTS (comma separated).
 
+        - `cluster` is the cluster's identity as `coordctl status` shows it, by default the
+          environment variable COORD_CLUSTER. Without it, the member stays with the first cluster
+          that it reaches, and with a `state_file` also after a restart.
         - `discover`: also use the cluster's other nodes when `endpoints` fail. Turn it off if all
           traffic must pass through a proxy.
         - `token` is the token itself, the `Path` of a file that holds it, or a function that
@@ -130,7 +134,7 @@ class Member(MemberAliases):
         self._open_timeout_ms = open_timeout_ms
         self._tls = tls
         self._token = token
-        self._discover = NodeDirectory.of(self._endpoints, discover)
+        self._discover = NodeDirectory.of(self._endpoints, discover, cluster)
         self._clock = clock or member_clock(host_clock)
         self._rng = rng or SystemRandomSource()
         self._witness = witness or os.environ.get(VARIABLE, "")
@@ -353,7 +357,9 @@ class Member(MemberAliases):
         if self._witness:
             self._open_request.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
-        self._registration = Registration(self._open_request, self._rng, self._state_file)
+        self._registration = Registration(
+            self._open_request, self._rng, self._state_file, self._discover.cluster
+        )
         await self._registration.load()
         if self._closing is not None:
             raise closed_error(f"{self.group}/{self.member}")

@@ -4,12 +4,17 @@ Nodes list the addresses at which they listen, which a client behind NAT or a pr
 reach. So an address is used only after a background connection to it has succeeded.
 """
 
+import asyncio
 import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from coord.api.v1 import types_pb2
+from coord.client.binding import ClusterBinding, expected_cluster
+from coord.core.identity import ClusterIdentity
 from coord.core.nodes import NODES_MAX
+from coord.errors import InvalidArgument
+from coord.ports import MemberMs
 
 _HOST_AND_PORT = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+):[0-9]{1,5}")
 _NOT_HOSTS = ("0.0.0.0:", "[::]:", "unix:", "unix-abstract:")
@@ -21,8 +26,19 @@ _LOOPBACK = ("127.", "localhost:", "[::1]:")
 class NodeDirectory:
     """The latest node list, and which of its addresses this client can reach."""
 
-    def __init__(self, configured: Sequence[str], *, enabled: bool = True) -> None:
+    def __init__(
+        self,
+        configured: Sequence[str],
+        *,
+        enabled: bool = True,
+        expected: ClusterIdentity = ClusterIdentity(),
+    ) -> None:
         self.enabled = enabled
+        self.cluster = ClusterBinding(configured, expected)
+        self.cluster.on_change = lambda: self.on_change()
+        self.survey: asyncio.Task[None] | None = None
+        """The latest survey, which all clients of this directory share."""
+        self.next_survey_ms: MemberMs | None = None
         self.cluster_id = ""
         """Empty until a node has sent its list. Nodes of older releases send none."""
         self.reachable: tuple[str, ...] = ()
@@ -41,11 +57,16 @@ class NodeDirectory:
         self._connected: set[str] = set()
 
     @classmethod
-    def of(cls, configured: Sequence[str], discover: "bool | NodeDirectory") -> "NodeDirectory":
-        """Internal callers pass a directory as `discover`, to share what their clients learn."""
-        return (
-            discover if isinstance(discover, NodeDirectory) else cls(configured, enabled=discover)
-        )
+    def of(
+        cls, configured: Sequence[str], discover: "bool | NodeDirectory", cluster: str = ""
+    ) -> "NodeDirectory":
+        """Takes the SDK's arguments. Internal callers pass a directory as `discover`, to share what
+        their clients learn. Raises InvalidArgument."""
+        if not isinstance(discover, NodeDirectory):
+            return cls(configured, enabled=discover, expected=expected_cluster(cluster))
+        if cluster:
+            raise InvalidArgument("members that share a connection get `cluster` from it")
+        return discover
 
     @property
     def untested(self) -> list[str]:
@@ -54,15 +75,6 @@ class NodeDirectory:
 
     def is_configured(self, endpoint: str) -> bool:
         return endpoint in self._configured
-
-    def is_foreign(self, endpoint: str, header: types_pb2.ResponseHeader) -> bool:
-        """Whether another cluster answered at a learned address. The configured endpoints define
-        the cluster, so that a client follows a restore, which changes the id."""
-        return (
-            endpoint not in self._configured
-            and bool(self.cluster_id)
-            and header.cluster_id != self.cluster_id
-        )
 
     def update(self, endpoint: str, header: types_pb2.ResponseHeader) -> bool:
         """Takes the node list from a response. Returns whether anything has changed."""
@@ -103,16 +115,23 @@ class NodeDirectory:
         """What `restore` needs, as JSON."""
         return {
             "configured": sorted(self._configured),
+            "cluster": self.cluster.snapshot(),
             "cluster_id": self.cluster_id,
             "nodes": self._listed,
             "reachable": list(self.reachable),
         }
 
     def restore(self, snapshot: dict[str, Any]) -> None:
-        """Does nothing if other endpoints are configured now. Any list from a node replaces the
-        restored one. Raises KeyError, TypeError or ValueError if the snapshot is malformed."""
-        if snapshot["configured"] == sorted(self._configured):
-            header = types_pb2.ResponseHeader(cluster_id=snapshot["cluster_id"])
+        """Restores only the cluster if other endpoints are configured now. Any list from a node
+        replaces the restored one. Raises KeyError, TypeError or ValueError if the snapshot is
+        malformed."""
+        listed_by = snapshot["cluster_id"]
+        # Earlier releases stored only the ID.
+        if stored := snapshot.get("cluster") or (listed_by and {"id": listed_by}):
+            self.cluster.restore(stored)
+        same_cluster = self.cluster.identity.id == listed_by
+        if same_cluster and snapshot["configured"] == sorted(self._configured):
+            header = types_pb2.ResponseHeader(cluster_id=listed_by)
             for name, api in dict(snapshot["nodes"]).items():
                 header.node_list.nodes.add(name=name, api=api)
             reachable = set(snapshot["reachable"])

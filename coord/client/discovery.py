@@ -23,6 +23,7 @@ from coord.client.records import (
     member_from_proto,
     primary_from_proto,
 )
+from coord.client.survey import Metadata
 from coord.compat import accept_old_keywords
 from coord.errors import CoordError, TooMuch, Unauthenticated, Unavailable
 from coord.ports import Clock, RandomSource
@@ -49,7 +50,8 @@ class Client:
     ('gateway-1', '10.0.0.1:9001')
 
     Every method raises NotFound for an unknown group, and Unavailable when no node has answered
-    within `timeout_ms`. An overloaded node counts as unreachable.
+    within `timeout_ms`. An overloaded node counts as unreachable. It raises Conflict if the
+    endpoints disagree at the first contact, or if all of them lead to another cluster.
     """
 
     @accept_old_keywords
@@ -63,16 +65,18 @@ class Client:
         discover: bool | NodeDirectory = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
+        cluster: str = "",
     ) -> None:
         """`endpoints` default to the environment variable COORD_ENDPOINTS (comma separated). `tls`,
-        `token` and `discover` are as for `Member`."""
+        `token`, `discover` and `cluster` are as for `Member`."""
         self._timeout_ms = timeout_ms
         self._clock = clock or SystemClock()
+        endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
         self._pool = NodeChannels(
-            endpoints_or_default(endpoints, has_tls=tls is not None),
+            endpoints,
             tls=tls,
             token=token,
-            discover=discover,
+            discover=NodeDirectory.of(endpoints, discover, cluster),
             clock=self._clock,
             rng=rng or SystemRandomSource(),
             options=OPTIONS,
@@ -244,9 +248,13 @@ class Client:
 
     async def _prepare(self) -> None:
         await self._pool.load_credentials(self._timeout_ms)
+        await self._pool.identify(self._timeout_ms / 2000)
         self._pool.follow_nodes()
 
-    async def _can_retry(self, error: CoordError, metadata: object) -> bool:
+    async def _can_retry(self, error: CoordError, metadata: Metadata) -> bool:
+        """Raises Conflict if no endpoint leads to this client's cluster."""
+        if verdict := self._pool.verdict():
+            raise verdict from None
         if isinstance(error, Unauthenticated):
             return await self._pool.renew_token(metadata)
         # TooMuch: the node is overloaded, or has dropped a slow reader.

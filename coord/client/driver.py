@@ -172,6 +172,7 @@ class SessionDriver:
             self._run_actions(self._tracker.resume(self._now()))
             self._failsafe.follow_roles()
         if self._tracker.session is None:
+            await self._pool.identify(timeout_ms / 2000)
             self._request_session()
         else:
             self._first_open = False

@@ -44,6 +44,7 @@ class Endpoints:
             raise ValueError("no endpoints: name at least one node as host:port")
         self._rng = rng
         self._directory = directory or NodeDirectory(endpoints)
+        self.cluster = self._directory.cluster
         self._directory_version = 0
         self._nodes: dict[str, _Node] = {}
         self._append_shuffled(endpoints)

@@ -1,5 +1,6 @@
 """A client's channels to the nodes, and the background work that keeps them usable: reloading
-credentials, testing learned addresses and refreshing the node list of an idle client."""
+credentials, testing learned addresses, refreshing the node list of an idle client, and finding out
+which cluster each endpoint leads to."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
@@ -10,15 +11,17 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import discovery_pb2, discovery_pb2_grpc, types_pb2
+from coord.client.binding import Answer
 from coord.client.causes import connection_cause
 from coord.client.channel import MEMBER_OPTIONS, Tls, Token, error_of, open_channel
 from coord.client.credentials import Credentials
 from coord.client.directory import NodeDirectory
 from coord.client.endpoints import Endpoints
-from coord.errors import CoordError, Unauthenticated, Unavailable
+from coord.client.survey import Metadata, ask_node, survey
+from coord.errors import Conflict, CoordError, Unauthenticated, Unavailable
 from coord.logqueue import sdk_logger
 from coord.ports import Clock, RandomSource
-from coord.wire.api import CLUSTER_ID_KEY
+from coord.wire.identity import is_foreign_error
 
 log = sdk_logger("coord.client")
 
@@ -32,6 +35,8 @@ CONNECT_TIMEOUT_S = 2.0
 REFRESH_S = 10.0
 """A client that has received no node list for one to two times this long asks for it."""
 REFRESH_TIMEOUT_S = 2.0
+SURVEY_PAUSE_MS = 500
+"""The minimum pause between two surveys of the endpoints."""
 UNUSED_CHANNEL_S = 60.0
 """A channel that is no longer needed stays open this long, for unary calls in progress."""
 
@@ -51,7 +56,10 @@ class NodeChannels:
         options: Sequence[tuple[str, int]] = MEMBER_OPTIONS,
     ) -> None:
         """`options` are the gRPC options of each channel."""
-        self.directory = NodeDirectory.of(endpoints, discover)
+        if not isinstance(discover, NodeDirectory):
+            discover = NodeDirectory(endpoints, enabled=discover)
+        self.directory = discover
+        self.cluster = discover.cluster
         self.endpoints = Endpoints(endpoints, rng, self.directory)
         self.clock = clock
         self._rng = rng
@@ -84,6 +92,18 @@ class NodeChannels:
                 f"the TLS files or the token could not be read within {timeout_ms} ms"
             ) from None
 
+    async def identify(self, timeout_s: float | None = None) -> None:
+        """Call this before the first call, which would otherwise be refused once. Raises Conflict
+        if the endpoints do not lead to one cluster, or not to the expected one."""
+        if self.cluster.must_ask:
+            await asyncio.wait({self._start_survey()}, timeout=timeout_s)
+            if error := self.verdict():
+                raise error
+
+    def verdict(self) -> Conflict | None:
+        """An error if retrying is pointless, because of the clusters that the endpoints lead to."""
+        return self.cluster.verdict(self.clock.member_ms())
+
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         credentials = self._credentials.channel_credentials
         if credentials is not self._channel_credentials:
@@ -98,11 +118,8 @@ class NodeChannels:
         return self._channels[endpoint]
 
     def metadata(self, endpoint: str) -> tuple[tuple[str, str | bytes], ...]:
-        """Calls to a learned address name the cluster, so that another one there refuses them."""
-        cluster_id = self.directory.cluster_id
-        if not cluster_id or self.directory.is_configured(endpoint):
-            return self._credentials.metadata
-        return (*self._credentials.metadata, (CLUSTER_ID_KEY, cluster_id.encode()))
+        """Calls name the cluster, so that any other refuses them."""
+        return (*self._credentials.metadata, *self.cluster.metadata())
 
     def keep_open(self, channel: grpc.aio.Channel, stream: grpc.aio.Call) -> None:
         """Keeps `channel` open until `stream` ends, even if it is replaced meanwhile."""
@@ -114,8 +131,8 @@ class NodeChannels:
 
     def note_response(self, endpoint: str, header: types_pb2.ResponseHeader) -> None:
         """Learns the nodes from a response. Raises Unavailable if it is from another cluster."""
-        if self.directory.is_foreign(endpoint, header):
-            raise Unavailable(f"{endpoint} is not a node of cluster '{self.directory.cluster_id}'")
+        if not self.cluster.admit(header):
+            raise self._note_foreign(endpoint)
         self._logged_causes.pop(endpoint, None)
         if header.HasField("node_list"):
             self._list_received = True
@@ -128,11 +145,20 @@ class NodeChannels:
                 if self.directory.untested:
                     self._start("test", self._test_addresses)
 
+    def _note_foreign(self, endpoint: str) -> Unavailable:
+        """The error for a call that reached another cluster, which may be a restored one."""
+        now, next_ms = self.clock.member_ms(), self.directory.next_survey_ms
+        if next_ms is None or now >= next_ms:
+            self._start_survey()
+        return self.cluster.refusal(endpoint)
+
     def note_failure(
         self, endpoint: str, rpc_error: grpc.aio.AioRpcError, *, changing: bool = False
     ) -> CoordError:
         """Converts the error of a failed call, as `error_of` does, and prepares for the retry."""
         error = error_of(rpc_error, changing=changing)
+        if is_foreign_error(error):
+            return self._note_foreign(endpoint)
         if isinstance(error, Unavailable | Unauthenticated):
             self._reload_now.set()
             self._test_now.set()
@@ -148,13 +174,17 @@ class NodeChannels:
             return Unavailable(f"the learned address {endpoint} is unusable: {error}")
         return error
 
-    async def renew_token(self, rejected: object) -> bool:
+    async def renew_token(self, rejected: Metadata) -> bool:
         """Waits for a reload. Returns whether the token now differs from the one in the `rejected`
         metadata of a call to a configured endpoint."""
-        if "reload" in self._tasks and self._credentials.metadata == rejected:
+
+        def renewed() -> bool:
+            return not set(self._credentials.metadata) <= set(rejected)
+
+        if "reload" in self._tasks and not renewed():
             self._reload_now.set()
             await _wait(self._reloaded, CONNECT_TIMEOUT_S)
-        return self._credentials.metadata != rejected
+        return renewed()
 
     def follow_nodes(self, *, ask_now: bool = False) -> None:
         """Keeps the node list current in a client that may make no calls for a long time."""
@@ -195,6 +225,33 @@ class NodeChannels:
             if channel not in self._streams.values():
                 await channel.close()
                 self._retired.discard(channel)
+
+    def _start_survey(self) -> asyncio.Task[None]:
+        task = self.directory.survey
+        if task is None or task.done() or task.get_loop() is not asyncio.get_running_loop():
+            self._start("survey", self._survey)
+            task = self.directory.survey = self._tasks["survey"]
+        return task
+
+    async def _survey(self) -> None:
+        cluster = self.cluster
+        answers = await survey(self.endpoints, self._ask, cluster)
+        now, before, problem = self.clock.member_ms(), cluster.identity, cluster.problem
+        self.directory.next_survey_ms = now + SURVEY_PAUSE_MS
+        cluster.settle(answers, now)
+        if before and not before.matches(cluster.identity):
+            log.warning("cluster '%s' was restored: continuing with '%s'", before, cluster.identity)
+        if cluster.problem not in ("", problem):
+            log.error("%s", cluster.problem)
+
+    async def _ask(self, endpoint: str) -> Answer:
+        """Keeps only the connection that the next call would open."""
+        own, metadata = self.cluster.identity or self.cluster.expected, self._credentials.metadata
+        if endpoint == self.endpoints.pick(self.clock.member_ms())[0]:
+            return await ask_node(self.channel(endpoint), metadata, own)
+        credentials = self._credentials.channel_credentials
+        async with open_channel(endpoint, credentials, self._options) as channel:
+            return await ask_node(channel, metadata, own)
 
     async def _reload_credentials(self) -> None:
         self._reload_now = asyncio.Event()  # A closed pool may be used again in another loop.
@@ -238,6 +295,8 @@ class NodeChannels:
             ask_now = not self._list_received
 
     async def _ask_for_nodes(self) -> None:
+        with suppress(Conflict):
+            await self.identify()
         tried: list[str] = []
         while (endpoint := self.endpoints.pick(self.clock.member_ms(), tried)[0]) not in tried:
             tried.append(endpoint)

@@ -1,4 +1,4 @@
-"""A member's request to open a session, and the resume token that identifies it after a restart."""
+"""A member's request to open a session, and what identifies it and its cluster after a restart."""
 
 import asyncio
 import json
@@ -6,6 +6,8 @@ import os
 from pathlib import Path
 
 from coord.api.v1 import member_pb2
+from coord.client.binding import ClusterBinding
+from coord.errors import Conflict
 from coord.logqueue import sdk_logger
 from coord.ports import RandomSource
 
@@ -19,10 +21,15 @@ class Registration:
     """The Open request. It is resent with the same request id until it is answered."""
 
     def __init__(
-        self, open_request: member_pb2.Open, rng: RandomSource, state_file: str | Path | None = None
+        self,
+        open_request: member_pb2.Open,
+        rng: RandomSource,
+        state_file: str | Path | None,
+        cluster: ClusterBinding,
     ) -> None:
-        """`state_file` keeps the resume token across restarts. The token allows acting as the
-        member, so only the file's owner can read it."""
+        """`state_file` keeps the resume token and the cluster across restarts. The token allows
+        acting as the member, so only the file's owner can read it."""
+        self._cluster = cluster
         self._open_request = open_request
         self._rng = rng
         self._file = None if state_file is None else Path(state_file)
@@ -32,12 +39,27 @@ class Registration:
         open_request.resume_token = b""
 
     async def load(self) -> None:
-        """Reads the state file in a thread: other members may share this event loop."""
-        if self._file is not None:
-            try:
-                self._open_request.resume_token = await asyncio.to_thread(self._read_token)
-            except RuntimeError as error:  # No thread could be started.
-                log.warning("the member's state file is ignored: %s: %s", self._file, error)
+        """Reads the state file in a thread: other members may share this event loop. Raises
+        Conflict if the file is from another cluster than theirs."""
+        if self._file is None:
+            return
+        request = self._open_request
+        try:
+            state = json.loads(await asyncio.to_thread(self._read, self._file))
+            if (state["group"], state["member"]) != (request.group, request.member):
+                return
+            if (stored := state.get("cluster")) and not self._cluster.restore(stored):
+                raise Conflict(
+                    f"{self._file} is from cluster '{stored['id']}/{stored.get('uid', '')}', but "
+                    f"this process belongs to '{self._cluster.identity}'. Correct the endpoints, "
+                    f"or delete the file if the member is to change clusters"
+                )
+            request.resume_token = bytes.fromhex(state["resume_token"])
+        except FileNotFoundError:
+            pass
+        # RuntimeError: no thread could be started.
+        except (OSError, ValueError, KeyError, TypeError, RuntimeError) as error:
+            log.warning("the member's state file is ignored: %s: %s", self._file, error)
 
     def begin(self) -> None:
         """Starts a new request, with a new request id."""
@@ -74,50 +96,50 @@ class Registration:
     def _save(self) -> None:
         """Writes in a thread: a slow disk must not delay heartbeats or any member's demotion."""
         if self._file is not None and (self._saving is None or self._saving.done()):
-            self._saving = asyncio.create_task(self._store_latest())
+            self._saving = asyncio.create_task(self._store_latest(self._file))
 
-    async def _store_latest(self) -> None:
+    async def _store_latest(self, path: Path) -> None:
         stored = None
-        while stored != self._open_request.resume_token:
-            stored = self._open_request.resume_token
+        while stored != (latest := self._encode()):
+            stored = latest
             try:
-                await asyncio.to_thread(self._write_token, stored)
-            except RuntimeError as error:  # No thread could be started.
+                await asyncio.to_thread(self._write, path, stored)
+            except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
                 log.warning("the member's state file cannot be written: %s", error)
 
-    def _write_token(self, resume_token: bytes) -> None:
-        """Writes the state file, or removes it if there is no token."""
-        if self._file is None:
-            return
+    def _encode(self) -> str:
+        """Empty if there is nothing to keep."""
+        if not (self._open_request.resume_token or self._cluster.identity):
+            return ""
         state = {
             "group": self._open_request.group,
             "member": self._open_request.member,
-            "resume_token": resume_token.hex(),
+            "resume_token": self._open_request.resume_token.hex(),
+            "cluster": self._cluster.snapshot(),
         }
-        try:
-            if not resume_token:
-                self._file.unlink(missing_ok=True)
-                return
-            temporary = self._file.with_name(self._file.name + ".new")
-            temporary.unlink(missing_ok=True)
-            descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-            with open(descriptor, "w") as file:
-                json.dump(state, file)
-            temporary.replace(self._file)
-        except OSError as error:
-            # Only costs time: after a crash, the member waits for its old lease to end.
-            log.warning("the member's state file cannot be written: %s", error)
+        return json.dumps(state)
 
-    def _read_token(self) -> bytes:
-        if self._file is None or not self._file.exists():
-            return b""
-        try:
-            state = json.loads(self._file.read_text())
-            if (state["group"], state["member"]) == (
-                self._open_request.group,
-                self._open_request.member,
-            ):
-                return bytes.fromhex(state["resume_token"])
-        except (OSError, ValueError, KeyError, TypeError) as error:
-            log.warning("the member's state file is ignored: %s: %s", self._file, error)
-        return b""
+    def _read(self, path: Path) -> str:
+        return path.read_text()
+
+    def _write(self, path: Path, text: str) -> None:
+        if text:
+            replace_file(path, text)
+        else:
+            path.unlink(missing_ok=True)
+
+
+def replace_file(path: Path, text: str) -> None:
+    """Writes a private file. A power loss leaves the old or the new text. Raises OSError."""
+    temporary = path.with_name(path.name + ".new")
+    temporary.unlink(missing_ok=True)
+    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    temporary.replace(path)
+    directory = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)

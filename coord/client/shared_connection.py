@@ -19,8 +19,9 @@ from coord.client.directory import NodeDirectory
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
 from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unavailable
+from coord.host_clock import member_clock
 from coord.ports import Clock, RandomSource
-from coord.system import SystemClock, SystemRandomSource
+from coord.system import SystemRandomSource
 
 UNSENT_MAX: Final = 20_000
 """Maximum queued messages per stream. All members may join, or release many slots, at once."""
@@ -55,14 +56,16 @@ class SharedConnection(SharedConnectionAliases):
         discover: bool | NodeDirectory = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
+        cluster: str = "",
+        host_clock: str = "",
     ) -> None:
         """The arguments are those of `Member`."""
         self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
         self._options: dict[str, Any] = {
             "tls": tls,
             "token": token,
-            "discover": NodeDirectory.of(self._endpoints, discover),
-            "clock": clock or SystemClock(),
+            "discover": NodeDirectory.of(self._endpoints, discover, cluster),
+            "clock": clock or member_clock(host_clock),
             "rng": rng or SystemRandomSource(),
         }
         self._streams: dict[str, _MultiplexedStream] = {}
@@ -154,6 +157,9 @@ class _MemberPool(ChannelPool):
 
     async def load_credentials(self, timeout_ms: int) -> None:
         await self._shared.load_credentials(timeout_ms)
+
+    def _start_survey(self) -> asyncio.Task[None]:
+        return self._shared._start_survey()
 
     def channel(self, endpoint: str) -> grpc.aio.Channel:
         return self._shared.channel(endpoint)

@@ -17,6 +17,7 @@ from coord.client.failsafe.links import Answer, GrpcLinks, Links
 from coord.client.pool import NodeChannels
 from coord.errors import CoordError, Unavailable
 from coord.logqueue import sdk_logger
+from coord.ports import MemberMs
 
 log = sdk_logger(__name__)
 
@@ -103,12 +104,15 @@ class SessionStream:
 
     async def _read(self) -> None:
         error: CoordError | None = None
-        first = True
+        checked = None
         try:
             while (response := await self._call.read()) is not grpc.aio.EOF:
-                if first or response.header.HasField("node_list"):
-                    first = False
-                    self._pool.note_response(self.endpoint, response.header)
+                header = response.header
+                # The client may have moved to another cluster since the stream was opened.
+                clusters = (header.cluster_id, header.cluster_uid, self._pool.cluster.identity)
+                if clusters != checked or header.HasField("node_list"):
+                    checked = clusters
+                    self._pool.note_response(self.endpoint, header)
                 self._on_message(self, response)
         except grpc.aio.AioRpcError as rpc_error:
             error = self._pool.note_failure(self.endpoint, rpc_error)
@@ -153,16 +157,17 @@ class HedgedStreams:
         self._on_error = on_error
         self._main: SessionStream | None = None
         self._spare: SessionStream | None = None
-        self._spare_used_ms = 0
+        self._spare_used_ms = MemberMs(0)
         self._hedged = False
         self._hedge: asyncio.TimerHandle | None = None
         """Sends the pending hedge unless a reply arrives first."""
         self._roles_mark = 0
         """Identifies the last Roles message received, so that a new node need not resend it."""
+        self._lease_ms = 0
         self._returning = False
         """Whether the spare stream leads to this member's preferred node."""
         self._retry: asyncio.TimerHandle | None = None
-        self._partition_until_ms = 0
+        self._partition_until_ms = MemberMs(0)
         self._closed = False
 
     def connect(self) -> None:
@@ -259,7 +264,7 @@ class HedgedStreams:
         for stream in streams:
             await stream.wait_closed()
 
-    def _now(self) -> int:
+    def _now(self) -> MemberMs:
         return self._pool.clock.member_ms()
 
     def _open(self, endpoint: str) -> SessionStream:
@@ -285,6 +290,10 @@ class HedgedStreams:
             return
         if kind != "open_failed":  # A node that keeps refusing keeps its growing backoff.
             self._pool.endpoints.mark_healthy(stream.endpoint)
+        if kind == "opened":
+            self._lease_ms = response.opened.lease.ToMilliseconds()
+        if kind in ("acks", "opened"):
+            self._pool.endpoints.cluster.stay_until(self._now() + self._lease_ms)
         if kind == "acks":
             if stream is self._spare and (self._hedged or self._returning):
                 # The spare's node replied first or is the preferred one: swap the streams.
@@ -318,5 +327,5 @@ class HedgedStreams:
         elif stream is self._main:
             self._main = None
             if error is not None:
-                self._on_error(error)
+                self._on_error(self._pool.endpoints.cluster.verdict(self._now()) or error)
             self._replace_main()

@@ -53,6 +53,7 @@ class MemberOptions(TypedDict, total=False):
     failsafe_address: str
     failsafe_listen: str
     host_clock: str
+    cluster: str
 
 
 class ClientOptions(TypedDict, total=False):
@@ -64,6 +65,7 @@ class ClientOptions(TypedDict, total=False):
     discover: bool
     clock: Clock | None
     rng: RandomSource | None
+    cluster: str
 
 
 class Member(SyncMemberAliases):

@@ -17,6 +17,9 @@ def build_node_list(coordinator: Coordinator) -> types_pb2.NodeList:
     # A node's own configuration decides where it listens, and may have changed since it joined.
     reported = {report.node: report.api for report in coordinator.nodes()}
     node_list = types_pb2.NodeList(epoch=roster.epoch)
+    settings = coordinator.state.settings
+    node_list.ancestry.restore_epoch = settings.epoch
+    node_list.ancestry.ancestors.extend(settings.ancestors)
     for node in roster.nodes:
         is_recent = 0 <= silent_ms.get(node.name, -1) < REPORT_AGE_MAX_MS
         api = reported.get(node.name, "") if is_recent or not node.api else ""

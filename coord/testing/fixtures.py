@@ -33,4 +33,5 @@ def coord_cluster(
     args, options = (marker.args, marker.kwargs) if marker else ((), {})
     with Cluster(*args, **{"folder": tmp_path_factory.mktemp("coord"), **options}) as cluster:
         monkeypatch.setenv("COORD_ENDPOINTS", ",".join(cluster.endpoints))
+        monkeypatch.delenv("COORD_CLUSTER", raising=False)
         yield cluster

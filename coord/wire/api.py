@@ -50,8 +50,6 @@ DURATION_MAX_MS: Final = 315_576_000_000_000
 """10,000 years: the range of a protobuf Duration."""
 NUMBER_MAX: Final = (1 << 63) - 1
 """The largest number that the stored formats hold."""
-CLUSTER_ID_KEY = "coord-cluster-id-bin"
-"""The metadata key with which a caller names the cluster that it expects."""
 SESSION_ID_BYTES: Final = 16
 
 

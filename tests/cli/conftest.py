@@ -55,8 +55,9 @@ class FakeNode:
         response_type = message_factory.GetMessageClass(method.output_type)
 
         def unary(request: Any, context: grpc.ServicerContext) -> Any:
-            self.requests.append(request)
-            self.metadata.append(dict(context.invocation_metadata()))
+            if method.name != "ListNodes":  # Every command with several endpoints starts with it.
+                self.requests.append(request)
+                self.metadata.append(dict(context.invocation_metadata()))
             reply = self.responses.get(method.name)
             if isinstance(reply, list):
                 reply = reply.pop(0)

@@ -61,11 +61,9 @@ def test_removed_nodes_are_dropped_unless_they_are_configured():
     assert [endpoints.preferred_to_retry("c:1", now) for now in (0, 10**6)] == [None, None]
 
 
-def test_only_a_configured_endpoint_leads_to_a_restored_cluster():
+def test_a_restored_cluster_replaces_the_learned_addresses():
     directory, endpoints = learned("a:1", header("a:1", "b:1", epoch=5))
     restored = header("a:1", "c:1", cluster="restored")
-    assert directory.is_foreign("b:1", restored)
-    assert not directory.is_foreign("a:1", restored)
     directory.update("a:1", restored)
     assert (list(endpoints), directory.untested) == (["a:1"], ["c:1"])
 

@@ -270,7 +270,12 @@ def read_connection(table: Table, directory: Path) -> dict[str, Any]:
             table.missing_file("token_file", f"cannot read the token: {error}")
         except (OSError, InvalidArgument) as error:
             table.error("token_file", f"cannot read the token: {error}")
-    discover = NodeDirectory(endpoints, enabled=table.flag("discover", True))
+    enabled = table.flag("discover", True)
+    try:
+        discover = NodeDirectory.of(endpoints, enabled, table.text("cluster"))
+    except InvalidArgument as error:
+        table.error("cluster", str(error))
+        discover = NodeDirectory(endpoints)
     return {"endpoints": endpoints, "tls": tls, "token": token, "discover": discover}
 
 

@@ -24,15 +24,17 @@ def build_exit_report(member: MonitoredMember, config: AgentConfig) -> dict[str,
         report |= {"token": "", "token_file": str(config.token)}
     if config.discover.enabled:
         report["state"] = str(config.state)
+    else:
+        report["cluster_state"] = str(config.state)  # Older releases take "state" for `discover`.
     return report
 
 
 async def send_exit_report(exit_report: dict[str, Any]) -> None:
     tls = exit_report["tls"] and Tls(**exit_report["tls"])
     token = Path(exit_report["token_file"]) if "token_file" in exit_report else exit_report["token"]
-    nodes = NodeDirectory(exit_report["endpoints"])
-    if "state" in exit_report:
-        known_nodes.restore(Path(exit_report["state"]), nodes)
+    nodes = NodeDirectory(exit_report["endpoints"], enabled="cluster_state" not in exit_report)
+    if state := exit_report.get("state") or exit_report.get("cluster_state"):
+        known_nodes.restore(Path(state), nodes)
     reporter = Reporter(exit_report["endpoints"], tls=tls, token=token, discover=nodes)
     reporter.report(MonitoredMember(**exit_report["ward"]))
     await reporter.wait()

@@ -84,7 +84,7 @@ SYNC_MODE_ASYNC: SyncMode
 SYNC_MODE_SYNC: SyncMode
 
 class ResponseHeader(_message.Message):
-    __slots__ = ("cluster_id", "node", "applied_index", "raft_term", "leader", "node_list", "staleness")
+    __slots__ = ("cluster_id", "node", "applied_index", "raft_term", "leader", "node_list", "staleness", "cluster_uid")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -92,6 +92,7 @@ class ResponseHeader(_message.Message):
     LEADER_FIELD_NUMBER: _ClassVar[int]
     NODE_LIST_FIELD_NUMBER: _ClassVar[int]
     STALENESS_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_UID_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: str
     applied_index: int
@@ -99,7 +100,8 @@ class ResponseHeader(_message.Message):
     leader: str
     node_list: NodeList
     staleness: Staleness
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., applied_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., leader: _Optional[str] = ..., node_list: _Optional[_Union[NodeList, _Mapping]] = ..., staleness: _Optional[_Union[Staleness, _Mapping]] = ...) -> None: ...
+    cluster_uid: str
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., applied_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., leader: _Optional[str] = ..., node_list: _Optional[_Union[NodeList, _Mapping]] = ..., staleness: _Optional[_Union[Staleness, _Mapping]] = ..., cluster_uid: _Optional[str] = ...) -> None: ...
 
 class Staleness(_message.Message):
     __slots__ = ("cause", "message", "age", "entries_behind", "waiting_for")
@@ -116,12 +118,22 @@ class Staleness(_message.Message):
     def __init__(self, cause: _Optional[str] = ..., message: _Optional[str] = ..., age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., entries_behind: _Optional[int] = ..., waiting_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class NodeList(_message.Message):
-    __slots__ = ("epoch", "nodes")
+    __slots__ = ("epoch", "nodes", "ancestry")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
+    ANCESTRY_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     nodes: _containers.RepeatedCompositeFieldContainer[NodeAddress]
-    def __init__(self, epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeAddress, _Mapping]]] = ...) -> None: ...
+    ancestry: Ancestry
+    def __init__(self, epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeAddress, _Mapping]]] = ..., ancestry: _Optional[_Union[Ancestry, _Mapping]] = ...) -> None: ...
+
+class Ancestry(_message.Message):
+    __slots__ = ("restore_epoch", "ancestors")
+    RESTORE_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    ANCESTORS_FIELD_NUMBER: _ClassVar[int]
+    restore_epoch: int
+    ancestors: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, restore_epoch: _Optional[int] = ..., ancestors: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class NodeAddress(_message.Message):
     __slots__ = ("name", "api")

@@ -20,6 +20,8 @@ from coord.cli.options import Command, Settings, parse_timeout
 from coord.cli.output.errors import print_error
 from coord.cli.rpc.client import DEFAULT_TIMEOUT_MS
 from coord.cli.rpc.endpoints import create_client, resolve_credentials, resolve_endpoints
+from coord.client.directory import NodeDirectory
+from coord.core.identity import ClusterIdentity
 from coord.errors import CoordError, NotFound
 from coord.limits.fatal_errors import exit_on_fatal_errors
 
@@ -85,7 +87,7 @@ def lock(
 
     check_command(command, settings.args)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    slots, holders = read_group(settings, group)
+    cluster, slots, holders = read_group(settings, group)
     if len(holders) >= slots:
         if no_wait:
             exit_not_acquired(group, holders)
@@ -108,7 +110,7 @@ def lock(
         endpoints=endpoints,
         tls=tls,
         token=token_file or token or None,
-        discover=not no_discover,
+        discover=NodeDirectory.of(endpoints, not no_discover, str(cluster)),
     )
 
     async def run() -> Outcome:
@@ -143,8 +145,9 @@ def check_command(command: tuple[str, ...], args: tuple[str, ...]) -> None:
     exit_with(NOT_FOUND, f"command not found: {program!r}; check its path, and PATH")
 
 
-def read_group(settings: Settings, group: str) -> tuple[int, list[str]]:
-    """Return the number of slots, and the owner of each held slot as confirmed by a quorum."""
+def read_group(settings: Settings, group: str) -> tuple[ClusterIdentity, int, list[str]]:
+    """Return the cluster, the number of slots, and the owner of each held slot as confirmed by a
+    quorum."""
     request = discovery_pb2.ListMembersRequest(group=group)
     with closing(create_client(settings)) as cluster:
         try:
@@ -153,7 +156,8 @@ def read_group(settings: Settings, group: str) -> tuple[int, list[str]]:
         except NotFound:
             create = f"coordctl group create {shlex.quote(group)}"
             raise NotFound(f"there is no group '{group}'", next=create) from None
-    return len(found.group.slots), [member.id for member in members for _ in member.slots]
+    holders = [member.id for member in members for _ in member.slots]
+    return cluster.guard.identity, len(found.group.slots), holders
 
 
 def exit_not_acquired(group: str, holders: Sequence[str]) -> NoReturn:

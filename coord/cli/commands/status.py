@@ -24,6 +24,7 @@ from coord.cli.output.render import (
     wrap,
 )
 from coord.cli.rpc.endpoints import connect
+from coord.client.binding import identity_in
 from coord.wire.conditions import (
     Condition,
     assess_cluster,
@@ -89,6 +90,8 @@ def format_status(response: admin_pb2.GetStatusResponse) -> Iterator[str]:
     if response.warnings or response.violations:
         yield ""
     yield format_headline(response)
+    if response.header.cluster_uid:
+        yield f"Identity: {identity_in(response.header)}"
     yield ""
     yield from format_nodes(response.nodes)
     staleness = staleness_of(response)

@@ -73,7 +73,10 @@ async def stream_changes(
     loop = asyncio.get_running_loop()
     deadline = loop.time() + cluster.timeout_s()
     pending = PendingRequest(discovery_pb2.WatchRequest())
+    source = ""
+    """The ID of the cluster that `index` is from."""
     while True:
+        await cluster.guard.check(cluster.timeout_s())
         async with aclosing(cluster.channels.connect_all()) as channels:
             async for endpoint, channel in channels:
                 if isinstance(channel, Unreachable):
@@ -82,7 +85,9 @@ async def stream_changes(
                 node = ""
                 error: CoordError = Unavailable("the node closed the stream")
                 try:
-                    async for change in _stream_from_node(cluster, channel, group, index):
+                    after = index if source == cluster.guard.identity.id else 0
+                    async for change in _stream_from_node(cluster, endpoint, group, after):
+                        source = cluster.guard.identity.id
                         if lost:
                             on_connection_change(f"resumed on {change.header.node}")
                         index, node, lost = change.index, change.header.node, ""
@@ -104,19 +109,20 @@ async def stream_changes(
 
 
 async def _stream_from_node(
-    cluster: ClusterClient, channel: grpc.aio.Channel, group: str, after_index: int
+    cluster: ClusterClient, endpoint: str, group: str, after_index: int
 ) -> AsyncGenerator[WatchResponse]:
     """Yield one node's messages until its stream ends. Raises the CoordError that ended it."""
     request = discovery_pb2.WatchRequest(group=group, after_index=after_index)
-    call = channel.unary_stream(
+    call = cluster.channels.channel(endpoint).unary_stream(
         method_for(request),
         request_serializer=discovery_pb2.WatchRequest.SerializeToString,
         response_deserializer=WatchResponse.FromString,
-    )(request, metadata=cluster.metadata)
+    )(request, metadata=cluster.guard.metadata(endpoint))
     try:
         async for change in call:
+            cluster.guard.note_response(endpoint, change)
             yield change
     except grpc.aio.AioRpcError as failure:
-        raise to_coord_error(failure) from None
+        raise cluster.guard.note_failure(endpoint, to_coord_error(failure)) from None
     finally:
         call.cancel()

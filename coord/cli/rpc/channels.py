@@ -55,10 +55,13 @@ class ChannelPool:
         for channel in self._channels.values():
             await channel.close()
 
+    def channel(self, endpoint: str) -> grpc.aio.Channel:
+        if endpoint not in self._channels:
+            self._channels[endpoint] = self._open(endpoint)
+        return self._channels[endpoint]
+
     async def _connect(self, endpoint: str) -> tuple[str, grpc.aio.Channel | Unreachable]:
-        channel = self._channels.get(endpoint)
-        if channel is None:
-            channel = self._channels[endpoint] = self._open(endpoint)
+        channel = self.channel(endpoint)
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 while True:

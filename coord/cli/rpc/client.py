@@ -18,9 +18,12 @@ import grpc
 from google.protobuf.message import Message
 
 from coord.cli.rpc.channels import ChannelPool, Unreachable
+from coord.cli.rpc.guard import ClusterGuard
 from coord.client.causes import proxy_note
 from coord.client.channel import error_of, metadata_for
+from coord.core.identity import ClusterIdentity
 from coord.errors import (
+    Conflict,
     CoordError,
     OutcomeUnknown,
     Rejected,
@@ -118,12 +121,18 @@ class ClusterClient:
     """Sends each request to any available node. Blocking; lives for one command."""
 
     def __init__(
-        self, channels: ChannelPool, *, timeout_ms: int | None = None, token: str = ""
+        self,
+        channels: ChannelPool,
+        *,
+        timeout_ms: int | None = None,
+        token: str = "",
+        expected: ClusterIdentity = ClusterIdentity(),
     ) -> None:
         self.channels = channels
         # Recorded in the audit log when no certificate identifies the caller.
         actor = f"{getpass.getuser()}@{socket.gethostname()}"
-        self.metadata = (("x-coord-actor", actor), *metadata_for(token))
+        metadata = (("x-coord-actor", actor), *metadata_for(token))
+        self.guard = ClusterGuard(channels, metadata, expected)
         self._timeout_ms = timeout_ms
         self._runner = asyncio.Runner()
 
@@ -175,21 +184,22 @@ class ClusterClient:
         pending = PendingRequest(request)
         responses: list[Response] = []
 
-        async def ask(endpoint: str, channel: grpc.aio.Channel) -> None:
+        async def ask(endpoint: str) -> None:
             try:
                 responses.append(
-                    await self._call_node(channel, pending, response_type, self.timeout_s())
+                    await self._call_node(endpoint, pending, response_type, self.timeout_s())
                 )
             except CoordError as error:
                 pending.record_failure(endpoint, error)
 
         async def ask_all() -> None:
+            await self.guard.check(self.timeout_s())
             async with asyncio.TaskGroup() as calls:
                 async for endpoint, channel in self.channels.connect_all():
                     if isinstance(channel, Unreachable):
                         pending.errors[endpoint] = channel
                     else:
-                        calls.create_task(ask(endpoint, channel))
+                        calls.create_task(ask(endpoint))
 
         self.run(ask_all())
         if not responses:
@@ -210,6 +220,12 @@ class ClusterClient:
         try:
             async with show_progress(progress):
                 while True:
+                    try:
+                        await self.guard.check(timeout_s)
+                    except Conflict as conflict:
+                        if pending.in_doubt:
+                            raise pending.outcome_unknown(conflict.message) from None
+                        raise
                     response = await self._try_each_node(
                         pending, response_type, deadline, accept, long_running=bool(progress)
                     )
@@ -255,7 +271,10 @@ class ClusterClient:
                         else max(MIN_ATTEMPT_S, remaining_s / nodes_left)
                     )
                     try:
-                        response = await self._call_node(channel, pending, response_type, attempt_s)
+                        response = await self._call_node(
+                            endpoint, pending, response_type, attempt_s
+                        )
+                        self.guard.note_response(endpoint, response, changing=pending.mutating)
                         if accept(response) and staleness_of(response) is None:
                             return response
                         fallback = fallback or response
@@ -274,23 +293,23 @@ class ClusterClient:
 
     async def _call_node(
         self,
-        channel: grpc.aio.Channel,
+        endpoint: str,
         pending: PendingRequest,
         response_type: type[Response],
         timeout_s: float,
     ) -> Response:
-        rpc = channel.unary_unary(
+        rpc = self.channels.channel(endpoint).unary_unary(
             pending.method,
             request_serializer=type(pending.request).SerializeToString,
             response_deserializer=response_type.FromString,
         )
+        metadata = self.guard.metadata(endpoint, changing=pending.mutating)
         pending.in_flight = True
         try:
-            response: Response = await rpc(
-                pending.request, timeout=timeout_s, metadata=self.metadata
-            )
+            response: Response = await rpc(pending.request, timeout=timeout_s, metadata=metadata)
         except grpc.aio.AioRpcError as failure:
-            raise to_coord_error(failure, changing=pending.mutating) from None
+            error = to_coord_error(failure, changing=pending.mutating)
+            raise self.guard.note_failure(endpoint, error) from None
         return response
 
 

@@ -16,6 +16,7 @@ import grpc
 from coord.cli.options import Settings
 from coord.cli.rpc.channels import ChannelPool
 from coord.cli.rpc.client import ClusterClient
+from coord.client.binding import expected_cluster
 from coord.client.channel import TLS_SCHEMES, Tls, endpoints_or_default
 from coord.client.tls_files import TlsFiles
 from coord.config import Config, load
@@ -51,6 +52,7 @@ def create_client(settings: Settings, *, timeout_ms: int | None = None) -> Clust
         ChannelPool(endpoints, credentials),
         timeout_ms=timeout_ms or settings.timeout,
         token=token,
+        expected=expected_cluster(settings.cluster),
     )
 
 

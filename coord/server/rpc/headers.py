@@ -43,17 +43,22 @@ class Headers:
 
     def with_nodes(self) -> types_pb2.ResponseHeader:
         """The current header, including the node list."""
-        header = types_pb2.ResponseHeader(node_list=self.node_list)
-        header.MergeFrom(self.now())
+        header = types_pb2.ResponseHeader()
+        header.CopyFrom(self.now())
+        header.node_list.CopyFrom(self.node_list)
         return header
 
     def now(self) -> types_pb2.ResponseHeader:
         """The current header. The object is shared: copy it into a message and never modify it."""
         header = self._coordinator.header()
-        if header != self._header:
+        uid = self._coordinator.state.settings.cluster_uid
+        if header != self._header or uid != self._message.cluster_uid:
+            if header.cluster_id != self._message.cluster_id:
+                self._refresh_node_list()  # It has the cluster's ancestors.
             self._header = header
             self._message = types_pb2.ResponseHeader(
                 cluster_id=header.cluster_id,
+                cluster_uid=uid,
                 node=header.node,
                 applied_index=header.applied_index,
                 raft_term=header.raft_term,

@@ -39,7 +39,7 @@ from coord.server.rpc.renewals import RenewalFilter
 from coord.server.rpc.status import ErrorStatus, stopping_error
 from coord.server.rpc.transport import Handler
 from coord.server.rpc.validation import is_change, parse, validate_request
-from coord.wire.api import CLUSTER_ID_KEY
+from coord.wire.identity import check_named, foreign_error
 
 log = logging.getLogger("coord.server.gate")  # Log filters rely on this name.
 
@@ -47,6 +47,8 @@ REQUEST_TIMEOUT_S: Final = 10.0
 """From a call's headers to the end of its request, and between reflection requests."""
 WRITE_WAIT_S: Final = 10.0
 """How long a stream waits for its client's other streams to read their messages."""
+IDENTITY_WAIT_MS: Final = 2_000
+"""How long a call waits for a restarted node to learn which cluster it belongs to."""
 STATUS_TIMEOUT_S: Final = 1.0
 """How long a stopping node waits for the statuses of interrupted calls to be sent."""
 
@@ -169,9 +171,14 @@ class Interceptor:
     async def _serve(self, method: _Method, context: Context) -> bytes | ErrorStatus | None:
         client: Hashable = ""
         try:
+            confirmed = method.public or self._check_cluster(context)
             client = self._authorize(method, context)
             method.quota.take(client)
             _release_when_done(method.quota, client, 1)
+            if not confirmed:
+                await self._coordinator.read_barrier(timeout_ms=IDENTITY_WAIT_MS)
+                if not self._check_cluster(context):
+                    raise foreign_error()
             if not method.streams_responses:
                 return await self._unary(method, client, context)
             await self._serve_stream(method, client, context)
@@ -191,7 +198,6 @@ class Interceptor:
         """Returns the client whose budgets the call uses."""
         if method.public:
             return ("address", peer_host(context))
-        self._check_cluster(context)
         caller = self._authorizer.authenticate(context)
         self._authorizer.authorize(method.path, caller)
         CALLER.set(caller)
@@ -199,11 +205,8 @@ class Interceptor:
             raise stopping_error(self._coordinator)
         return caller.identity or context.peer()
 
-    def _check_cluster(self, context: Context) -> None:
-        """A client may reach this node at an address that it learned from another cluster."""
-        for key, value in context.invocation_metadata() or ():
-            if key == CLUSTER_ID_KEY and value != self._coordinator.header().cluster_id.encode():
-                raise Unavailable("this node does not belong to the cluster that the call names")
+    def _check_cluster(self, context: Context) -> bool:
+        return check_named(context.invocation_metadata() or (), self._coordinator.state.settings)
 
     async def _unary(self, method: _Method, client: Hashable, context: Context) -> bytes:
         raw = await self._receive_one(method, client, context)

@@ -17,10 +17,11 @@ from coord import host_clock
 from coord.agent import member as agent
 from coord.agent.process import deadline, guardian_client, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio, callbacks, calls, driver, endpoints, stream, timers
+from coord.client import aio, callbacks, calls, driver, endpoints, pool, stream, survey, timers
 from coord.client.failsafe import driver as failsafe_driver
 from coord.client.registration import Registration
 from coord.core import pauses
+from coord.engine.storage import journal
 from coord.errors import CoordError
 from coord.sim.env.kernel import START_TIME, TOKEN, current
 from coord.sim.patches import Patches
@@ -32,6 +33,8 @@ INTERVALS = (
     (driver, "CLOSE_TIMEOUT_MS"),
     (failsafe_driver, "REOPEN_S"),
     (endpoints, "PREFERRED_RETRY_MS"),
+    (pool, "SURVEY_PAUSE_MS"),
+    (survey, "STRAGGLERS_S"),
     (stream, "SPARE_IDLE_MS"),
     (agent, "JOIN_RETRY_S"),
     (guardian_client, "POLL_S"),
@@ -61,14 +64,16 @@ class SimLog:
 
 
 class SimRegistration(Registration):
-    """Keeps the resume token on the simulated disk."""
+    """Keeps the state file on the simulated disk."""
 
-    def _read_token(self) -> bytes:
-        return (self._file and current().kernel.read(TOKEN)) or b""
+    def _read(self, path: Path) -> str:
+        if not (text := current().kernel.read(TOKEN)):
+            raise FileNotFoundError(path)
+        return str(text)
 
-    def _write_token(self, resume_token: bytes) -> None:
+    def _write(self, path: Path, text: str) -> None:
         with suppress(OSError):
-            current().kernel.write(TOKEN, resume_token)
+            current().kernel.write(TOKEN, text)
 
 
 async def _register(socket: str, group: str, member: str) -> str:
@@ -86,7 +91,7 @@ async def _register(socket: str, group: str, member: str) -> str:
     return caller.witness_id
 
 
-async def _observe(pool: stream.ChannelPool, group: str, member: str) -> None:
+async def _observe(nodes: stream.ChannelPool, group: str, member: str) -> None:
     """Simulated nodes serve only session streams."""
 
 
@@ -148,6 +153,8 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         patches.replace(
             endpoints, "BACKOFF_MS", tuple(ms * time_scale for ms in endpoints.BACKOFF_MS)
         )
+        patches.replace(journal.log, "disabled", True)
+        patches.replace(pool, "log", SimLog(pool.log))
         for module, name in INTERVALS:
             interval = getattr(module, name)
             patches.replace(module, name, type(interval)(interval * time_scale))

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from coord.client.aio import Member
+from coord.client.directory import NodeDirectory
 from coord.client.records import Grant
 from coord.client.session import Authority, LeaseTracker
 from coord.client.timers import POLL_MS
@@ -98,6 +99,8 @@ class SimMember:
             host, world, clock, lambda error: watcher.fail(f"{self.key}: {error}")
         )
         self.tracker = LeaseTracker()
+        self.misrouted: dict[str, SimNode] = {}
+        """The endpoints at which a node of another cluster answers."""
         self._nodes = nodes
         self._report = Report()
         self._pending_writes: dict[int, int] = {}
@@ -266,15 +269,17 @@ class SimMember:
             "end_stuck_callbacks": False,  # That would end the simulator's own process.
             "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.time_scale),
         }
+        directory = NodeDirectory([node.name for node in self._nodes])
         client = Member(
             group,
             member,
             endpoints=["simulated:1"],
+            discover=directory,
             clock=self.clock,
             rng=self.rng,
             **options,
         )
-        client.pool_factory = lambda: SimNodes(self, self._nodes)
+        client.pool_factory = lambda: SimNodes(self, self._nodes, directory)
         incarnation = f"{self.host} life {self._generation}"
         client._describe_process = lambda: incarnation  # type: ignore[method-assign]
         self._member, self.tracker = client, options["tracker"]

@@ -204,6 +204,7 @@ class SimNode:
                 for plan in options.groups
             ],
             snapshot_every=options.snapshot_every,
+            cluster_uid=rng.child(f"uid {self.starts}").token(8).hex(),
         )
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)

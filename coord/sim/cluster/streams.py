@@ -1,21 +1,27 @@
 """Replaces gRPC below the real client: a session stream over the simulated network."""
 
+import asyncio
+import json
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Protocol
 
-from coord.api.v1 import member_pb2
+from coord.api.v1 import member_pb2, types_pb2
+from coord.client.binding import Answer, identity_in
+from coord.client.directory import NodeDirectory
+from coord.client.failsafe import links
 from coord.client.failsafe.addresses import Addresses
-from coord.client.failsafe.links import Answer, Links
 from coord.client.stream import ChannelPool, OnEnd, OnMessage, SessionStream
+from coord.client.survey import TIMEOUT_S
 from coord.core.ids import SessionId
 from coord.errors import Unavailable
 from coord.sim.cluster.links import LinksOwner, SimLinks
 from coord.sim.cluster.node import SimNode
 from coord.sim.cluster.session_handler import SessionHandler
 from coord.sim.env.clock import MS, MachineClock
-from coord.sim.env.kernel import current
+from coord.sim.env.kernel import TOKEN, SimKernel, current
+from coord.wire import identity
 
 RETRANSMIT_MS = 200
 """Doubles with each try, as in TCP."""
@@ -29,25 +35,62 @@ class StreamOwner(LinksOwner, Protocol):
     clock: MachineClock
     time_scale: float
     knows_failsafe: bool
+    kernel: SimKernel
+    misrouted: dict[str, SimNode]
 
     def check_ack(self, session: SessionId, sequence: int) -> None: ...
 
 
 class SimNodes(ChannelPool):
-    def __init__(self, member: StreamOwner, nodes: Sequence[SimNode]) -> None:
+    def __init__(
+        self, member: StreamOwner, nodes: Sequence[SimNode], directory: NodeDirectory
+    ) -> None:
         self._member = member
         self._by_name: dict[str, SimNode] = {node.name: node for node in nodes}
         super().__init__(
-            list(self._by_name), tls=None, token=None, clock=member.clock, rng=member.rng
+            list(self._by_name),
+            tls=None,
+            token=None,
+            clock=member.clock,
+            rng=member.rng,
+            discover=directory,
         )
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
-        return SimStream(self._member, self._by_name[endpoint], on_message, on_end)
+        return SimStream(self, self._member, endpoint, self._route(endpoint), on_message, on_end)
+
+    def _route(self, endpoint: str) -> SimNode:
+        """A member that has never reached its cluster cannot tell it from another."""
+        stored = json.loads(self._member.kernel.files.get(TOKEN) or "{}").get("cluster")
+        knows_cluster = self.cluster.identity.uid or (stored and stored["uid"])
+        return (knows_cluster and self._member.misrouted.get(endpoint)) or self._by_name[endpoint]
+
+    async def _ask(self, endpoint: str) -> Answer:
+        node, member = self._route(endpoint), self._member
+        paths = ((member.host, node.name), (node.name, member.host))
+        reachable = all(member.network.reachable(*path) for path in paths)
+        if reachable and node.running:
+            header = header_of(node)
+            return Answer(identity_in(header), has_leader=bool(header.leader))
+        if node.alive or not reachable:
+            await asyncio.sleep(TIMEOUT_S * member.time_scale)
+        raise Unavailable(f"{endpoint} does not answer")
 
     def failsafe_links(
-        self, group: str, member: str, addresses: Addresses, answer: Answer
-    ) -> Links:
+        self, group: str, member: str, addresses: Addresses, answer: links.Answer
+    ) -> links.Links:
         return SimLinks(self._member, group, member, answer)
+
+
+def header_of(node: SimNode) -> types_pb2.ResponseHeader:
+    settings = node.replica.state.settings
+    ancestry = types_pb2.Ancestry(restore_epoch=settings.epoch, ancestors=settings.ancestors)
+    return types_pb2.ResponseHeader(
+        cluster_id=settings.cluster_id,
+        cluster_uid=settings.cluster_uid,
+        leader=node.engine.leadership().leader or "",
+        node_list=types_pb2.NodeList(ancestry=ancestry),
+    )
 
 
 class _Pipe:
@@ -90,9 +133,19 @@ class SimStream(SessionStream):
     """What was sent may still arrive after the sender has closed the stream or died."""
 
     def __init__(
-        self, member: StreamOwner, node: SimNode, on_message: OnMessage, on_end: OnEnd
+        self,
+        pool: ChannelPool,
+        member: StreamOwner,
+        endpoint: str,
+        node: SimNode,
+        on_message: OnMessage,
+        on_end: OnEnd,
     ) -> None:
-        self.endpoint = node.name
+        self.endpoint = endpoint
+        self._pool = pool
+        self._metadata = pool.metadata(endpoint)
+        self._cluster: tuple[str, str] | None = None
+        """The ID and UID in the last header that was sent."""
         self._on_message = on_message
         self._on_end = on_end
         self._loop = current()
@@ -124,17 +177,43 @@ class SimStream(SessionStream):
 
     def _arrive(self, request: member_pb2.SessionRequest) -> None:
         if (handler := self._handler) is not None:
-            self._node.dispatch(lambda _: handler.handle(request))
+            self._node.dispatch(lambda _: self._serve(handler, request))
+
+    def _serve(self, handler: SessionHandler, request: member_pb2.SessionRequest) -> None:
+        """A real node that cannot tell yet waits. Here the member's own check covers that."""
+        try:
+            identity.check_named(self._metadata, self._node.replica.state.settings)
+        except Unavailable:
+            self._handler = None
+            if self._open and self._loop.alive:
+                self._down.send(partial(self._loop.call_soon, self._refused))
+        else:
+            handler.handle(request)
 
     def _respond(self, response: member_pb2.SessionResponse) -> None:
+        settings = self._node.replica.state.settings
+        if settings.cluster_id and self._cluster != (settings.cluster_id, settings.cluster_uid):
+            self._cluster = (settings.cluster_id, settings.cluster_uid)
+            response.header.CopyFrom(header_of(self._node))
         if self._open and self._loop.alive:
             self._down.send(partial(self._loop.call_soon, self._receive, response))
 
     def _receive(self, response: member_pb2.SessionResponse) -> None:
         if not self._knows_failsafe and response.HasField("roles"):
             response.roles.ClearField("failsafe")  # An older release ignores the field.
-        if self._open:
+        if not self._open:
+            return
+        try:
+            if response.HasField("header"):
+                self._pool.note_response(self.endpoint, response.header)
+        except Unavailable as foreign:
+            self._end(foreign)
+        else:
             self._on_message(self, response)
+
+    def _refused(self) -> None:
+        if self._open:
+            self._end(self._pool._note_foreign(self.endpoint))
 
     def _reset(self) -> None:
         self._handler = None
@@ -144,7 +223,7 @@ class SimStream(SessionStream):
     def _fail(self) -> None:
         self._loop.call_soon(self._end)
 
-    def _end(self) -> None:
+    def _end(self, error: Unavailable | None = None) -> None:
         if self._open:
             self._open = False
-            self._on_end(self, Unavailable(f"the connection to {self.endpoint} failed"))
+            self._on_end(self, error or Unavailable(f"the connection to {self.endpoint} failed"))

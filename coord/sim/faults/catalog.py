@@ -8,12 +8,17 @@ from collections.abc import Mapping
 from coord.sim.faults import admin, host, member, network, node
 from coord.sim.faults.admin import ADMIN_FAULTS
 from coord.sim.faults.clocks import CLOCK_FAULTS, pause_machine, set_rtc_forward, slew_clock
+from coord.sim.faults.clusters import second_cluster_takes_an_endpoint
 from coord.sim.faults.context import Fault
 from coord.sim.faults.disk import DISK_FAULTS
 from coord.sim.faults.failsafe import FAILSAFE_FAULTS
 from coord.sim.faults.host import HOST_FAULTS
 from coord.sim.faults.membership import MEMBERSHIP_FAULTS
-from coord.sim.faults.restore import RESTORE_FAULTS, restore_from_backup
+from coord.sim.faults.restore import (
+    RESTORE_FAULTS,
+    restore_from_backup,
+    restore_from_before_failsafe,
+)
 
 BASIC_FAULTS: dict[Fault, float] = {
     node.kill_node: 3,
@@ -41,6 +46,7 @@ BASIC_FAULTS: dict[Fault, float] = {
     member.demotion_hangs: 1,
     member.start_duplicate_member: 1,
     member.step_wall_clock: 1,
+    second_cluster_takes_an_endpoint: 0.5,
     **HOST_FAULTS,
     **CLOCK_FAULTS,
 }
@@ -72,6 +78,7 @@ FAILSAFE_RUN_FAULTS = _by_name(
         admin.operator_moves_a_slot: 0.5,
         admin.operator_removes_a_member: 0.3,
         restore_from_backup: 0.2,
+        restore_from_before_failsafe: 0.1,
         pause_machine: 0.3,
         set_rtc_forward: 0.5,
         slew_clock: 2,

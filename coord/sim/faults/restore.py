@@ -108,8 +108,10 @@ def restore_from_before_failsafe(sim: FaultContext) -> str:
     backup = leader.replica.state.copy()
     lease_s = plan.spec.lease_ms / 1000 / sim.options.fault_scale
     limit_ms = LIMIT_LEASES_MAX * plan.spec.lease_ms
-    if not change_group(sim, plan.name, failsafe_ms=limit_ms):
+    group = backup.groups.get(plan.name)
+    if group is None or group.spec.failsafe_ms >= limit_ms:
         return ""
+    change_group(sim, plan.name, failsafe_ms=limit_ms)
 
     paths = [(member.host, node.name) for member in sim.members for node in sim.nodes]
 

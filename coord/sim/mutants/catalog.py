@@ -17,6 +17,7 @@ from coord.sim.aliases import MUTANT_ALIASES
 from coord.sim.mutants import core, member, node
 from coord.sim.mutants.base import Mutant
 from coord.sim.mutants.clocks import CLOCK_MUTANTS
+from coord.sim.mutants.clusters import CLUSTER_MUTANTS
 from coord.sim.mutants.failsafe import FAILSAFE_MUTANTS
 from coord.sim.mutants.host import HOST_MUTANTS
 from coord.sim.mutants.raft import RAFT_MUTANTS
@@ -327,6 +328,7 @@ MUTANTS = (
         change=core.lost_cluster_joins,
         faults=RESTORED,
     ),
+    *CLUSTER_MUTANTS,
     *RAFT_MUTANTS,
     *SETTINGS_MUTANTS,
     *FAILSAFE_MUTANTS,

@@ -1,0 +1,226 @@
+"""Which cluster a client belongs to. Does no I/O.
+
+Every call names that cluster, and a node of any other refuses it. After a refusal, and before the
+first call, the client asks all its endpoints who they are (`coord.client.survey`), and
+`ClusterBinding.settle` decides from the answers. That is the only way to another cluster.
+"""
+
+import os
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import asdict, dataclass, replace
+from typing import Any
+
+from coord.api.v1 import types_pb2
+from coord.core.identity import ANCESTORS_KEPT, ClusterIdentity, merge_ancestors
+from coord.errors import Conflict, InvalidArgument, Unavailable
+from coord.ports import MemberMs
+from coord.wire.identity import FOREIGN, naming
+
+CLUSTER_VARIABLE = "COORD_CLUSTER"
+VERDICT_MS = 3_000
+"""How long the finding that no endpoint is usable stands without being confirmed."""
+NO_CLUSTER = ClusterIdentity("?")
+"""No cluster has this ID, so a call that names it has no effect."""
+HOW_TO_TELL = f"`cluster` (SDK, agent.toml), --cluster or {CLUSTER_VARIABLE}"
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """What a node says about its cluster."""
+
+    identity: ClusterIdentity
+    """Empty, or without its UID, if the node has not applied that part of the log."""
+    has_leader: bool = False
+    legacy: bool = False
+    """The node is of a release without UIDs, so its cluster has none."""
+
+    def may_be(self, other: ClusterIdentity) -> bool:
+        return self.identity.matches(other) and not (self.legacy and other.uid)
+
+
+def identity_in(header: types_pb2.ResponseHeader) -> ClusterIdentity:
+    ancestry = header.node_list.ancestry
+    ancestors = tuple(ancestry.ancestors[:ANCESTORS_KEPT])
+    return ClusterIdentity(header.cluster_id, header.cluster_uid, ancestry.restore_epoch, ancestors)
+
+
+def expected_cluster(given: str) -> ClusterIdentity:
+    """The identity in `given`, or else in the environment. Raises InvalidArgument."""
+    text = given or os.environ.get(CLUSTER_VARIABLE, "")
+    try:
+        return ClusterIdentity.parse(text) if text else ClusterIdentity()
+    except ValueError as error:
+        raise InvalidArgument(f"{'cluster' if given else CLUSTER_VARIABLE}: {error}") from None
+
+
+class ClusterBinding:
+    """The cluster of a client, or of all that share a `NodeDirectory`."""
+
+    def __init__(
+        self, configured: Collection[str], expected: ClusterIdentity = ClusterIdentity()
+    ) -> None:
+        """`expected` is what the user has named: the cluster, or one of its ancestors."""
+        self.expected = expected
+        self.identity = ClusterIdentity()
+        """Its ancestors include every cluster that this client has left for it."""
+        self.must_ask = len(set(configured)) > 1 or bool(expected)
+        """No call may take effect before a survey, because the endpoints may disagree."""
+        self.problem = ""
+        """What the last survey found wrong, with the remedy."""
+        self.on_change: Callable[[], object] = lambda: None
+        self._configured = frozenset(configured)
+        self._unusable_until_ms: MemberMs | None = None
+        self._stay_until_ms: MemberMs | None = None
+
+    # Calls.
+
+    def metadata(self) -> tuple[tuple[str, bytes], ...]:
+        return naming(NO_CLUSTER if self.must_ask else self.identity or self.expected)
+
+    def admit(self, header: types_pb2.ResponseHeader) -> bool:
+        """Whether a response may be used. The first one binds a client that need not ask."""
+        own = self.identity or self.expected
+        if self.must_ask or (own and own.id != header.cluster_id):
+            return False
+        if own.uid and own.uid != header.cluster_uid:
+            return False
+        self._unusable_until_ms = None
+        if header.cluster_id:
+            self._bind(identity_in(header))
+        return True
+
+    def refusal(self, endpoint: str) -> Unavailable:
+        """The error for a call that reached another cluster."""
+        own = self.identity or self.expected
+        if not own and not self.problem:
+            return Unavailable(f"it is not known yet which cluster {endpoint} belongs to")
+        return Unavailable(self.problem or f"{endpoint} {FOREIGN} '{own}'")
+
+    def verdict(self, now: MemberMs) -> Conflict | None:
+        """An error if only an operator can help."""
+        unusable = self._unusable_until_ms is not None and now < self._unusable_until_ms
+        return Conflict(self.problem) if unusable else None
+
+    def stay_until(self, at_ms: MemberMs) -> None:
+        """A member's lease lasts until then, so its cluster may only be restarting."""
+        self._stay_until_ms = max(at_ms, self._stay_until_ms or at_ms)
+
+    # Surveys.
+
+    def settle(self, answers: Mapping[str, Answer], now: MemberMs) -> None:
+        """Takes the answers of all endpoints that gave one."""
+        known = {endpoint: one for endpoint, one in sorted(answers.items()) if one.identity}
+        self.problem, self._unusable_until_ms = "", None
+        if not known:
+            return
+        if self.identity:
+            self._follow(known, now)
+        elif len(clusters := self._candidates(known)) == 1:
+            self._bind(clusters[0])
+        elif clusters:
+            self.must_ask, self._unusable_until_ms = True, now + VERDICT_MS
+            self.problem = (
+                f"the endpoints lead to different clusters ({_describe(known)}). Remove the wrong "
+                f"ones, or name the right cluster with {HOW_TO_TELL}"
+            )
+            return
+        own = self.identity or self.expected
+        foreign = {endpoint: one for endpoint, one in known.items() if not one.may_be(own)}
+        if self._configured & foreign.keys():
+            self.problem = f"an endpoint {FOREIGN} '{own}' ({_describe(foreign)}). "
+            if len(foreign) < len(known):
+                self.problem += "Remove it from the endpoints"
+                return
+            self.problem += (
+                f"Correct the endpoints. If '{own}' is gone for good, as after a rebuild, name its "
+                f"replacement with {HOW_TO_TELL} and restart this program"
+            )
+            if self._configured <= foreign.keys():
+                self._unusable_until_ms = now + VERDICT_MS
+
+    def _candidates(self, known: Mapping[str, Answer]) -> list[ClusterIdentity]:
+        """The clusters that a first contact can mean. The remains of a restored one are none."""
+        answers = [
+            one
+            for one in known.values()
+            if not self.expected
+            or one.may_be(self.expected)
+            or one.identity.descends_from(self.expected)
+        ]
+        clusters: list[ClusterIdentity] = []
+        for one in sorted(answers, key=lambda one: not one.identity.uid):
+            replaced = any(other.identity.descends_from(one.identity) for other in answers)
+            if (one.has_leader or not replaced) and not any(map(one.may_be, clusters)):
+                clusters.append(one.identity)
+        return clusters
+
+    def _follow(self, known: Mapping[str, Answer], now: MemberMs) -> None:
+        """Moves to a restored cluster, unless the own one may still be running.
+
+        A descendant was declared to replace the own cluster. Nobody has said that of a sibling,
+        which comes from a backup older than the own cluster, so it must have taken over every
+        configured endpoint.
+        """
+        own = self.identity
+        if any(one.has_leader and one.may_be(own) for one in known.values()):
+            return
+        configured = [known[endpoint] for endpoint in known if endpoint in self._configured]
+        waited = self._stay_until_ms is None or now >= self._stay_until_ms
+        for one in sorted(configured, key=lambda one: -one.identity.epoch):
+            new = one.identity
+            everywhere = sum(other.may_be(new) for other in configured) == len(self._configured)
+            if one.has_leader and (
+                (new.descends_from(own) and (waited or everywhere))
+                or (new.is_later_sibling_of(own) and everywhere)
+            ):
+                self._move(new)
+                return
+
+    def _bind(self, seen: ClusterIdentity) -> None:
+        """Adds what `seen` tells about the own cluster."""
+        own = self.identity
+        if not own or (seen.uid and not own.uid) or seen.epoch > own.epoch:
+            is_expected = seen.matches(self.expected) and not seen.descends_from(self.expected)
+            uid = own.uid or seen.uid or (self.expected.uid if is_expected else "")
+            ancestors = merge_ancestors(own.ancestors, seen.ancestors)
+            self.identity = ClusterIdentity(seen.id, uid, max(own.epoch, seen.epoch), ancestors)
+            self.must_ask = False
+            self.on_change()
+
+    def _move(self, new: ClusterIdentity) -> None:
+        self.identity = replace(new, ancestors=merge_ancestors(self.identity.line(), new.ancestors))
+        self.on_change()
+
+    # State files.
+
+    def snapshot(self) -> dict[str, Any] | None:
+        """What `restore` needs, as JSON."""
+        return asdict(self.identity) if self.identity else None
+
+    def restore(self, snapshot: Mapping[str, Any]) -> bool:
+        """Takes the cluster of an earlier process, unless the user has named another one since.
+
+        Returns False if this client belongs to an unrelated cluster already. Raises KeyError,
+        TypeError or ValueError if the snapshot is malformed.
+        """
+        stored = ClusterIdentity(
+            ClusterIdentity.parse(snapshot["id"]).id,
+            str(snapshot.get("uid", "")),
+            int(snapshot.get("epoch", 0)),
+            tuple(map(str, snapshot.get("ancestors", ()))),
+        )
+        own = self.identity
+        if self.expected and not stored.continues(self.expected):
+            return True
+        if not own or own.matches(stored):
+            self._bind(stored)
+        elif stored.descends_from(own):
+            self._move(stored)
+        return self.identity.continues(stored)
+
+
+def _describe(answers: Mapping[str, Answer]) -> str:
+    endpoints: dict[str, list[str]] = {}
+    for endpoint, answer in answers.items():
+        endpoints.setdefault(str(answer.identity), []).append(endpoint)
+    return "; ".join(f"'{name}' at {', '.join(some)}" for name, some in endpoints.items())

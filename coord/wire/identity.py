@@ -1,0 +1,41 @@
+"""How a call names the cluster that it is meant for."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from coord.core.identity import ClusterIdentity
+from coord.core.state import Settings
+from coord.errors import CoordError, Unavailable
+
+CLUSTER_ID_KEY: Final = "coord-cluster-id-bin"
+CLUSTER_UID_KEY: Final = "coord-cluster-uid-bin"
+"""A key of its own, because older nodes compare the whole value of the other with their ID."""
+FOREIGN: Final = "does not belong to the cluster"
+"""Only this text identifies an older node's refusal."""
+
+
+def naming(cluster: ClusterIdentity) -> tuple[tuple[str, bytes], ...]:
+    """The gRPC metadata of a call that only this cluster may serve."""
+    pairs = ((CLUSTER_ID_KEY, cluster.id), (CLUSTER_UID_KEY, cluster.uid))
+    return tuple((key, value.encode()) for key, value in pairs if value)
+
+
+def check_named(metadata: Iterable[tuple[str, str | bytes]], own: Settings) -> bool:
+    """Raises Unavailable if a call names another cluster. False: the node cannot tell, because it
+    has applied too little of the log or its cluster has no UID."""
+    values, confirmed = {CLUSTER_ID_KEY: own.cluster_id, CLUSTER_UID_KEY: own.cluster_uid}, True
+    for key, value in metadata:
+        if key in values and value != values[key].encode():
+            if values[key]:
+                raise foreign_error()
+            confirmed = False
+    return confirmed
+
+
+def foreign_error() -> Unavailable:
+    """It does not say which cluster this is, because the caller is not authenticated yet."""
+    return Unavailable(f"this node {FOREIGN} that the call names")
+
+
+def is_foreign_error(error: CoordError) -> bool:
+    return isinstance(error, Unavailable) and f"this node {FOREIGN}" in error.message
