@@ -90,8 +90,6 @@ class Demote:
     slot: int
     term: int
     why: str
-    timeout_ms: int = field(default=STOP_TIMEOUT_MS, compare=False)
-    """Heartbeats cease if the work has not stopped within this time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -582,7 +580,7 @@ class LeaseTracker:
             self._unconfirmed.pop(slot, None)
             stopping = Stopping(term, released, stepping_down)
             self._stopping.add(slot, stopping, since_ms=now)
-            actions.append(Demote(slot, term, why, self.release_timeout_ms))
+            actions.append(Demote(slot, term, why))
         self.authority = replace(self.authority)
         return actions
 
