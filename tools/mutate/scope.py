@@ -28,6 +28,7 @@ SOURCES = (
     "coord/server/member",
     # Wiring
     "coord/node/coordinator.py",
+    "coord/node/findings.py",
     "coord/node/heartbeats.py",
     "coord/node/leader.py",
     "coord/node/pending.py",

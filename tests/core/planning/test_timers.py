@@ -232,6 +232,21 @@ def test_a_delayed_handover_keeps_the_operators_reason(cluster):
     assert (reason.cause, reason.evidence, reason.actor) == (Cause.SWITCHOVER, "upgrade", "ann")
 
 
+@pytest.mark.parametrize(("level", "named"), [(5, False), (6, True)])
+def test_a_pause_ends_after_its_own_duration(cluster, level, named):
+    cluster.apply(c.RaiseLevel(level=level))
+    start(cluster, **LONG)
+    for at_ms in (100, 600):
+        plan(cluster, at_ms)
+        times = {"at_ms": WALL_MS + at_ms, "until_ms": WALL_MS + at_ms + 1500}
+        cluster.apply(c.SetPause(request_id="", group="payments", paused=True, **times))
+        assert plan(cluster) == []
+    times = {"at_ms": WALL_MS + 2100, "until_ms": (WALL_MS + 2100) * named}
+    resume = c.SetPause(request_id="", group="payments", paused=False, **times)
+    assert plan_exactly_at(cluster, 2100) == [resume]
+    assert cluster.messages == ["payments: the pause is over"]
+
+
 # ---- waits for earlier primaries ----
 
 
