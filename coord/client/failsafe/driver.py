@@ -143,6 +143,8 @@ class FailsafeDriver:
         now, listener = self._now(), self._tracker.failsafe.listener
         if self._links is None or now < self.partition_until_ms:
             return "it is not taking part"
+        if self._pool.cluster.identity.id not in ("", self._cluster_id):
+            return "its cluster was restored"
         if listener is None or listener.incarnation != request.incarnation:
             return "another incarnation has this address now"
         return self._tracker.promise(peer, request.term, request.duration.ToMilliseconds())
