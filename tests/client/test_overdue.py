@@ -25,13 +25,13 @@ def fork(target):
     child.start()
     return child
 
-def run(work=lambda _: asyncio.Event().wait(), **options):
+def run(work=lambda _: asyncio.Event().wait(), run_loop=asyncio.run, **options):
     async def main():
         async with coord.Member("payments", "a", **options) as member:
             loop = asyncio.get_running_loop()
             loop.add_signal_handler(signal.SIGTERM, lambda: loop.create_task(member.close()))
             await member.run_while_primary(work)
-    asyncio.run(main())
+    run_loop(main())
 
 def run_sync(work):
     with coord.sync.Member("payments", "a") as member:
@@ -161,7 +161,7 @@ async def work(grant):
     [
         "run_sync(terminate_children)",
         "run(work)",
-        "import uvloop; asyncio.run = uvloop.run; run(work)",
+        "import uvloop; run(work, uvloop.run)",
     ],
     ids=["sync", "asyncio", "uvloop"],
 )
