@@ -54,7 +54,7 @@ def main(
                     click.echo(f"SURVIVED {mutant.name} after {len(tests)} tests")
                     click.echo(mutant.diff((root / mutant.path).read_text()))
         except BrokenTests as error:
-            raise click.ClickException(f"{error}\n{(root / 'pytest.log').read_text()}") from None
+            raise click.ClickException(str(error)) from None
     click.echo(f"seed {seed}: {survivors} of {len(drawn)} mutants survived")
 
 

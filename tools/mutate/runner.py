@@ -23,7 +23,7 @@ class BrokenTests(Exception):
 
 def run_pytest(file: str, plugin: object) -> bool:
     """Whether the tests of one file pass. Only for the process that `child` starts."""
-    options = ["-q", "-m", "not needs", "--tb=line", "--assert=plain", "-p", "no:cacheprovider"]
+    options = ["-q", "-m", "not needs", "--tb=no", "--assert=plain", "-p", "no:cacheprovider"]
     options += ["-p", "pytest_asyncio.plugin", "--disable-plugin-autoload", "--basetemp=tmp"]
     code = pytest.main([*options, file], plugins=[plugin])
     return code in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
@@ -60,10 +60,9 @@ def _enter(root: Path) -> None:
     sys.dont_write_bytecode = False
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     os.environ["PYTHONPATH"] = str(root)
-    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    output = os.open("pytest.log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
-    os.dup2(output, 1)
-    os.dup2(output, 2)
+    nowhere = os.open(os.devnull, os.O_RDWR)
+    for descriptor in range(3):
+        os.dup2(nowhere, descriptor)
     # Every run tries the same examples, and does not spend time on simplifying a failure.
     phases = [hypothesis.Phase.explicit, hypothesis.Phase.generate]
     hypothesis.settings.register_profile("mutate", derandomize=True, deadline=None, phases=phases)
