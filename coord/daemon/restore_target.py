@@ -20,9 +20,9 @@ INCOMPLETE = f"{REPLACED_PREFIX}incomplete"
 """Collects the old files, so that an interrupted move continues in the same place."""
 
 
-def check_target(directory: Path, cluster_id: str, *, move_aside: bool) -> State | None:
+def check_target(directory: Path, cluster_id: str, *, move_aside: bool) -> State | Exception | None:
     """Raises StorageError or ConfigError unless that cluster may be restored into the directory.
-    Returns the state that it would replace, if that is readable."""
+    Returns the state that it would replace, or why that is unreadable."""
     try:
         if not directory.exists():
             return None
@@ -37,8 +37,8 @@ def check_target(directory: Path, cluster_id: str, *, move_aside: bool) -> State
                 )
             try:
                 old = read_state(disk, directory)
-            except (StorageError, OSError):
-                return None  # Damage is a reason to restore.
+            except (StorageError, OSError) as error:
+                return error if names else None  # Damage is a reason to restore.
     except OSError as error:
         raise _unwritable(directory, error) from error
     settings = old.state.settings

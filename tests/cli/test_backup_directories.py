@@ -154,7 +154,9 @@ def test_old_data_is_kept_and_can_be_read(restore, save, interrupted):
 
 def test_damaged_data_is_moved_aside(restore):
     flip(JOURNAL, 70)
-    assert restore("--move-aside").exit_code == 0
+    result = restore("--move-aside")
+    assert result.exit_code == 0
+    assert "node n1 cannot be read" in result.stderr
 
 
 def test_a_second_restore_cannot_repeat_the_terms_of_the_first(restore):

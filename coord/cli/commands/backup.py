@@ -211,7 +211,13 @@ def restore(
     found: dict[Path, State] = {}
     for node in nodes:
         directory = config.data_dir(node)
-        if old := check_target(directory, config.cluster.id, move_aside=move_aside):
+        old = check_target(directory, config.cluster.id, move_aside=move_aside)
+        if isinstance(old, Exception):
+            warn(
+                f"the old data of node {node} cannot be read ({str(old).partition('. ')[0]}). If "
+                "it had a longer lease, hold or failsafe limit, put that into the new file."
+            )
+        elif old:
             found[directory] = old
             if old.settings.cluster_id == state.settings.cluster_id and old.applied > state.applied:
                 warn(
