@@ -38,7 +38,7 @@ def judge(
 ) -> OldAuthority:
     """`configured` and `groups` are from the new cluster's file. `old_data` are other states of the
     lost cluster, or of clusters that were restored from it before."""
-    states = [backup, *(state for state in old_data if not _is_covered(state, backup))]
+    states = [backup, *(state for state in old_data if _adds_to(backup, state))]
     settings = [configured or backup.settings, *(state.settings for state in states)]
     sessions = [session for state in states for session in state.sessions.values()]
     lease_ms = max([*(one.lease_max_ms for one in settings), *(one.ttl_ms for one in sessions)])
@@ -89,10 +89,11 @@ def _failsafe_wait_ms(group: Group, drift_ppm: int, hold_ms: int) -> int:
     return max(waits, default=0)
 
 
-def _is_covered(state: State, backup: State) -> bool:
-    """Whether the backup is a later state of the same history."""
+def _adds_to(backup: State, state: State) -> bool:
+    """False for a node that never joined a cluster, and for an earlier state of the backup's."""
     old, saved = ClusterIdentity.of(state.settings), ClusterIdentity.of(backup.settings)
-    return old.matches(saved) and old.epoch == saved.epoch and state.applied <= backup.applied
+    same_log = old.matches(saved) and old.epoch == saved.epoch
+    return bool(old) and not (same_log and state.applied <= backup.applied)
 
 
 def _ancestors(clusters: Sequence[ClusterIdentity]) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ from coord.core.commands import (
     Transfer,
 )
 from coord.core.fsm import admin, machine, transaction, transfers
+from coord.core.identity import ClusterIdentity
 from coord.core.ids import NO_SESSION
 from coord.core.planning import moves, planner, ranking
 from coord.core.state import Cause, Group, State
@@ -236,6 +237,12 @@ def restored_at_once(patches: Patches) -> None:
 
 
 def restored_terms_recur(patches: Patches) -> None:
+    """Members follow the restore although its epoch is not higher."""
+
+    def descends_from(self: ClusterIdentity, other: ClusterIdentity) -> bool:
+        return any(map(other.matches, self._ancestors()))
+
+    patches.replace(ClusterIdentity, "descends_from", descends_from)
     _restored(patches, lambda new: setattr(new, "settings", replace(new.settings, epoch=0)))
 
 

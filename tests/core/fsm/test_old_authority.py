@@ -115,6 +115,10 @@ def test_old_data_from_before_the_backup_adds_nothing():
     assert judge(state(5), old_data=[state(5, payments(failsafe_ms=10_000))]) == judge(state(5))
 
 
+def test_an_empty_data_directory_adds_nothing():
+    assert judge(state(5), old_data=[State()]) == judge(state(5))
+
+
 def test_the_unfinished_waits_of_an_earlier_restore_carry_over_unchanged():
     later = state(6, payments(failsafe_ms=10_000, hold_ms=500), lease_max_ms=5000)
     first = restore_state(state(5), "second", 7, old_data=[later])
