@@ -128,6 +128,7 @@ class SessionDriver:
             open_request.member,
             failsafe or Addresses(),
             self._tracker,
+            registration,
             pool,
             self._run_actions,
         )

@@ -36,6 +36,9 @@ class Registration:
         self._saving: asyncio.Task[None] | None = None
         self.pending = False
         """Whether a request is waiting for its reply."""
+        self.promise_ms = 0
+        """The length of a failsafe promise that may not have ended, from this process or an earlier
+        one. A restored cluster may not know that the member has to wait for it."""
         open_request.resume_token = b""
 
     async def load(self) -> None:
@@ -55,6 +58,7 @@ class Registration:
                     f"or delete the file if the member is to change clusters"
                 )
             request.resume_token = bytes.fromhex(state["resume_token"])
+            self.promise_ms = int(state.get("promise_ms", 0))
         except FileNotFoundError:
             pass
         # RuntimeError: no thread could be started.
@@ -88,6 +92,11 @@ class Registration:
         self._open_request.resume_token = b""
         self._save()
 
+    def set_promise(self, duration_ms: int) -> None:
+        if duration_ms != self.promise_ms:
+            self.promise_ms = duration_ms
+            self._save()
+
     async def wait_saved(self) -> None:
         """Waits briefly for the state file to be up to date."""
         if self._saving is not None:
@@ -116,6 +125,7 @@ class Registration:
             "member": self._open_request.member,
             "resume_token": self._open_request.resume_token.hex(),
             "cluster": self._cluster.snapshot(),
+            "promise_ms": self.promise_ms,
         }
         return json.dumps(state)
 

@@ -6,19 +6,22 @@ import socket
 import subprocess
 import sys
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 import coord
+from coord.api.v1 import failsafe_pb2, member_pb2
 from coord.client.failsafe.addresses import Addresses, Choice
 from coord.client.failsafe.driver import FailsafeDriver
 from coord.client.failsafe.incarnation import Incarnation
+from coord.client.registration import Registration
 from coord.client.session import LeaseTracker
 from coord.client.stream import ChannelPool
 from coord.errors import InvalidArgument
 from coord.system import SystemClock, SystemRandomSource
 from tests.agent.conftest import eventually
-from tests.client.test_failsafe_tracker import VIEW
+from tests.client.test_failsafe_tracker import TERM, VIEW, B
 
 NODES = ["127.0.0.1:7101"]
 BAD = ["10.0.0.1:0", "10.0.0.1:65536", "host:", ":7301", "http://host", "a b", "a." * 100, 7301]
@@ -32,6 +35,13 @@ if os.fork() == 0:
     print(held.name, flush=True)
     sys.stdin.read()
 """
+
+
+def new_driver(member, addresses, tracker, pool, registration=None):
+    registration = registration or Registration(member_pb2.Open(), None, None, pool.cluster)
+    return FailsafeDriver(
+        "payments", member, addresses, tracker, registration, pool, lambda _: None
+    )
 
 
 @pytest.mark.parametrize("option", ["failsafe_address", "failsafe_listen"])
@@ -93,7 +103,7 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
 
     def start():
         addresses = Addresses(f"127.0.0.1:{address[1]}")
-        driver = FailsafeDriver("payments", member, addresses, tracker, pool, lambda _: None)
+        driver = new_driver(member, addresses, tracker, pool)
         set_view(driver, VIEW)
         return driver
 
@@ -120,7 +130,7 @@ async def test_a_member_that_outlives_a_restore_has_the_incarnation_that_a_resta
     tracker, member = LeaseTracker(), f"m{os.getpid()}"
     pool = ChannelPool(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
     addresses = Addresses("127.0.0.1")
-    driver = FailsafeDriver("payments", member, addresses, tracker, pool, lambda _: None)
+    driver = new_driver(member, addresses, tracker, pool)
     try:
         for cluster_id in ("lost", "restored"):
             free = incarnation(cluster_id, member)
@@ -133,6 +143,61 @@ async def test_a_member_that_outlives_a_restore_has_the_incarnation_that_a_resta
     finally:
         await driver.close()
         await pool.close()
+
+
+class Standby:
+    """One process of a member that has a state file. Its clock moves only when the test says so."""
+
+    def __init__(self, folder):
+        self.now_ms, self.tracker = 0, LeaseTracker()
+        clock = SimpleNamespace(node_ms=lambda: self.now_ms, member_ms=lambda: 0)
+        self.pool = ChannelPool(NODES, tls=None, token=None, clock=clock, rng=SystemRandomSource())
+        self.registration = Registration(
+            member_pb2.Open(), None, folder / "state", self.pool.cluster
+        )
+
+    async def __aenter__(self):
+        await self.registration.load()
+        self.registration.opened(b"token")
+        self.driver = new_driver(
+            f"m{os.getpid()}", Addresses("127.0.0.1"), self.tracker, self.pool, self.registration
+        )
+        self.tracker.failsafe.update(b"session", VIEW, is_owner=False)
+        self.driver.follow_roles()
+        await eventually(lambda: self.tracker.failsafe.listener)
+        return self
+
+    async def __aexit__(self, *_):
+        await self.driver.close()
+        await eventually(self.registration._saving.done)
+        await self.pool.close()
+
+    def ask(self, duration_ms):
+        incarnation = self.tracker.failsafe.listener.incarnation
+        request = failsafe_pb2.PromiseRequest(incarnation=incarnation, term=TERM)
+        request.duration.FromMilliseconds(duration_ms)
+        return self.driver._answer(B, request)
+
+
+async def test_a_restarted_member_keeps_the_promise_of_its_earlier_process(tmp_path):
+    async with Standby(tmp_path) as first:
+        assert first.ask(50) == ""
+    async with Standby(tmp_path) as second:
+        second.now_ms = 49
+        assert not second.tracker.failsafe.may_take_up()
+        second.now_ms = 50
+        assert second.tracker.failsafe.may_take_up()
+        await eventually(lambda: not second.registration.promise_ms)
+    async with Standby(tmp_path) as third:
+        assert third.tracker.failsafe.may_take_up()
+
+
+async def test_a_member_that_has_moved_to_a_restored_cluster_promises_nothing_more(tmp_path):
+    async with Standby(tmp_path) as standby:
+        standby.pool.cluster.restore({"id": VIEW.cluster_id})
+        assert standby.ask(50) == ""
+        standby.pool.cluster.restore({"id": "new", "epoch": 1, "ancestors": [VIEW.cluster_id]})
+        assert standby.ask(50) == "its cluster was restored"
 
 
 def test_members_of_other_groups_do_not_import_what_the_mode_needs():

@@ -11,6 +11,7 @@ from coord.client.failsafe.links import Links
 from coord.client.failsafe.messages import request_to_proto
 from coord.client.failsafe.tracker import AskPromise, Peer
 from coord.client.handoff import HandoffTracker
+from coord.client.registration import Registration
 from coord.client.session import Action, LeaseTracker
 from coord.client.stream import ChannelPool
 from coord.errors import Unavailable
@@ -31,6 +32,7 @@ class FailsafeDriver:
         member: str,
         addresses: Addresses,
         tracker: LeaseTracker,
+        registration: Registration,
         pool: ChannelPool,
         run_actions: Callable[[list[Action]], None],
     ) -> None:
@@ -50,6 +52,11 @@ class FailsafeDriver:
         self._was_active = False
         self.partition_until_ms = MemberMs(0)
         """For drills: nothing is asked or answered before this time."""
+        self._registration = registration
+        self._promise_timer: asyncio.TimerHandle | None = None
+        if registration.promise_ms:
+            tracker.failsafe.keep_promise(registration.promise_ms)
+            self._store_promise(registration.promise_ms)
 
     def follow_roles(self) -> None:
         """Opens or closes the links after the tracker's view has changed."""
@@ -85,6 +92,8 @@ class FailsafeDriver:
 
     async def close(self) -> None:
         self._links = None
+        if self._promise_timer is not None:
+            self._promise_timer.cancel()
         for task in self._tasks:
             task.cancel()
         if self._tasks:
@@ -147,7 +156,21 @@ class FailsafeDriver:
             return "its cluster was restored"
         if listener is None or listener.incarnation != request.incarnation:
             return "another incarnation has this address now"
-        return self._tracker.promise(peer, request.term, request.duration.ToMilliseconds())
+        duration_ms = request.duration.ToMilliseconds()
+        refusal = self._tracker.promise(peer, request.term, duration_ms)
+        if duration_ms and not refusal:
+            self._store_promise(duration_ms)
+        return refusal
+
+    def _store_promise(self, duration_ms: int) -> None:
+        """Keeps it in the state file until it has ended, for the member's next process."""
+        left_ms = self._tracker.failsafe.promise_left_ms()
+        self._registration.set_promise(left_ms and max(duration_ms, self._registration.promise_ms))
+        if self._promise_timer is not None:
+            self._promise_timer.cancel()
+        if left_ms:
+            loop = asyncio.get_running_loop()
+            self._promise_timer = loop.call_later((left_ms + 1) / 1000, self._store_promise, 0)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)

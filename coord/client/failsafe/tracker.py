@@ -191,9 +191,12 @@ class FailsafeTracker:
         if duration_ms > peer.promise_ms:
             return f"a promise lasts at most {peer.promise_ms} ms"
         if duration_ms:
-            self._promised_until_ms = max(self._promised_until_ms, self.node_ms() + duration_ms)
+            self.keep_promise(duration_ms)
             self._promised_term = term
         return ""
+
+    def keep_promise(self, duration_ms: int) -> None:
+        self._promised_until_ms = max(self._promised_until_ms, self.node_ms() + duration_ms)
 
     # Queries.
 
