@@ -12,6 +12,7 @@ from typing import Any
 
 from coord.api.v1 import types_pb2
 from coord.core.identity import ANCESTORS_KEPT, ClusterIdentity, merge_ancestors
+from coord.core.ids import NAME
 from coord.errors import Conflict, InvalidArgument, Unavailable
 from coord.ports import MemberMs
 from coord.wire.identity import FOREIGN, naming
@@ -204,11 +205,13 @@ class ClusterBinding:
         TypeError or ValueError if the snapshot is malformed.
         """
         stored = ClusterIdentity(
-            ClusterIdentity.parse(snapshot["id"]).id,
+            snapshot["id"],
             str(snapshot.get("uid", "")),
             int(snapshot.get("epoch", 0)),
             tuple(map(str, snapshot.get("ancestors", ()))),
         )
+        if not NAME.fullmatch(stored.id):
+            raise ValueError(f"{stored.id!r} is not the ID of a cluster")
         own = self.identity
         if self.expected and not stored.continues(self.expected):
             return True

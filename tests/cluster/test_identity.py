@@ -85,7 +85,11 @@ async def test_endpoints_that_disagree_need_the_identity(own, twin, tmp_path):
         await member.until_primary()
         code, text = await coordctl(tmp_path, "-e", ",".join(both), "--cluster", name, "status")
         assert (code, f"Identity: {name}" in text) == (0, True), text
-    assert (await members(own), await members(twin)) == (["a"], [])
+    lock = ("-e", ",".join(both), "--cluster", name, "lock", "payments", "--", "echo", "locked")
+    assert "locked" in (await coordctl(tmp_path, *lock))[1]
+    assert (len(await members(own)), await members(twin)) == (2, [])
+    code, text = await coordctl(tmp_path, "-e", twin.endpoints[0], "--cluster", name, "status")
+    assert (code, "as after a rebuild" in text) == (3, True), text
 
 
 async def test_nobody_moves_to_a_cluster_that_appears_at_an_endpoint(own, twin):
